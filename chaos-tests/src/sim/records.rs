@@ -88,6 +88,25 @@ pub(super) fn read_log(
     Ok(found)
 }
 
+/// All records in a log's files. A log refuses to be read once another one on its disk has failed,
+/// but may still acknowledge what it had flushed before.
+///
+/// # Errors
+/// What cannot be read.
+pub(super) fn read_files(dir: &SimDir) -> Result<Vec<(Offset, Logged)>, String> {
+    let mut found = Vec::new();
+    for entry in dir.list().map_err(|error| error.to_string())? {
+        if entry.name.ends_with(".log") {
+            let bytes = dir.read_file(&entry.name);
+            let bytes = bytes.map_err(|error| error.to_string())?;
+            for batch in batches(&bytes.unwrap_or_default()).map_while(Result::ok) {
+                found.extend(records(batch.as_bytes())?);
+            }
+        }
+    }
+    Ok(found)
+}
+
 /// What a machine has set aside of one partition.
 ///
 /// # Errors

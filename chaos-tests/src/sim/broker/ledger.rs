@@ -97,7 +97,11 @@ impl World {
             self.deleted[number] = self.deleted[number].max(log_start.min(end));
             return self.write_ledger(broker, number, leader_epoch, end);
         }
-        let found = match records::read_log(hosted.lock().partition.log(), from, end) {
+        let found = match hosted.lock().partition.log() {
+            log if log.failure().is_some() => records::read_files(log.dir()),
+            log => records::read_log(log, from, end),
+        };
+        let found = match found {
             Ok(found) => found,
             Err(what) => {
                 self.not_healed(format!(

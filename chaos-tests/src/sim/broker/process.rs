@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kuorum_broker::replica_set::{Defaults, ReplicaSet};
 use kuorum_metadata::MetadataImage;
-use kuorum_protocol::{BrokerEpoch, BrokerId, IncarnationId, Offset};
+use kuorum_protocol::{BrokerEpoch, BrokerId, IncarnationId};
 use kuorum_replication::Durability;
 use kuorum_storage::salvage::{self, SALVAGE};
 use kuorum_storage::{Dir, LogDirs};
@@ -116,9 +116,8 @@ impl World {
                     }
                 }
             }
-            let has_nothing = found.map_or(lost, |(start, end)| {
-                start == end && (lost || end == Offset::ZERO)
-            });
+            // A log that never had a record has lost nothing, and may lead (decision 16).
+            let has_nothing = lost && found.is_none_or(|(start, end)| start == end);
             if has_nothing && let Some(process) = &mut node.process {
                 process.began_empty.insert(number);
             }
