@@ -280,6 +280,47 @@ pub(super) fn exchange(leader: &mut Replica, follower: &mut Replica) {
     follower.flush();
 }
 
+fn page_cache_leader() -> Replica {
+    let terms = Terms {
+        durability: Durability::PageCache,
+        ..terms(1)
+    };
+    let mut leader = Replica::new(1, terms);
+    leader.lead(5, 1, &[1]);
+    leader
+}
+
+#[test]
+fn a_page_cache_topic_flushes_sealed_segments_so_that_they_are_compacted() {
+    let mut leader = page_cache_leader();
+    leader.it.set_log_config(LogConfig {
+        compact: true,
+        segment_bytes: 100,
+        ..LogConfig::default()
+    });
+    leader.append(1).unwrap();
+    assert!(!leader.last.log_dirty);
+    leader.append(1).unwrap();
+    assert!(leader.last.log_dirty, "the first segment is sealed");
+    leader.flush();
+    assert!(leader.it.plan_compaction(now(1)).is_some());
+}
+
+#[test]
+fn a_page_cache_topic_flushes_every_few_megabytes() {
+    let mut leader = page_cache_leader();
+    let mut flushed_after = Vec::new();
+    for batches in 1..=10 {
+        // Just under a megabyte.
+        leader.append(45_000).unwrap();
+        if leader.last.log_dirty {
+            flushed_after.push(batches);
+            leader.flush();
+        }
+    }
+    assert_eq!(flushed_after, [5, 10]);
+}
+
 #[test]
 fn acks_all_waits_for_flushed_replicas_and_not_longer() {
     let mut leader = Replica::new(1, terms(2));

@@ -210,7 +210,7 @@ impl<D: Dir, T> Partition<D, T> {
     }
 
     /// Asks for a flush if something unflushed must not wait: always when only flushed records count, otherwise by
-    /// `flush.messages` now and by `flush.ms` later.
+    /// `flush.messages` or the log's own needs now, and by `flush.ms` later.
     pub(super) fn ask_for_flush(&mut self, now: Now, fx: &mut Effects<T>) {
         let LogEnds {
             log_end,
@@ -220,7 +220,7 @@ impl<D: Dir, T> Partition<D, T> {
             return;
         }
         let by_count = log_end.0 - flushed_end.0 >= self.log.config().flush_messages;
-        if self.terms.durability == Durability::Flushed || by_count {
+        if self.terms.durability == Durability::Flushed || by_count || self.log.is_flush_due() {
             fx.log_dirty = true;
         } else {
             self.dirty_since.get_or_insert(now.monotonic);

@@ -66,6 +66,8 @@ pub(crate) struct Unsynced<D: Dir> {
     next: Dirty<D>,
     /// What the flush under way has taken.
     taken: Option<Dirty<D>>,
+    /// Bytes appended since the last flush began.
+    pub(crate) bytes: u64,
 }
 
 impl<D: Dir> Unsynced<D> {
@@ -74,6 +76,7 @@ impl<D: Dir> Unsynced<D> {
         Self {
             next: Dirty { files, names },
             taken: None,
+            bytes: 0,
         }
     }
 
@@ -125,6 +128,7 @@ impl<D: Dir> Unsynced<D> {
 
     /// For a flush, which covers the active segment's file too.
     pub(crate) fn take(&mut self, active: Arc<D::File>) -> Dirty<D> {
+        self.bytes = 0;
         let taken = self.taken.insert(std::mem::take(&mut self.next));
         let mut files = taken.files.clone();
         files.push(active);

@@ -244,6 +244,7 @@ impl<D: Dir> Log<D> {
                 run += size;
             }
             active.write(&rest[..run], &self.config, self.wall)?;
+            self.unsynced.bytes += run as u64;
             for batch in batches(&rest[..run]) {
                 let batch = batch.expect("only sound batches are written");
                 self.index_aborted(&batch)?;

@@ -12,6 +12,10 @@ use crate::dir::Dir;
 use crate::error::{LogError, is_passing};
 use crate::flush::FlushJob;
 
+/// A log is flushed after so many bytes even if nobody waits for it. Left to the kernel, they would
+/// pile up and go all at once, and every sync on the same disk would wait for them.
+pub(crate) const WRITE_BEHIND_BYTES: u64 = 4 * 1024 * 1024;
+
 /// A flushed end that may be written into the recovery-point checkpoint; see [`Log::prepare_checkpoint`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecoveryPoint {
@@ -24,6 +28,12 @@ impl<D: Dir> Log<D> {
     /// Whether there is something that a flush would make durable, be it only that there is a log.
     pub fn is_dirty(&self) -> bool {
         self.flushed.end < self.end_offset() || self.unsynced.is_log_new()
+    }
+
+    /// Whether to flush even if no acknowledgement needs it: much was written, or a segment was
+    /// sealed. Only flushed segments are compacted, and skipped by a restart.
+    pub fn is_flush_due(&self) -> bool {
+        self.unsynced.bytes >= WRITE_BEHIND_BYTES || self.flushed.end < self.segments.active().base
     }
 
     /// Whether the log's being there outlasts a power cut, also if nothing is in it.
