@@ -11,8 +11,6 @@ pub mod follower_progress;
 pub mod acks;
 pub mod follower;
 
-pub mod fetch_plan;
-
 pub mod waiters;
 
 pub use kuorum_metadata::mutation;
