@@ -42,6 +42,7 @@ use crate::dispatch::Dispatch;
 use crate::event_reporter::{self, EventReports};
 use crate::fetch_memory::FetchMemory;
 use crate::fetch_session::FetchSessions;
+use crate::follower_session::FollowerSessions;
 use crate::group_watch::GroupWatch;
 use crate::handlers::log::limits::TopicLimits;
 use crate::http;
@@ -492,6 +493,7 @@ fn open_rooms(
         backoff: config.replica_fetch_backoff,
         partition_max_bytes: usize::try_from(config.replica_fetch_max_bytes).unwrap_or(0),
         response_max_bytes: usize::try_from(config.replica_fetch_response_max_bytes).unwrap_or(0),
+        lag_time_max: config.replica_lag_time_max,
         several_disks: log_dirs.directories().len() > 1,
     };
     let fetchers = Arc::new(Fetchers::new(
@@ -685,6 +687,7 @@ fn open_rooms(
         transactions,
         verifier,
         producer_ids,
+        follower_sessions: FollowerSessions::default(),
         sessions: FetchSessions::new(config.fetch_session_slots),
         fetch_memory: FetchMemory::new(config.fetch_memory_max_bytes),
         topic_limits: TopicLimits::default(),

@@ -14,6 +14,7 @@ use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
 use crate::fetch_memory::FetchMemory;
 use crate::fetch_session::FetchSessions;
+use crate::follower_session::FollowerSessions;
 use crate::group_watch::GroupWatch;
 use crate::handlers::log::limits::TopicLimits;
 use crate::loggers::Loggers;
@@ -49,6 +50,7 @@ pub struct Rooms {
     pub verifier: Verifier,
     pub producer_ids: Arc<ProducerIds>,
     pub sessions: FetchSessions,
+    pub follower_sessions: FollowerSessions,
     pub fetch_memory: Arc<FetchMemory>,
     pub topic_limits: TopicLimits,
     /// So many requests have their compressed batches opened at a time.

@@ -11,19 +11,19 @@ use kuorum_protocol::{Monotonic, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
 /// The epoch of a request that wants no session, or the end of the one it names.
-const FINAL_EPOCH: i32 = -1;
+pub(crate) const FINAL_EPOCH: i32 = -1;
 
 /// The epoch of a request that wants a new session.
 const INITIAL_EPOCH: i32 = 0;
 
 /// The session id of an answer without a session.
-const NO_SESSION: i32 = 0;
+pub(crate) const NO_SESSION: i32 = 0;
 
 /// A session that was not used for this long may be evicted by anyone (`min.incremental.fetch.session.eviction.ms`).
 const EVICTION_AGE: Duration = Duration::from_secs(120);
 
 /// A request for more partitions than this gets no session, so that sessions cannot eat the memory.
-const MAX_PARTITIONS: usize = 100_000;
+pub(crate) const MAX_PARTITIONS: usize = 100_000;
 
 /// How a request names a topic: by name up to version 12, by id since.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -46,6 +46,8 @@ pub struct Wanted {
     pub last_fetched_epoch: i32,
     /// The follower's log start; −1 from consumers.
     pub log_start_offset: i64,
+    /// The high watermark that a follower was last told (KIP-1166); `i64::MAX` if it does not say.
+    pub high_watermark: i64,
     pub max_bytes: i32,
 }
 

@@ -13,6 +13,7 @@ pub mod disk_watch;
 pub mod dispatch;
 pub mod fetch_memory;
 pub mod fetch_session;
+pub mod follower_session;
 pub mod group_watch;
 pub mod handlers;
 pub mod parked_fetch;

@@ -20,7 +20,9 @@ impl ParkedFetch {
 
     /// Waits for the first change since [`take_news`](Self::take_news).
     pub async fn woken(&self) {
-        self.woken.notified().await;
+        while self.news.lock().is_empty() {
+            self.woken.notified().await;
+        }
     }
 
     /// Who has changed since this was last asked.

@@ -228,6 +228,7 @@ impl<D: Dir, T> Partition<D, T> {
             return;
         }
         let same_epoch = self.assigned && assignment.leader_epoch == self.known.leader_epoch;
+        fx.replicas_changed |= same_epoch;
         match assignment.leader {
             Some(leader) if leader == self.identity.me => match &mut self.role {
                 Role::Leader(current) if same_epoch => {

@@ -3,10 +3,12 @@
 //! put together and carried. A partition whose disk is still flushing holds the others up for a moment at most.
 //!
 //! ```text
-//!            ┌── Fetch of everyone, parked at the leader until there is something new for anyone
-//! one leader ┼── Fetch of everyone again, when somebody became ready meanwhile: the leader then lets the other one go
+//!            ┌── Fetch, parked at the leader until any open question has an answer
+//! one leader ┼── Fetch of those that became ready meanwhile: the leader lets the other one go
 //!            └── OffsetForLeaderEpoch, never parked
 //! ```
+
+mod questions;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -24,7 +26,7 @@ use kuorum_protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 };
-use kuorum_protocol::{BrokerId, DirectoryId, LeaderEpoch, Now, Offset, TopicId};
+use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Now, Offset, TopicId};
 use kuorum_replication::follower::FetchFailure;
 use kuorum_replication::{FollowerStep, Ticket};
 use kuorum_transport::{Backoff, CallError, Clock, Connection, Dialing, Supervisor, Watch};
@@ -39,6 +41,7 @@ use crate::cluster::Membership;
 use crate::disk_threads::with_patience;
 use crate::partition::{Fetched, Partition};
 use crate::replica_manager::{Hosted, Key};
+use questions::Questions;
 
 /// What is said to have ended when a fetcher does.
 const FETCHER: &str = "fetcher of records from a leader";
@@ -58,8 +61,11 @@ const GOOD_PACE: Duration = Duration::from_secs(1);
 /// No portion is smaller. A batch that is larger still comes whole.
 const LEAST_PORTION: usize = 64 * 1024;
 const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
-/// Partitions that become ready in one request; those that are parked go with them.
-const PARTITIONS_MOST: usize = 4000;
+/// Partitions in one question about epochs.
+const EPOCHS_MOST: usize = 4000;
+/// Every partition is named again after so long, and six times within `replica.lag.time.max.ms`:
+/// the leader measures lag from the last time that it was asked.
+const LONGEST_SESSION: Duration = Duration::from_secs(5);
 
 /// The bounds of a follower's fetches.
 #[derive(Clone, Copy, Debug)]
@@ -74,6 +80,8 @@ pub struct FetchLimits {
     pub partition_max_bytes: usize,
     /// `replica.fetch.response.max.bytes`, for one answer.
     pub response_max_bytes: usize,
+    /// `replica.lag.time.max.ms`
+    pub lag_time_max: Duration,
     /// Whether there is more than one log directory: then what came is appended in each by itself, and none waits for another's disk.
     pub several_disks: bool,
 }
@@ -108,8 +116,7 @@ struct State {
 struct Shared {
     leader: BrokerId,
     nudge: Arc<Notify>,
-    /// The partitions that follow this leader, and in which leader epoch: a new one is a new beginning.
-    partitions: Mutex<HashMap<Key, (Arc<Hosted>, LeaderEpoch)>>,
+    questions: Mutex<Questions<Arc<Hosted>>>,
     address: Arc<Mutex<String>>,
     sight: Mutex<Sight>,
 }
@@ -186,12 +193,13 @@ impl Fetchers {
             && before != leader
             && let Some(shared) = state.leaders.get(&before)
         {
-            shared.partitions.lock().remove(&hosted.key());
+            shared.questions.lock().leave(hosted.key());
+            shared.nudge.notify_one();
         }
         let shared = self.fetcher_of(&mut state, leader);
-        let mut partitions = shared.partitions.lock();
-        partitions.insert(hosted.key(), (Arc::clone(hosted), epoch));
-        drop(partitions);
+        let mut questions = shared.questions.lock();
+        questions.follow(hosted.key(), Arc::clone(hosted), epoch);
+        drop(questions);
         hosted.set_fetcher(Some(Arc::clone(&shared.nudge)));
         shared.nudge.notify_one();
     }
@@ -202,7 +210,8 @@ impl Fetchers {
         if let Some(leader) = state.following.remove(&hosted.key())
             && let Some(shared) = state.leaders.get(&leader)
         {
-            shared.partitions.lock().remove(&hosted.key());
+            shared.questions.lock().leave(hosted.key());
+            shared.nudge.notify_one();
             hosted.set_fetcher(None);
         }
     }
@@ -212,7 +221,7 @@ impl Fetchers {
         let mut state = self.state.lock();
         state.following.clear();
         for (_, shared) in state.leaders.drain() {
-            shared.partitions.lock().clear();
+            *shared.questions.lock() = Questions::default();
         }
     }
 
@@ -221,7 +230,7 @@ impl Fetchers {
     pub fn just_lost(&self) -> Vec<(BrokerId, Instant)> {
         let state = self.state.lock();
         let followed = state.leaders.values();
-        let followed = followed.filter(|shared| !shared.partitions.lock().is_empty());
+        let followed = followed.filter(|shared| !shared.questions.lock().follows_nothing());
         let lost = followed.filter_map(|shared| {
             let since = shared.sight.lock().just_lost()?;
             Some((shared.leader, since))
@@ -237,7 +246,7 @@ impl Fetchers {
         let shared = Arc::new(Shared {
             leader,
             nudge: Arc::new(Notify::new()),
-            partitions: Mutex::new(HashMap::new()),
+            questions: Mutex::default(),
             address: Arc::clone(state.addresses.entry(leader).or_default()),
             sight: Mutex::default(),
         });
@@ -253,15 +262,14 @@ impl Fetchers {
 #[derive(Clone, Debug)]
 struct Asked {
     hosted: Arc<Hosted>,
-    epoch: LeaderEpoch,
     step: FollowerStep,
+    /// What the leader has last told it.
+    high_watermark: Option<Offset>,
 }
 
 /// A request that has been sent, and what came of it.
 struct Returned {
     lane: usize,
-    number: u64,
-    asked: Vec<Asked>,
     /// The connection, unless it is broken.
     connection: Option<Connection>,
     answer: Result<Answer, CallError>,
@@ -302,7 +310,8 @@ impl Portion {
 /// One connection, on which one request at a time is under way.
 #[derive(Debug, Default)]
 struct Lane {
-    busy: bool,
+    /// The session of the request that is under way.
+    busy: Option<i32>,
     connection: Option<Connection>,
 }
 
@@ -314,9 +323,16 @@ struct LeaderFetcher {
     portion: Portion,
     network: Arc<dyn Dialing>,
     lanes: [Lane; 3],
-    /// The newest request that is under way for each partition, by number, and what it asks.
-    under_way: HashMap<Key, (u64, Asked)>,
-    next_number: u64,
+    /// The lane of the newest fetch, until it is answered.
+    parked_on: Option<usize>,
+    /// Those that the request on the lane of epochs asks about.
+    comparing: Vec<Asked>,
+    /// Whether the leader keeps questions from one fetch to the next. An older program does not.
+    leader_keeps_questions: bool,
+    /// When all partitions are named again.
+    renew_at: Instant,
+    /// Under which the questions were asked.
+    broker_epoch: Option<BrokerEpoch>,
     requests: FuturesUnordered<BoxFuture<'static, Returned>>,
     backoff: Backoff,
     /// Nobody is connected to before this.
@@ -350,8 +366,11 @@ impl LeaderFetcher {
             portion: Portion::new(fetchers.limits.response_max_bytes),
             network: Arc::clone(&fetchers.network),
             lanes: Default::default(),
-            under_way: HashMap::new(),
-            next_number: 0,
+            parked_on: None,
+            comparing: Vec::new(),
+            leader_keeps_questions: false,
+            renew_at: Instant::now(),
+            broker_epoch: None,
             requests: FuturesUnordered::new(),
             backoff: Backoff::new(FIRST_REST, fetchers.limits.backoff.max(FIRST_REST)),
             rest_until: None,
@@ -384,65 +403,68 @@ impl LeaderFetcher {
             }
             self.rest_until = None;
         }
-        let wishes = self.wishes(self.clock.now());
-        let mut look_again = wishes.waiting.then(|| instant + SECOND_LOOK);
-        if !wishes.epochs.is_empty() && !self.lanes[EPOCHS_LANE].busy {
-            self.send(EPOCHS_LANE, wishes.epochs);
+        let shared = Arc::clone(&self.shared);
+        let questions = &mut *shared.questions.lock();
+        let broker_epoch = self.membership.epoch();
+        if instant >= self.renew_at || broker_epoch != self.broker_epoch {
+            self.renew_at = instant + LONGEST_SESSION.min(self.limits.lag_time_max / 6);
+            self.broker_epoch = broker_epoch;
+            questions.renew();
         }
-        if wishes.fetches.is_empty() {
+        let mut wishes = self.wishes(questions, self.clock.now());
+        if !self.leader_keeps_questions && !wishes.fetches.is_empty() && questions.any_open() {
+            questions.renew();
+            wishes = self.wishes(questions, self.clock.now());
+        }
+        let look_again = wishes.waiting.then(|| instant + SECOND_LOOK);
+        if !wishes.epochs.is_empty() && self.lanes[EPOCHS_LANE].busy.is_none() {
+            let request = Request::Epochs(self.epochs_request(&wishes.epochs));
+            self.comparing = wishes.epochs;
+            self.send(EPOCHS_LANE, questions.session(), request);
+        }
+        // The leader can answer open questions only while a fetch waits there.
+        let is_unheard = questions.any_open() && self.parked_on.is_none();
+        if wishes.fetches.is_empty() && !is_unheard {
             self.held_since = None;
             return look_again;
         }
-        let Some(lane) = (0..EPOCHS_LANE).find(|lane| !self.lanes[*lane].busy) else {
+        let Some(lane) = (0..EPOCHS_LANE).find(|lane| self.lanes[*lane].busy.is_none()) else {
             return look_again;
         };
-        let held_since = *self.held_since.get_or_insert(instant);
-        if wishes.flushing && instant < held_since + HOLD {
-            let until = held_since + HOLD;
-            look_again = Some(look_again.map_or(until, |look| look.min(until)));
-            return look_again;
+        let held_until = *self.held_since.get_or_insert(instant) + HOLD;
+        if wishes.flushing && instant < held_until {
+            return Some(held_until);
         }
         self.held_since = None;
-        let everyone = self.with_those_parked(wishes.fetches);
-        self.send(lane, everyone);
+        self.parked_on = Some(lane);
+        let session = open(questions, &wishes.fetches);
+        let request = self.fetch_request(session, &wishes.fetches);
+        self.send(lane, session, Request::Fetch(request, self.limits.wait_max));
         look_again
     }
 
-    /// Those who are ready first, then everyone whose fetch is parked at the leader: the new request takes its place, so nobody may be missing.
-    fn with_those_parked(&self, mut ready: Vec<Asked>) -> Vec<Asked> {
-        let partitions = self.shared.partitions.lock();
-        let parked = self.under_way.values().filter(|(_, asked)| {
-            let current = partitions.get(&asked.hosted.key());
-            matches!(asked.step, FollowerStep::Fetch { .. })
-                && current.is_some_and(|(_, epoch)| *epoch == asked.epoch)
-        });
-        let mut parked: Vec<Asked> = parked.map(|(_, asked)| asked.clone()).collect();
-        parked.sort_unstable_by_key(|asked| asked.hosted.key());
-        ready.extend(parked);
-        ready
-    }
-
-    fn wishes(&mut self, now: Now) -> Wishes {
+    fn wishes(&mut self, questions: &Questions<Arc<Hosted>>, now: Now) -> Wishes {
         let mut wishes = Wishes::default();
-        let partitions = self.shared.partitions.lock();
-        for (key, (hosted, epoch)) in &*partitions {
-            let sent_in = self.under_way.get(key).map(|(_, asked)| asked.epoch);
-            if sent_in == Some(*epoch) {
-                continue;
-            }
+        for (key, hosted) in questions.unasked() {
             let look = |partition: &mut Partition<_>, _: &mut _| {
                 let log = partition.log_view();
-                (partition.next_step(now), log.flushed_end < log.log_end)
+                let told = partition.leaders_high_watermark();
+                (
+                    partition.next_step(now),
+                    told,
+                    log.flushed_end < log.log_end,
+                )
             };
             let is_free = !hosted.hangs() && !self.appending.lock().contains(key);
-            let Some((step, flushing)) = is_free.then(|| hosted.try_with(look)).flatten() else {
+            let seen = is_free.then(|| hosted.try_with(look)).flatten();
+            let Some((step, high_watermark, flushing)) = seen else {
                 wishes.waiting = true;
                 continue;
             };
             let asked = Asked {
                 hosted: Arc::clone(hosted),
-                epoch: *epoch,
                 step,
+                high_watermark,
             };
             let limit = hosted.fetching_limit();
             match step {
@@ -463,41 +485,27 @@ impl LeaderFetcher {
                 FollowerStep::Nothing => wishes.waiting = true,
             }
         }
-        drop(partitions);
         for list in [&mut wishes.epochs, &mut wishes.fetches] {
             if !list.is_empty() {
                 // The first partitions of a request are the ones whose records are sure to fit.
-                list.sort_unstable_by_key(|asked| asked.hosted.key());
                 let first = self.turn % list.len();
                 list.rotate_left(first);
-                list.truncate(PARTITIONS_MOST);
             }
         }
+        wishes.epochs.truncate(EPOCHS_MOST);
         self.turn = self.turn.wrapping_add(1);
         wishes
     }
 
-    fn send(&mut self, lane: usize, asked: Vec<Asked>) {
-        let number = self.next_number;
-        self.next_number += 1;
-        for one in &asked {
-            self.under_way
-                .insert(one.hosted.key(), (number, one.clone()));
-        }
+    fn send(&mut self, lane: usize, session: i32, request: Request) {
         let place = &mut self.lanes[lane];
-        place.busy = true;
+        place.busy = Some(session);
         let connection = place
             .connection
             .take()
             .filter(|connection| !connection.is_closed());
         let address = self.shared.address.lock().clone();
         let client_id = format!("broker-{}-fetcher", self.membership.id);
-        let request = if lane == EPOCHS_LANE {
-            Question::Epochs(self.epochs_request(&asked))
-        } else {
-            let wait = self.limits.wait_max;
-            Question::Fetch(self.fetch_request(&asked, wait), wait)
-        };
         let network = Arc::clone(&self.network);
         self.requests.push(Box::pin(async move {
             let began = Instant::now();
@@ -505,8 +513,6 @@ impl LeaderFetcher {
                 ask(connection, &*network, &address, &client_id, request).await;
             Returned {
                 lane,
-                number,
-                asked,
                 connection,
                 answer,
                 took: began.elapsed(),
@@ -514,7 +520,8 @@ impl LeaderFetcher {
         }));
     }
 
-    fn fetch_request(&self, asked: &[Asked], wait: Duration) -> FetchRequest {
+    fn fetch_request(&self, session_id: i32, asked: &[Asked]) -> FetchRequest {
+        let wait = self.limits.wait_max;
         let mut topics: Vec<FetchTopic> = Vec::new();
         for one in asked {
             let FollowerStep::Fetch {
@@ -537,7 +544,7 @@ impl LeaderFetcher {
                     self.limits.partition_max_bytes.min(self.portion.bytes),
                 ),
                 replica_directory_id: one.hosted.directory.0,
-                ..Default::default()
+                high_watermark: one.high_watermark.unwrap_or(Offset::UNKNOWN).0,
             };
             match topics.last_mut() {
                 Some(topic) if topic.topic_id == one.hosted.topic_id.0 => {
@@ -553,11 +560,12 @@ impl LeaderFetcher {
         FetchRequest {
             replica_state: ReplicaState {
                 replica_id: self.membership.id.0,
-                replica_epoch: self.membership.epoch().map_or(-1, |epoch| epoch.0),
+                replica_epoch: self.broker_epoch.map_or(-1, |epoch| epoch.0),
             },
             max_wait_ms: bounded(usize::try_from(wait.as_millis()).unwrap_or(usize::MAX)),
             min_bytes: self.limits.min_bytes,
             max_bytes: bounded(self.portion.bytes),
+            session_id,
             topics,
             ..Default::default()
         }
@@ -599,44 +607,58 @@ impl LeaderFetcher {
     fn take(&mut self, returned: Returned) {
         let Returned {
             lane,
-            number,
-            asked,
             connection,
             answer,
             took,
         } = returned;
-        self.lanes[lane] = Lane {
-            busy: false,
-            connection,
+        self.lanes[lane].connection = connection;
+        let session = self.lanes[lane].busy.take().expect("a request was sent");
+        self.parked_on.take_if(|parked_on| *parked_on == lane);
+        let compared = match lane {
+            EPOCHS_LANE => std::mem::take(&mut self.comparing),
+            _ => Vec::new(),
         };
-        let asked: Vec<Asked> = asked
-            .into_iter()
-            .filter(|one| self.settle(number, one))
-            .collect();
         match answer {
+            Ok(Answer::Fetched(response)) if response.error_code != ErrorCode::None.code() => {
+                let error = ErrorCode::from(response.error_code).name();
+                warn!(
+                    leader = self.shared.leader.0,
+                    error, "a leader refused a whole fetch"
+                );
+                self.start_over();
+            }
             Ok(Answer::Fetched(response)) => {
                 let came = records_in(&response);
                 self.portion.learn(came, took, self.limits.wait_max);
                 self.answered(lane);
-                self.take_fetched(&asked, response);
+                self.take_fetched(session, response);
             }
             Ok(Answer::Epochs(response)) => {
                 self.answered(lane);
-                self.take_epochs(&asked, &response);
+                self.take_epochs(&compared, &response);
             }
             Err(error) => {
-                let rest = self.backoff.next_wait(self.clock.random());
-                self.rest_until = Some(Instant::now() + rest);
+                self.start_over();
                 if matches!(error, CallError::Closed(_) | CallError::Connect(_)) {
                     self.shared.sight.lock().broke();
                 }
                 if self.backoff.tries() == 1 {
-                    info!(leader = self.shared.leader.0, partitions = asked.len(), cause = %error, "cannot fetch from a leader");
+                    info!(leader = self.shared.leader.0, cause = %error, "cannot fetch from a leader");
                 } else {
                     debug!(leader = self.shared.leader.0, cause = %error, "still cannot fetch from a leader");
                 }
             }
         }
+        let is_awaited = |session| self.lanes.iter().any(|lane| lane.busy == Some(session));
+        self.shared.questions.lock().keep_earlier(is_awaited);
+    }
+
+    /// Questions or answers may be lost: everything is asked again, after a rest.
+    fn start_over(&mut self) {
+        let rest = self.backoff.next_wait(self.clock.random());
+        self.rest_until = Some(Instant::now() + rest);
+        self.leader_keeps_questions = false;
+        self.shared.questions.lock().renew();
     }
 
     fn answered(&mut self, lane: usize) {
@@ -645,71 +667,22 @@ impl LeaderFetcher {
         self.shared.sight.lock().answered(over);
     }
 
-    /// Request `number` has ended for this partition; `false` if the partition has begun anew or moved on since.
-    fn settle(&mut self, number: u64, one: &Asked) -> bool {
-        let key = one.hosted.key();
-        // A later request that asks the same goes on.
-        if self
-            .under_way
-            .get(&key)
-            .is_some_and(|(newest, _)| *newest == number)
-        {
-            self.under_way.remove(&key);
-        }
-        self.shared
-            .partitions
-            .lock()
-            .get(&key)
-            .is_some_and(|(_, epoch)| *epoch == one.epoch)
-    }
-
-    fn take_fetched(&mut self, asked: &[Asked], response: FetchResponse) {
-        if response.error_code != ErrorCode::None.code() {
-            warn!(
-                leader = self.shared.leader.0,
-                error = ErrorCode::from(response.error_code).name(),
-                "a leader refused a whole fetch"
-            );
-        } else if response.responses.is_empty() {
-            // Let go: a newer request asks for the same.
-            return;
-        }
-        let mut answers: HashMap<Key, PartitionData> = HashMap::new();
-        for topic in response.responses {
-            for partition in topic.partitions {
-                answers.insert(
-                    (TopicId(topic.topic_id), partition.partition_index),
-                    partition,
-                );
-            }
-        }
+    fn take_fetched(&mut self, session: i32, response: FetchResponse) {
+        let mut questions = self.shared.questions.lock();
         let mut arrived: Vec<Arrived> = Vec::new();
-        for one in asked {
-            let FollowerStep::Fetch {
-                ticket, log_start, ..
-            } = one.step
-            else {
-                continue;
-            };
-            let key = one.hosted.key();
-            match answers.remove(&key) {
-                Some(data) => {
-                    let is_news = data.error_code != ErrorCode::None.code()
-                        || data.diverging_epoch.end_offset >= 0
-                        || data.log_start_offset > log_start.0
-                        || data
-                            .records
-                            .as_ref()
-                            .is_some_and(|records| !records.is_empty());
-                    if is_news {
-                        // A later request still asks what this answer has settled.
-                        self.under_way.remove(&key);
-                    }
-                    arrived.push((Arc::clone(&one.hosted), ticket, data));
+        for topic in response.responses {
+            for data in topic.partitions {
+                let key = (TopicId(topic.topic_id), data.partition_index);
+                if let Some((hosted, ticket)) = questions.close(session, key) {
+                    arrived.push((Arc::clone(hosted), ticket, data));
                 }
-                None => self.failed(&one.hosted, &ticket, FetchFailure::Retry),
             }
         }
+        self.leader_keeps_questions = response.session_id == session;
+        if !self.leader_keeps_questions && session == questions.session() {
+            questions.renew();
+        }
+        drop(questions);
         self.take_partitions(arrived);
     }
 
@@ -763,6 +736,9 @@ impl LeaderFetcher {
             let FollowerStep::EpochEnd { ticket, .. } = one.step else {
                 continue;
             };
+            if !self.shared.questions.lock().follows(one.hosted.key()) {
+                continue;
+            }
             let Some(end) = answers.get(&(&*one.hosted.topic, one.hosted.index)) else {
                 self.failed(&one.hosted, &ticket, FetchFailure::Retry);
                 continue;
@@ -846,7 +822,17 @@ impl Hands {
     }
 }
 
-enum Question {
+/// Notes that these are being fetched; returns in which session.
+fn open(questions: &mut Questions<Arc<Hosted>>, asked: &[Asked]) -> i32 {
+    for one in asked {
+        if let FollowerStep::Fetch { ticket, .. } = one.step {
+            questions.open(one.hosted.key(), ticket);
+        }
+    }
+    questions.session()
+}
+
+enum Request {
     /// And how long the leader may park it.
     Fetch(FetchRequest, Duration),
     Epochs(OffsetForLeaderEpochRequest),
@@ -858,7 +844,7 @@ async fn ask(
     network: &dyn Dialing,
     address: &str,
     client_id: &str,
-    question: Question,
+    request: Request,
 ) -> (Option<Connection>, Result<Answer, CallError>) {
     let connection = match connection {
         Some(connection) => connection,
@@ -870,8 +856,8 @@ async fn ask(
             }
         }
     };
-    let answer = match question {
-        Question::Fetch(request, wait) => connection
+    let answer = match request {
+        Request::Fetch(request, wait) => connection
             .call_while_heard(
                 FETCH_VERSION,
                 &request,
@@ -880,7 +866,7 @@ async fn ask(
             )
             .await
             .map(Answer::Fetched),
-        Question::Epochs(request) => connection
+        Request::Epochs(request) => connection
             .call(EPOCHS_VERSION, &request, Instant::now() + ANSWER_PATIENCE)
             .await
             .map(Answer::Epochs),

@@ -44,6 +44,7 @@ use crate::dispatch::Dispatch;
 use crate::event_reporter::EventReports;
 use crate::fetch_memory::FetchMemory;
 use crate::fetch_session::FetchSessions;
+use crate::follower_session::FollowerSessions;
 use crate::group_watch::GroupWatch;
 use crate::handlers::log::limits::TopicLimits;
 use crate::loggers::Loggers;
@@ -190,6 +191,7 @@ impl Desk {
             backoff: Duration::from_secs(1),
             partition_max_bytes: 1 << 20,
             response_max_bytes: 1 << 20,
+            lag_time_max: Duration::from_secs(30),
             several_disks: false,
         };
         let fetchers = Arc::new(Fetchers::new(
@@ -275,6 +277,7 @@ impl Desk {
             replicas,
             controllers,
             producer_ids,
+            follower_sessions: FollowerSessions::default(),
             sessions: FetchSessions::new(10),
             fetch_memory: FetchMemory::new(1 << 30),
             topic_limits: TopicLimits::default(),

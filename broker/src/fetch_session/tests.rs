@@ -13,6 +13,7 @@ fn wanted(partition: i32, fetch_offset: i64) -> Wanted {
         fetch_offset,
         last_fetched_epoch: -1,
         log_start_offset: -1,
+        high_watermark: i64::MAX,
         max_bytes: 1 << 20,
     }
 }

@@ -32,6 +32,8 @@ pub struct Effects<T = ProduceToken> {
     pub fetcher_ready: bool,
     /// The role, the leader or its epoch changed: every parked fetch is to be looked at again.
     pub role_changed: bool,
+    /// The ISR or the standing of a replica may have changed, in the same leader epoch.
+    pub replicas_changed: bool,
     /// What was cut off, for the event log.
     pub truncated: Option<Truncation>,
     /// What became of what was to be cut off and may be wanted back.
@@ -70,6 +72,7 @@ impl<T> Default for Effects<T> {
             deletions_advanced: false,
             fetcher_ready: false,
             role_changed: false,
+            replicas_changed: false,
             truncated: None,
             set_aside: Vec::new(),
             misfit: None,

@@ -32,6 +32,12 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
+    /// The high watermark that the leader has last told this follower, if it has in this epoch.
+    #[must_use]
+    pub fn leaders_high_watermark(&self) -> Option<Offset> {
+        self.leaders_high_watermark
+    }
+
     /// The leader has answered [`FollowerStep::EpochEnd`]; `None` when it knows no such epoch.
     pub fn on_epoch_end(
         &mut self,

@@ -64,6 +64,8 @@ pub struct ReadOutcome {
     pub diverging: Option<(LeaderEpoch, Offset)>,
     /// The transactions among the records that were given up, for one who reads what was committed.
     pub aborted: Vec<EndedTransaction>,
+    /// The reader is a replica in the ISR.
+    pub is_in_sync: bool,
 }
 
 impl ReadOutcome {
@@ -157,7 +159,10 @@ impl<D: Dir, T> Partition<D, T> {
                 };
                 self.follower_progress(broker, broker_epoch, &spec, log_end, now, fx)?;
             }
-            return Ok(planned(self.read_outcome(spec.from, Some(diverging)), None));
+            return Ok(planned(
+                self.read_outcome(spec.reader, spec.from, Some(diverging)),
+                None,
+            ));
         }
         let log_start = self.log.start_offset();
         if spec.from < log_start || spec.from > log_end {
@@ -181,7 +186,7 @@ impl<D: Dir, T> Partition<D, T> {
                     leader_epoch,
                 }));
             }
-            return Ok(planned(self.read_outcome(until, None), None));
+            return Ok(planned(self.read_outcome(spec.reader, until, None), None));
         }
         let (log, from, most) = (&self.log, spec.from, spec.max_bytes);
         let plan = match spec.reader {
@@ -191,7 +196,7 @@ impl<D: Dir, T> Partition<D, T> {
             _ => log.plan_read(from, until, most, spec.at_least_one),
         };
         match plan {
-            Ok(plan) => Ok(planned(self.read_outcome(until, None), plan)),
+            Ok(plan) => Ok(planned(self.read_outcome(spec.reader, until, None), plan)),
             Err(error) => Err(self.read_failed(error.into(), fx)),
         }
     }
@@ -425,6 +430,7 @@ impl<D: Dir, T> Partition<D, T> {
 
     fn read_outcome(
         &self,
+        reader: Reader,
         readable_until: Offset,
         diverging: Option<(LeaderEpoch, Offset)>,
     ) -> ReadOutcome {
@@ -436,6 +442,10 @@ impl<D: Dir, T> Partition<D, T> {
             log_start: self.log.start_offset(),
             diverging,
             aborted: Vec::new(),
+            is_in_sync: match reader {
+                Reader::Replica { broker, .. } => self.known.isr.contains(&broker),
+                Reader::Consumer { .. } => false,
+            },
         }
     }
 

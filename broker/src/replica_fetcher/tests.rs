@@ -13,6 +13,7 @@ const LIMITS: FetchLimits = FetchLimits {
     backoff: Duration::from_secs(1),
     partition_max_bytes: 1 << 20,
     response_max_bytes: 1 << 20,
+    lag_time_max: Duration::from_secs(30),
     several_disks: false,
 };
 
@@ -27,23 +28,39 @@ fn fetcher(desk: &Desk, partitions: i32) -> LeaderFetcher {
         CancellationToken::new(),
     );
     let nudge = Arc::new(Notify::new());
-    let mut following = HashMap::new();
+    let mut questions = Questions::default();
     for index in 0..partitions {
         let hosted = desk.rooms.replicas.get(topic_id("orders"), index);
         let hosted = hosted.expect("it is hosted");
         // The broker's own fetcher would ask as well.
         desk.fetchers.leave(&hosted);
         hosted.set_fetcher(Some(Arc::clone(&nudge)));
-        following.insert(hosted.key(), (hosted, LeaderEpoch(0)));
+        questions.follow(hosted.key(), hosted, LeaderEpoch(0));
     }
     let shared = Shared {
         leader: BrokerId(2),
         nudge,
-        partitions: Mutex::new(following),
+        questions: Mutex::new(questions),
         address: Arc::default(),
         sight: Mutex::default(),
     };
     LeaderFetcher::new(&fetchers, Arc::new(shared))
+}
+
+fn wishes_at(fetcher: &mut LeaderFetcher, now: Now) -> Wishes {
+    let shared = Arc::clone(&fetcher.shared);
+    fetcher.wishes(&shared.questions.lock(), now)
+}
+
+/// These ask, and that is the leader's response.
+fn exchange(fetcher: &mut LeaderFetcher, asked: &[Asked], response: FetchResponse) {
+    fetcher.lanes[0].busy = Some(open(&mut fetcher.shared.questions.lock(), asked));
+    fetcher.take(Returned {
+        took: Duration::ZERO,
+        lane: 0,
+        connection: None,
+        answer: Ok(Answer::Fetched(response)),
+    });
 }
 
 /// What everybody wants once nothing is being flushed and every rest is over.
@@ -51,7 +68,7 @@ async fn wishes(fetcher: &mut LeaderFetcher) -> Wishes {
     let nudge = Arc::clone(&fetcher.shared.nudge);
     loop {
         let later = fetcher.clock.now() + Duration::from_secs(1);
-        let wishes = fetcher.wishes(later);
+        let wishes = wishes_at(fetcher, later);
         if !wishes.flushing {
             return wishes;
         }
@@ -77,14 +94,14 @@ fn record_at(offset: i64) -> Vec<u8> {
 }
 
 /// The leader answers with these records of partitions 0, 1, …; everything is visible at once.
-fn answered(fetcher: &mut LeaderFetcher, asked: Vec<Asked>, records: Vec<Vec<u8>>) {
+fn answered(fetcher: &mut LeaderFetcher, asked: &[Asked], records: Vec<Vec<u8>>) {
     told(fetcher, asked, 0, records);
 }
 
 /// The same, and its logs begin at `log_start_offset`.
 fn told(
     fetcher: &mut LeaderFetcher,
-    asked: Vec<Asked>,
+    asked: &[Asked],
     log_start_offset: i64,
     records: Vec<Vec<u8>>,
 ) {
@@ -103,14 +120,7 @@ fn told(
         }],
         ..FetchResponse::default()
     };
-    fetcher.take(Returned {
-        took: Duration::ZERO,
-        lane: 0,
-        number: 0,
-        asked,
-        connection: None,
-        answer: Ok(Answer::Fetched(response)),
-    });
+    exchange(fetcher, asked, response);
 }
 
 /// The log's end and the high watermark of each partition of `orders`.
@@ -145,7 +155,7 @@ async fn one_bad_partition_of_an_answer_holds_up_no_other() {
         };
         let asked = wishes(&mut fetcher).await.fetches;
         assert_eq!(indexes(&asked), [0, 1, 2]);
-        answered(&mut fetcher, asked, vec![record_at(0); 3]);
+        answered(&mut fetcher, &asked, vec![record_at(0); 3]);
         assert_eq!(places(&desk), [(1, 1); 3]);
 
         let mut asked = wishes(&mut fetcher).await.fetches;
@@ -153,7 +163,7 @@ async fn one_bad_partition_of_an_answer_holds_up_no_other() {
         assert_eq!(indexes(&asked), [0, 1, 2]);
         let mut records = vec![record_at(1); 3];
         *records[bad].last_mut().expect("it has bytes") ^= 1;
-        answered(&mut fetcher, asked, records);
+        answered(&mut fetcher, &asked, records);
         let expected = with_bad((1, 1), (2, 2));
         assert_eq!(places(&desk), expected, "partition {bad} is bad");
 
@@ -163,13 +173,13 @@ async fn one_bad_partition_of_an_answer_holds_up_no_other() {
         let others: Vec<i32> = (0..3).filter(|index| *index != bad_index).collect();
         assert_eq!(indexes(&next.fetches), others);
         assert_eq!(indexes(&next.epochs), [bad_index]);
-        answered(&mut fetcher, next.fetches, vec![record_at(2); 3]);
+        answered(&mut fetcher, &next.fetches, vec![record_at(2); 3]);
         let expected = with_bad((1, 1), (3, 3));
         assert_eq!(places(&desk), expected, "partition {bad} is bad");
     }
 }
 
-/// Somebody may be waiting for the replica to say that it has deleted, too: a request that was sent meanwhile does not.
+/// Somebody may be waiting for the replica to say that it has deleted, too.
 #[tokio::test]
 async fn who_has_heard_of_a_deletion_says_so_at_once() {
     let desk = Desk::with(&[Topic {
@@ -179,42 +189,40 @@ async fn who_has_heard_of_a_deletion_says_so_at_once() {
     .await;
     let mut fetcher = fetcher(&desk, 1);
     let asked = wishes(&mut fetcher).await.fetches;
-    answered(&mut fetcher, asked, vec![record_at(0)]);
+    answered(&mut fetcher, &asked, vec![record_at(0)]);
     let asked = wishes(&mut fetcher).await.fetches;
-    for one in &asked {
-        let later = (1, one.clone());
-        fetcher.under_way.insert(one.hosted.key(), later);
-    }
-    told(&mut fetcher, asked, 1, vec![Vec::new()]);
+    told(&mut fetcher, &asked, 1, vec![Vec::new()]);
     let now = fetcher.clock.now();
-    let step = fetcher.wishes(now).fetches.first().map(|one| one.step);
+    let step = wishes_at(&mut fetcher, now)
+        .fetches
+        .first()
+        .map(|one| one.step);
     assert!(
         matches!(step, Some(FollowerStep::Fetch { log_start, .. }) if log_start == Offset(1)),
         "{step:?}"
     );
 }
 
-/// A leader lets a fetch go when a newer one asks for the same: no partition has failed by that, and none waits.
+/// A leader that keeps questions names the session. An older one has forgotten them.
 #[tokio::test]
-async fn who_was_let_go_asks_again_at_once() {
+async fn who_got_no_answer_asks_again_unless_the_leader_keeps_questions() {
     let desk = Desk::with(&[Topic {
         partitions: 3,
         replicas: &[2, 1],
         ..Topic::default()
     }])
     .await;
-    let mut fetcher = fetcher(&desk, 3);
-    let asked = wishes(&mut fetcher).await.fetches;
-    fetcher.take(Returned {
-        took: Duration::ZERO,
-        lane: 0,
-        number: 0,
-        asked,
-        connection: None,
-        answer: Ok(Answer::Fetched(FetchResponse::default())),
-    });
-    let now = fetcher.clock.now();
-    assert_eq!(indexes(&fetcher.wishes(now).fetches), [0, 1, 2]);
+    for (session_id, asks_again) in [(0, &[0, 1, 2][..]), (1, &[])] {
+        let mut fetcher = fetcher(&desk, 3);
+        let asked = wishes(&mut fetcher).await.fetches;
+        let response = FetchResponse {
+            session_id,
+            ..FetchResponse::default()
+        };
+        exchange(&mut fetcher, &asked, response);
+        let now = fetcher.clock.now();
+        assert_eq!(indexes(&wishes_at(&mut fetcher, now).fetches), asks_again);
+    }
 }
 
 /// Between two fetches, too: whoever is asked then who leads must not name it.

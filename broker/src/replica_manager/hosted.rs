@@ -141,11 +141,16 @@ impl Hosted {
     }
 
     /// Wakes `fetch`, which knows this partition by `place`, once: at the next change that may interest it. That is an append, a higher
-    /// high watermark, a change of leader or of the log's start. Register first, then read, then wait.
+    /// high watermark, a change of leader, of the ISR or of the log's start. Register first, then read, then wait.
     pub fn wake_on_change(&self, fetch: &Arc<ParkedFetch>, place: usize) {
         let mut parked = self.parked.lock();
         parked.retain(|(known, _)| known.strong_count() > 0);
-        parked.push((Arc::downgrade(fetch), place));
+        let is_known = parked
+            .iter()
+            .any(|(known, at)| *at == place && known.as_ptr() == Arc::as_ptr(fetch));
+        if !is_known {
+            parked.push((Arc::downgrade(fetch), place));
+        }
     }
 
     /// Waits until every replica in service has deleted what lies before `start`, which this leader has, or until `deadline`.
@@ -312,6 +317,7 @@ impl Hosted {
             deletions_advanced,
             fetcher_ready,
             role_changed,
+            replicas_changed,
             truncated,
             set_aside,
             misfit,
@@ -321,7 +327,7 @@ impl Hosted {
             // A producer that has gone away wants no answer.
             drop(token.send(outcome));
         }
-        if high_watermark_advanced || appended || role_changed {
+        if high_watermark_advanced || appended || role_changed || replicas_changed {
             let parked = std::mem::take(&mut *self.parked.lock());
             for (fetch, place) in parked {
                 if let Some(fetch) = fetch.upgrade() {

@@ -1,5 +1,6 @@
 //! Produce, Fetch and the requests about offsets, against real partitions of one broker.
 
+mod follower_sessions;
 mod transactions;
 
 use std::time::Duration;

@@ -1,0 +1,216 @@
+//! What a fetch has read, as it goes on the wire.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kuorum_metadata::image::MetadataImage;
+use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::messages::fetch::{
+    AbortedTransaction, EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse,
+    LeaderIdAndEpoch, NodeEndpoint, PartitionData,
+};
+use kuorum_storage::EndedTransaction;
+
+use super::Asker;
+use super::turn::{Read, Trouble};
+use crate::context::Context;
+use crate::fetch_memory::Share;
+use crate::fetch_session::{TopicKey, Wanted};
+use crate::handlers::log::leaders::{Elsewhere, Endpoints};
+use crate::partition::{LeaderHint, ReadError, ReadOutcome, Reader};
+
+pub(super) fn answer(
+    cx: &Context,
+    session_id: i32,
+    told: impl IntoIterator<Item = (Wanted, Read)>,
+    share: Option<Share>,
+    asker: &Asker,
+) -> FetchResponse {
+    let share = share.map(Arc::new);
+    let image = cx.metadata.image();
+    let mut endpoints = Endpoints::default();
+    let mut responses: Vec<FetchableTopicResponse> = Vec::new();
+    let (mut bytes, mut failed) = (0, 0);
+    for (wanted, read) in told {
+        let (topic, index) = &wanted.key;
+        let partition = match read {
+            Read::Found(mut outcome) => {
+                bytes += outcome.records.len();
+                if !asker.is_replica() && !outcome.records.is_empty() {
+                    count_consumed(cx, &image, &wanted, &outcome.records);
+                }
+                if let Some(share) = &share {
+                    outcome.records = share.hold(outcome.records);
+                }
+                found(*index, outcome, asker)
+            }
+            Read::Failed(trouble) => {
+                failed += 1;
+                trouble.on_the_wire(*index, &image, &cx.listener, &mut endpoints)
+            }
+        };
+        match responses.last_mut() {
+            // Order is kept, so a topic may come up again later; it then gets another entry.
+            Some(last) if is_topic(last, topic) => last.partitions.push(partition),
+            _ => responses.push(topic_response(topic, partition)),
+        }
+    }
+    let counter = match asker.reader {
+        Reader::Replica { .. } => &cx.metrics.replication_bytes_out,
+        Reader::Consumer { .. } => &cx.metrics.bytes_out,
+    };
+    counter.inc_by(bytes as u64);
+    cx.metrics.failed_fetch_requests.inc_by(failed);
+    FetchResponse {
+        session_id,
+        responses,
+        node_endpoints: endpoints
+            .into_nodes()
+            .map(|node| NodeEndpoint {
+                node_id: node.id.0,
+                host: node.host,
+                port: i32::from(node.port),
+                rack: node.rack,
+            })
+            .collect(),
+        ..FetchResponse::default()
+    }
+}
+
+/// Counts what a consumer is sent among the traffic of its topic.
+fn count_consumed(cx: &Context, image: &MetadataImage, wanted: &Wanted, records: &[u8]) {
+    let (topic, index) = &wanted.key;
+    let topic_id = match topic {
+        TopicKey::Name(name) => image.topic(name).map(|topic| topic.id),
+        TopicKey::Id(id) => Some(*id),
+    };
+    if let Some(hosted) = topic_id.and_then(|id| cx.replicas.get(id, *index)) {
+        hosted.traffic.consumed(records);
+    }
+}
+
+fn is_topic(response: &FetchableTopicResponse, topic: &TopicKey) -> bool {
+    match topic {
+        TopicKey::Name(name) => *response.topic == **name,
+        TopicKey::Id(id) => response.topic_id == id.0,
+    }
+}
+
+fn topic_response(topic: &TopicKey, partition: PartitionData) -> FetchableTopicResponse {
+    let partitions = vec![partition];
+    match topic {
+        TopicKey::Name(name) => FetchableTopicResponse {
+            topic: name.to_string(),
+            partitions,
+            ..FetchableTopicResponse::default()
+        },
+        TopicKey::Id(id) => FetchableTopicResponse {
+            topic_id: id.0,
+            partitions,
+            ..FetchableTopicResponse::default()
+        },
+    }
+}
+
+fn found(index: i32, outcome: ReadOutcome, asker: &Asker) -> PartitionData {
+    PartitionData {
+        partition_index: index,
+        error_code: ErrorCode::None.code(),
+        high_watermark: outcome.high_watermark.0,
+        last_stable_offset: outcome.last_stable_offset.0,
+        log_start_offset: outcome.log_start.0,
+        diverging_epoch: outcome
+            .diverging
+            .map_or_else(EpochEndOffset::default, |(epoch, end)| EpochEndOffset {
+                epoch: epoch.0,
+                end_offset: end.0,
+            }),
+        aborted_transactions: asker.wants_aborted().then(|| {
+            let told = |aborted: &EndedTransaction| AbortedTransaction {
+                producer_id: aborted.producer_id.0,
+                first_offset: aborted.first.0,
+            };
+            outcome.aborted.iter().map(told).collect()
+        }),
+        records: Some(outcome.records),
+        ..PartitionData::default()
+    }
+}
+
+impl Trouble {
+    fn code(&self) -> ErrorCode {
+        match self {
+            Self::Denied => ErrorCode::TopicAuthorizationFailed,
+            Self::Elsewhere(elsewhere) => (*elsewhere).into(),
+            Self::Partition(error) => error.into(),
+        }
+    }
+
+    /// Whom to ask instead, if that is the trouble (KIP-951).
+    fn hint(&self) -> Option<LeaderHint> {
+        match self {
+            Self::Elsewhere(Elsewhere::NotHere(hint))
+            | Self::Partition(ReadError::NotLeader(hint) | ReadError::FencedLeaderEpoch(hint)) => {
+                Some(*hint)
+            }
+            _ => None,
+        }
+    }
+
+    fn on_the_wire(
+        &self,
+        index: i32,
+        image: &MetadataImage,
+        listener: &str,
+        endpoints: &mut Endpoints,
+    ) -> PartitionData {
+        let current_leader =
+            self.hint()
+                .map_or_else(LeaderIdAndEpoch::default, |hint| LeaderIdAndEpoch {
+                    leader_id: endpoints.add(image, listener, hint).0,
+                    leader_epoch: hint.leader_epoch.0,
+                });
+        // A follower whose log ends before this one's begins must learn where to begin.
+        let log_start_offset = match self {
+            Self::Partition(ReadError::OffsetOutOfRange { log_start, .. }) => log_start.0,
+            _ => -1,
+        };
+        PartitionData {
+            partition_index: index,
+            error_code: self.code().code(),
+            high_watermark: -1,
+            log_start_offset,
+            current_leader,
+            records: Some(Bytes::new()),
+            ..PartitionData::default()
+        }
+    }
+}
+
+/// The same error for everything that was asked, and, where the version has it, for the request itself.
+pub(super) fn refused(request: &FetchRequest, error: ErrorCode) -> FetchResponse {
+    let responses = request
+        .topics
+        .iter()
+        .map(|topic| FetchableTopicResponse {
+            topic: topic.topic.clone(),
+            topic_id: topic.topic_id,
+            partitions: topic
+                .partitions
+                .iter()
+                .map(|partition| PartitionData {
+                    partition_index: partition.partition,
+                    error_code: error.code(),
+                    high_watermark: -1,
+                    records: Some(Bytes::new()),
+                    ..PartitionData::default()
+                })
+                .collect(),
+        })
+        .collect();
+    FetchResponse {
+        error_code: error.code(),
+        responses,
+        ..FetchResponse::default()
+    }
+}

@@ -1,0 +1,391 @@
+//! One turn of a fetch: its partitions are read, and it is decided whether to answer or to wait.
+//! Law: interest is registered before anything is read, so no change is slept through. What is not
+//! in memory is read on the threads of its log directory, and holds up nothing that is.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use kuorum_metadata::image::MetadataImage;
+use kuorum_protocol::{LeaderEpoch, Offset, TopicId};
+use kuorum_storage::{AnyDir, ReadPlan};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+use super::{Asker, Limits};
+use crate::authorizer::{Operation, Resource};
+use crate::context::Context;
+use crate::fetch_session::{Finding, Told, TopicKey, Wanted};
+use crate::handlers::log::leaders::{self, Elsewhere};
+use crate::parked_fetch::ParkedFetch;
+use crate::partition::{Partition, PlannedRead, ReadError, ReadOutcome, ReadSpec, Reader};
+use crate::replica_manager::Hosted;
+
+/// A follower may hear of a new partition or leader epoch before this broker does: it is refused only after so long, and looked at again so often.
+const HEARSAY: Duration = Duration::from_millis(100);
+const SECOND_LOOK: Duration = Duration::from_millis(10);
+
+/// A log that is cut just while it is read is looked at so often in one turn.
+const PLANS_MOST: usize = 3;
+
+/// How long what is in memory already waits for what is still read from a disk.
+const HOLD: Duration = Duration::from_millis(5);
+
+/// What one partition had to say.
+#[derive(Debug)]
+pub(super) enum Read {
+    Found(ReadOutcome),
+    Failed(Trouble),
+}
+
+/// Records that have to be read from a disk.
+#[derive(Debug)]
+struct OnDisk {
+    hosted: Arc<Hosted>,
+    planned: PlannedRead<AnyDir>,
+}
+
+/// One partition in one turn.
+enum Looked {
+    /// And how long a throttled follower has to wait for more.
+    Now(ReadOutcome, Option<Duration>),
+    /// All that can be said of it yet, and the rest.
+    Later(OnDisk),
+}
+
+#[derive(Debug)]
+pub(super) enum Trouble {
+    Denied,
+    Elsewhere(Elsewhere),
+    Partition(ReadError),
+}
+
+/// What one turn of reading came to.
+#[derive(Debug)]
+pub(super) struct Turn {
+    /// In the order in which they were due.
+    pub(super) reads: Vec<Read>,
+    pub(super) bytes: usize,
+    /// When to look again at the latest; `None` if it is time to answer.
+    pub(super) wait_until: Option<Instant>,
+}
+
+/// A fetch from its first turn to its last.
+pub(super) struct Reading<'a> {
+    pub(super) cx: &'a Context,
+    pub(super) asker: &'a Asker,
+    pub(super) limits: Limits,
+    pub(super) parked: Arc<ParkedFetch>,
+    began: Instant,
+    /// Notified when the same follower sends a newer fetch.
+    newer_fetch: Option<Arc<Notify>>,
+}
+
+impl<'a> Reading<'a> {
+    pub(super) fn begin(
+        cx: &'a Context,
+        asker: &'a Asker,
+        limits: Limits,
+        parked: Arc<ParkedFetch>,
+    ) -> Self {
+        let newer_fetch = match asker.reader {
+            Reader::Replica { broker, .. } => Some(cx.replicas.fetch_begins(broker)),
+            Reader::Consumer { .. } => None,
+        };
+        Self {
+            cx,
+            asker,
+            limits,
+            parked,
+            began: Instant::now(),
+            newer_fetch,
+        }
+    }
+
+    /// Reads up to `room` bytes of these partitions, in this order. Each wakes its place at its
+    /// next change. `None` if a newer fetch has superseded this one.
+    pub(super) async fn turn(&self, due: &[(usize, &Wanted)], room: usize) -> Option<Turn> {
+        let Self { cx, asker, .. } = self;
+        let now = Instant::now();
+        let image = cx.metadata.image();
+        let (mut bytes, mut expected) = (0, 0);
+        // A throttled follower may have more after so long.
+        let mut withheld = None;
+        let (mut reads, mut on_disk) = (Vec::with_capacity(due.len()), Vec::new());
+        for (at, (place, wanted)) in due.iter().enumerate() {
+            let room = room.saturating_sub(bytes + expected);
+            let is_first = bytes + expected == 0;
+            let interest = (&self.parked, *place);
+            let read = match read_one(cx, &image, wanted, asker, room, is_first, interest) {
+                Ok(Looked::Now(outcome, wait)) => {
+                    bytes += outcome.records.len();
+                    withheld = withheld.max(wait);
+                    Read::Found(outcome)
+                }
+                Ok(Looked::Later(later)) => {
+                    let outcome = later.planned.outcome.clone();
+                    expected += later.planned.plan.as_ref().map_or(0, ReadPlan::most_bytes);
+                    on_disk.push((at, later));
+                    Read::Found(outcome)
+                }
+                Err(trouble) => Read::Failed(trouble),
+            };
+            reads.push(read);
+        }
+        if !on_disk.is_empty() {
+            let says_something = bytes > 0 || reads.iter().any(Read::is_urgent);
+            tokio::select! {
+                came = read_from_disk(cx, on_disk, &mut reads, asker, says_something) => bytes += came,
+                () = self.parked.woken(), if !says_something => {}
+                () = self.superseded() => return None,
+            }
+        }
+        let all = || reads.iter().zip(due.iter().map(|(_, wanted)| *wanted));
+        let is_early =
+            |read: &Read| asker.is_replica() && now < self.began + HEARSAY && read.is_early();
+        let is_urgent = all().any(|(read, wanted)| self.is_urgent(read, wanted) && !is_early(read));
+        // What was cut short does not grow by waiting.
+        let is_cut_short = || all().any(|(read, wanted)| read.is_cut_short(wanted));
+        let is_enough =
+            bytes >= self.limits.min_bytes || (bytes > 0 && withheld.is_none() && is_cut_short());
+        let deadline = self.began + self.limits.max_wait;
+        let wait_until = (now < deadline && !is_enough && !is_urgent).then(|| {
+            let second_look = reads.iter().any(is_early).then_some(SECOND_LOOK);
+            let soonest = withheld.into_iter().chain(second_look).min();
+            soonest.map_or(deadline, |wait| deadline.min(now + wait))
+        });
+        Some(Turn {
+            reads,
+            bytes,
+            wait_until,
+        })
+    }
+
+    /// Whether this asker has to hear of `read` at once.
+    pub(super) fn is_urgent(&self, read: &Read, wanted: &Wanted) -> bool {
+        read.is_urgent() || (self.asker.is_replica() && read.has_deleted_more(wanted))
+    }
+
+    /// Waits for a change, or until that time. `None` if a newer fetch has superseded this one.
+    pub(super) async fn wait(&self, until: Instant) -> Option<()> {
+        tokio::select! {
+            biased;
+            () = self.superseded() => None,
+            _ = timeout_at(until, self.parked.woken()) => Some(()),
+        }
+    }
+
+    async fn superseded(&self) {
+        match &self.newer_fetch {
+            Some(newer) => newer.notified().await,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// Reads all of these at the same time, each on a thread of its log directory; returns how many bytes came. If there is something to say
+/// already, what does not come at once is left out: it is in memory when it is asked for again. A directory that hangs fails after a while, and
+/// its reads with it.
+async fn read_from_disk(
+    cx: &Context,
+    on_disk: Vec<(usize, OnDisk)>,
+    found: &mut [Read],
+    asker: &Asker,
+    mut says_something: bool,
+) -> usize {
+    let began = Instant::now();
+    let mut reads: FuturesUnordered<_> = on_disk
+        .into_iter()
+        .map(|(at, OnDisk { hosted, planned })| async move {
+            let threads = Arc::clone(hosted.disk_threads());
+            let work = move || {
+                let read = planned.plan.as_ref().map(ReadPlan::read);
+                (planned, read)
+            };
+            let (planned, read) = threads.run(work).await;
+            (at, hosted, planned, read)
+        })
+        .collect();
+    let mut bytes = 0;
+    loop {
+        let next = match says_something {
+            true => timeout_at(began + HOLD, reads.next()).await,
+            false => Ok(reads.next().await),
+        };
+        let Ok(Some((at, hosted, planned, read))) = next else {
+            return bytes;
+        };
+        let Some(read) = read else {
+            continue;
+        };
+        let finish =
+            |partition: &mut Partition<_>, fx: &mut _| partition.finish_read(&planned, read, fx);
+        match cx.replicas.with(&hosted, finish) {
+            Ok(Some(outcome)) => {
+                bytes += outcome.records.len();
+                charge(cx, &hosted, asker, &outcome);
+                found[at] = Read::Found(outcome);
+            }
+            // It was cut meanwhile. What was said of it without records still holds, and it is looked at again.
+            Ok(None) => {}
+            Err(error) => found[at] = Read::Failed(Trouble::Partition(error)),
+        }
+        says_something |= bytes > 0;
+    }
+}
+
+/// Reads one partition; of one whose follower is throttled and has used up its budget nothing is read, and the time until
+/// it has more is said.
+fn read_one(
+    cx: &Context,
+    image: &MetadataImage,
+    wanted: &Wanted,
+    asker: &Asker,
+    room: usize,
+    is_first: bool,
+    (fetch, place): (&Arc<ParkedFetch>, usize),
+) -> Result<Looked, Trouble> {
+    let hosted = find(cx, image, wanted)?;
+    hosted.wake_on_change(fetch, place);
+    let now = cx.clock.now();
+    let limit = match asker.reader {
+        Reader::Replica { broker, .. } => hosted.serving_limit(broker),
+        Reader::Consumer { .. } => None,
+    };
+    let wait = limit.and_then(|limit| limit.admit(now.monotonic).err());
+    let room = if wait.is_some() { 0 } else { room };
+    let spec = ReadSpec {
+        from: Offset(wanted.fetch_offset),
+        max_bytes: usize::try_from(wanted.max_bytes).unwrap_or(0).min(room),
+        at_least_one: is_first && wait.is_none(),
+        current_leader_epoch: known_epoch(wanted.current_leader_epoch),
+        last_fetched_epoch: known_epoch(wanted.last_fetched_epoch),
+        log_start: (wanted.log_start_offset >= 0).then_some(Offset(wanted.log_start_offset)),
+        reader: asker.reader,
+    };
+    let mut tries = 0;
+    loop {
+        let planned = cx
+            .replicas
+            .with(&hosted, |partition, fx| partition.plan_read(spec, now, fx))
+            .map_err(Trouble::Partition)?;
+        let Some(plan) = &planned.plan else {
+            return Ok(Looked::Now(planned.outcome, wait));
+        };
+        let Some(read) = plan.read_at_once() else {
+            return Ok(Looked::Later(OnDisk { hosted, planned }));
+        };
+        let finished = cx
+            .replicas
+            .with(&hosted, |partition, fx| {
+                partition.finish_read(&planned, read, fx)
+            })
+            .map_err(Trouble::Partition)?;
+        if let Some(outcome) = finished {
+            charge(cx, &hosted, asker, &outcome);
+            return Ok(Looked::Now(outcome, wait));
+        }
+        tries += 1;
+        if tries == PLANS_MOST {
+            return Ok(Looked::Now(planned.outcome, wait));
+        }
+    }
+}
+
+/// A throttled follower has used up so much of its budget.
+fn charge(cx: &Context, hosted: &Arc<Hosted>, asker: &Asker, outcome: &ReadOutcome) {
+    if let Reader::Replica { broker, .. } = asker.reader
+        && let Some(limit) = hosted.serving_limit(broker)
+    {
+        limit.charge(outcome.records.len(), cx.clock.now().monotonic);
+    }
+}
+
+fn find(cx: &Context, image: &MetadataImage, wanted: &Wanted) -> Result<Arc<Hosted>, Trouble> {
+    let (topic, index) = &wanted.key;
+    let topic = match topic {
+        TopicKey::Name(name) => leaders::topic(image, name, TopicId::ZERO, false),
+        TopicKey::Id(id) => leaders::topic(image, "", *id, true),
+    }
+    .map_err(Trouble::Elsewhere)?;
+    if !cx.may(Operation::Read, Resource::Topic(&topic.name)) {
+        return Err(Trouble::Denied);
+    }
+    leaders::replica(cx, topic, *index).map_err(Trouble::Elsewhere)
+}
+
+fn known_epoch(on_the_wire: i32) -> Option<LeaderEpoch> {
+    (on_the_wire >= 0).then_some(LeaderEpoch(on_the_wire))
+}
+
+impl From<ReadOutcome> for Read {
+    fn from(outcome: ReadOutcome) -> Self {
+        Self::Found(outcome)
+    }
+}
+
+impl Read {
+    /// It must be said at once.
+    fn is_urgent(&self) -> bool {
+        match self {
+            Self::Found(outcome) => outcome.diverging.is_some(),
+            Self::Failed(_) => true,
+        }
+    }
+
+    /// The follower that asks still has what was deleted here, and somebody may be waiting for it to delete that, too.
+    fn has_deleted_more(&self, wanted: &Wanted) -> bool {
+        match self {
+            Self::Found(outcome) => (0..outcome.log_start.0).contains(&wanted.log_start_offset),
+            Self::Failed(_) => false,
+        }
+    }
+
+    /// Something could have been read and was not: for want of room, or beyond the end of a segment.
+    fn is_cut_short(&self, wanted: &Wanted) -> bool {
+        match self {
+            Self::Found(outcome) => outcome.is_cut_short(Offset(wanted.fetch_offset)),
+            Self::Failed(_) => false,
+        }
+    }
+
+    /// There was nothing to read, and will not be before a change.
+    pub(super) fn is_nothing(&self, wanted: &Wanted) -> bool {
+        match self {
+            Self::Found(outcome) => outcome.records.is_empty() && !self.is_cut_short(wanted),
+            Self::Failed(_) => false,
+        }
+    }
+
+    /// What it failed for may be on its way to this broker.
+    fn is_early(&self) -> bool {
+        matches!(
+            self,
+            Self::Failed(Trouble::Elsewhere(_) | Trouble::Partition(ReadError::UnknownLeaderEpoch))
+        )
+    }
+
+    pub(super) fn finding(&self) -> Finding {
+        match self {
+            Self::Found(outcome) => Finding {
+                told: Told {
+                    high_watermark: outcome.high_watermark.0,
+                    log_start_offset: outcome.log_start.0,
+                    last_stable_offset: outcome.last_stable_offset.0,
+                },
+                must_tell: !outcome.records.is_empty() || outcome.diverging.is_some(),
+                has_records: !outcome.records.is_empty(),
+            },
+            Self::Failed(_) => Finding {
+                told: Told {
+                    high_watermark: -1,
+                    log_start_offset: -1,
+                    last_stable_offset: -1,
+                },
+                must_tell: true,
+                has_records: false,
+            },
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Which partitions have a question open at their leader, and which have yet to ask. The leader's
+//! side is `follower_session`.
+//! Law: a partition has one open question in a session at most, so an answer can only mean that
+//! one. To withdraw a question is to begin a new session.
+
+use std::collections::{BTreeSet, HashMap};
+
+use kuorum_protocol::LeaderEpoch;
+use kuorum_replication::Ticket;
+
+use crate::fetch_session::NO_SESSION;
+use crate::replica_manager::Key;
+
+/// The replicas `R` that follow one leader.
+#[derive(Debug)]
+pub(super) struct Questions<R> {
+    following: HashMap<Key, R>,
+    session: i32,
+    /// Each partition that follows is in one of these two.
+    open: HashMap<Key, Ticket>,
+    unasked: BTreeSet<Key>,
+    /// What was open in earlier sessions. Their answers still count: on a slow link no answer
+    /// might arrive within its own session.
+    earlier: HashMap<i32, HashMap<Key, Ticket>>,
+}
+
+impl<R> Default for Questions<R> {
+    fn default() -> Self {
+        Self {
+            following: HashMap::new(),
+            session: 1,
+            open: HashMap::new(),
+            unasked: BTreeSet::new(),
+            earlier: HashMap::new(),
+        }
+    }
+}
+
+impl<R> Questions<R> {
+    /// The partition follows this leader, in `epoch`.
+    pub(super) fn follow(&mut self, key: Key, replica: R, epoch: LeaderEpoch) {
+        self.following.insert(key, replica);
+        match self.open.get(&key) {
+            Some(ticket) if ticket.leader_epoch == epoch => {}
+            Some(_) => self.renew(),
+            None => drop(self.unasked.insert(key)),
+        }
+    }
+
+    /// The partition no longer follows this leader, and no answer reaches it.
+    pub(super) fn leave(&mut self, key: Key) {
+        if self.open.contains_key(&key) {
+            self.renew();
+        }
+        self.following.remove(&key);
+        self.unasked.remove(&key);
+        for open in self.earlier.values_mut() {
+            open.remove(&key);
+        }
+    }
+
+    pub(super) fn follows(&self, key: Key) -> bool {
+        self.following.contains_key(&key)
+    }
+
+    pub(super) fn follows_nothing(&self) -> bool {
+        self.following.is_empty()
+    }
+
+    pub(super) fn session(&self) -> i32 {
+        self.session
+    }
+
+    pub(super) fn any_open(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    /// Those without an open question, by topic and partition.
+    pub(super) fn unasked(&self) -> impl Iterator<Item = (&Key, &R)> {
+        self.unasked.iter().map(|key| (key, &self.following[key]))
+    }
+
+    /// A question is being sent.
+    pub(super) fn open(&mut self, key: Key, ticket: Ticket) {
+        assert!(self.unasked.remove(&key), "one question at a time");
+        self.open.insert(key, ticket);
+    }
+
+    /// An answer has come in `session`. Returns who asked, and what.
+    pub(super) fn close(&mut self, session: i32, key: Key) -> Option<(&R, Ticket)> {
+        let ticket = if session == self.session {
+            let ticket = self.open.remove(&key)?;
+            self.unasked.insert(key);
+            ticket
+        } else {
+            self.earlier.get_mut(&session)?.remove(&key)?
+        };
+        Some((&self.following[&key], ticket))
+    }
+
+    /// Begins a new session, in which every partition has yet to ask.
+    pub(super) fn renew(&mut self) {
+        if self.any_open() {
+            self.unasked.extend(self.open.keys());
+            self.earlier
+                .insert(self.session, std::mem::take(&mut self.open));
+        }
+        self.session = match self.session.wrapping_add(1) {
+            NO_SESSION => NO_SESSION + 1,
+            next => next,
+        };
+    }
+
+    /// Forgets the earlier sessions from which no answer is awaited.
+    pub(super) fn keep_earlier(&mut self, is_awaited: impl Fn(i32) -> bool) {
+        self.earlier.retain(|session, _| is_awaited(*session));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kuorum_protocol::{Offset, TopicId};
+
+    use super::*;
+
+    const A: Key = (TopicId::ZERO, 0);
+    const B: Key = (TopicId::ZERO, 1);
+
+    fn ticket(epoch: i32) -> Ticket {
+        Ticket {
+            leader_epoch: LeaderEpoch(epoch),
+            generation: 1,
+            offset: Offset(0),
+            epoch: LeaderEpoch::UNKNOWN,
+        }
+    }
+
+    /// Both partitions have asked, in session 1 and leader epoch 5.
+    fn asked() -> Questions<char> {
+        let mut questions = Questions::default();
+        for (key, name) in [(A, 'a'), (B, 'b')] {
+            questions.follow(key, name, LeaderEpoch(5));
+            questions.open(key, ticket(5));
+        }
+        questions
+    }
+
+    #[test]
+    fn who_asks_next_and_in_which_session() {
+        type Row = (&'static str, fn(&mut Questions<char>), &'static str, i32);
+        let rows: [Row; 6] = [
+            ("an answer", |it| assert!(it.close(1, A).is_some()), "a", 1),
+            ("a stray", |it| assert!(it.close(7, A).is_none()), "", 1),
+            ("same epoch", |it| it.follow(A, 'a', LeaderEpoch(5)), "", 1),
+            ("new epoch", |it| it.follow(A, 'a', LeaderEpoch(6)), "ab", 2),
+            ("one leaves", |it| it.leave(A), "b", 2),
+            ("renewal", Questions::renew, "ab", 2),
+        ];
+        for (name, event, unasked, session) in rows {
+            let mut questions = asked();
+            event(&mut questions);
+            let names: String = questions.unasked().map(|(_, name)| name).collect();
+            assert_eq!((&*names, questions.session()), (unasked, session), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_late_answer_belongs_to_the_question_of_its_own_session() {
+        let mut questions = asked();
+        questions.follow(A, 'a', LeaderEpoch(6));
+        questions.open(A, ticket(6));
+        questions.leave(B);
+        questions.follow(B, 'c', LeaderEpoch(5));
+        assert_eq!(questions.close(1, B), None, "that was another replica");
+        assert_eq!(questions.close(1, A), Some((&'a', ticket(5))));
+        assert_eq!(questions.close(1, A), None);
+        assert_eq!(questions.close(2, A), Some((&'a', ticket(6))));
+    }
+}
