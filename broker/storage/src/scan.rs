@@ -137,7 +137,7 @@ impl<'a, F: DirFile> Scan<'a, F> {
 
     /// The next batch as a whole, its CRC checked.
     pub(crate) fn next_batch(&mut self) -> io::Result<Step<BatchView<'_>>> {
-        let size = match self.size_here(BATCH_CHUNK)? {
+        let size = match self.size_here(HEADER_CHUNK)? {
             Step::Batch(size) => size,
             Step::Bad(reason) => return Ok(Step::Bad(reason)),
             Step::End => return Ok(Step::End),

@@ -3,9 +3,12 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
+use std::ops::Range;
 
 use kuorum_protocol::Offset;
 
+/// Bounds the memory of [`Survivors`], at a byte each.
+const STRETCHES_MOST: i64 = 1 << 20;
 /// What an entry takes, with its place in the table.
 const ENTRY_BYTES: usize = size_of::<(Hashed, Offset)>() + 1;
 
@@ -78,11 +81,64 @@ impl Keys {
     pub(super) fn last(&self, key: &[u8]) -> Option<Offset> {
         self.last.get(&self.hashed(key)).copied()
     }
+
+    /// Where the last records are within `noted`, every keyed record of which was noted.
+    pub(super) fn survivors(&self, noted: Range<Offset>) -> Survivors {
+        let offsets = noted.end.0 - noted.start.0;
+        let width = offsets / STRETCHES_MOST + 1;
+        let mut stretches = vec![false; (offsets / width + 1) as usize];
+        for offset in self.last.values().filter(|last| noted.contains(last)) {
+            stretches[((offset.0 - noted.start.0) / width) as usize] = true;
+        }
+        Survivors {
+            noted,
+            width,
+            stretches,
+        }
+    }
+}
+
+/// Which stretches of `width` offsets hold the last record of any key.
+#[derive(Debug)]
+pub(super) struct Survivors {
+    noted: Range<Offset>,
+    width: i64,
+    stretches: Vec<bool>,
+}
+
+impl Survivors {
+    /// Whether it is certain that no key has its last record from `first` to `last`.
+    pub(super) fn none_within(&self, first: Offset, last: Offset) -> bool {
+        let stretch = |offset: Offset| ((offset.0 - self.noted.start.0) / self.width) as usize;
+        let is_noted = self.noted.start <= first && first <= last && last < self.noted.end;
+        is_noted && !self.stretches[stretch(first)..=stretch(last)].contains(&true)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_noted_offsets_are_said_to_hold_no_survivor() {
+        let mut keys = Keys::new(0, 2);
+        keys.note(b"a", Offset(110));
+        keys.note(b"a", Offset(150));
+        for end in [200, 10 * STRETCHES_MOST] {
+            let survivors = keys.survivors(Offset(100)..Offset(end));
+            for (first, last, none) in [
+                (100, 130, true),
+                (99, 130, false),
+                (140, 150, false),
+                (150, 170, false),
+                (170, end - 1, true),
+                (170, end, false),
+            ] {
+                let said = survivors.none_within(Offset(first), Offset(last));
+                assert_eq!(said, none, "{first} to {last} of {end}");
+            }
+        }
+    }
 
     #[test]
     fn the_last_offset_of_each_key_counts_and_too_many_keys_are_refused() {

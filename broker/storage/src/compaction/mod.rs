@@ -19,12 +19,12 @@ use thiserror::Error;
 
 use crate::aborted_index::{IndexExtent, aborted_between};
 use crate::config::LogConfig;
-use crate::dir::Dir;
+use crate::dir::{Dir, DirFile};
 use crate::leader_epochs::LeaderEpochs;
 use crate::scan::{Scan, Step};
 use crate::segment::{INDEX, LOG, Segment, SegmentError, TIME_INDEX, file_name};
 use fates::Fates;
-use keys::Keys;
+use keys::{Keys, Survivors};
 pub use plan::Dirt;
 
 /// The ending of files that are being written.
@@ -81,6 +81,7 @@ pub struct Compaction<D: Dir> {
 pub struct Rewriting<D: Dir> {
     round: Compaction<D>,
     keys: Keys,
+    survivors: Survivors,
     /// Of what lies from here on nothing goes.
     until: Offset,
 }
@@ -162,6 +163,7 @@ impl<D: Dir> Compaction<D> {
             return Err(CompactionError::TooManyKeys(size));
         }
         Ok(Rewriting {
+            survivors: keys.survivors(self.cleaned..until),
             round: self,
             keys,
             until,
@@ -279,6 +281,17 @@ impl<D: Dir> Rewriting<D> {
         let mut scan = Scan::new(&*source.log, 0, source.size);
         let mut reached = source.base;
         loop {
+            // Most batches of a log with many updates go whole, and need not be read a second time.
+            if let Step::Batch(header) = scan.next_header()? {
+                let batch = header.view();
+                if self.is_overwritten(&batch) {
+                    reached = batch.next_offset();
+                    pace(batch.size() as u64)?;
+                    output.skip(&batch, self.epoch_of(&batch))?;
+                    continue;
+                }
+                scan.step_back(header.position);
+            }
             let batch = match scan.next_batch()? {
                 Step::End => return Ok(()),
                 Step::Bad(_) => return Err(CompactionError::Damaged(reached)),
@@ -286,8 +299,7 @@ impl<D: Dir> Rewriting<D> {
             };
             reached = batch.next_offset();
             pace(batch.size() as u64)?;
-            let epoch = self.round.epochs.epoch_of(&batch);
-            let epoch = epoch.unwrap_or(batch.leader_epoch());
+            let epoch = self.epoch_of(&batch);
             let stays = match batch.is_control() {
                 true => self.what_stays_of_marker(&batch)?,
                 false => self.what_stays(&batch)?,
@@ -305,6 +317,19 @@ impl<D: Dir> Rewriting<D> {
             }
             self.round.fates.stays(&batch);
         }
+    }
+
+    fn epoch_of(&self, batch: &BatchView<'_>) -> LeaderEpoch {
+        let epoch = self.round.epochs.epoch_of(batch);
+        epoch.unwrap_or(batch.leader_epoch())
+    }
+
+    /// Whether its header is enough to tell that nothing of a batch stays.
+    fn is_overwritten(&self, header: &BatchView<'_>) -> bool {
+        let (first, last) = (header.base_offset(), header.last_offset());
+        self.survivors.none_within(first, last)
+            && !header.is_control()
+            && !self.round.fates.is_last_of_its_producer(header)
     }
 
     /// A marker goes like a tombstone when nothing of its transaction is left.
@@ -381,10 +406,12 @@ impl<D: Dir> Output<D> {
         self.run.extend_from_slice(batch);
         let mut batch = BatchMut::parse(&mut self.run[begin..]).expect("a whole batch is copied");
         batch.set_leader_epoch(epoch);
-        match self.run.len() >= RUN_BYTES {
-            true => self.write_run(),
-            false => Ok(()),
+        if self.run.len() >= RUN_BYTES {
+            self.write_run()?;
+            // One sync of a whole segment would make the producers of this disk wait for it.
+            self.segment.log.sync_data()?;
         }
+        Ok(())
     }
 
     fn skip(&mut self, batch: &BatchView<'_>, epoch: LeaderEpoch) -> io::Result<()> {
