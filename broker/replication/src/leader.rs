@@ -365,6 +365,21 @@ impl Leader {
         self.stepped(now, proposal)
     }
 
+    /// Whether time alone changes nothing: nothing is proposed or to be confirmed, and every member
+    /// of the ISR has the whole log.
+    #[must_use]
+    pub fn is_at_rest(&self) -> bool {
+        let has_all = |(broker, progress): (&BrokerId, &FollowerProgress)| {
+            progress.log_end() == Some(self.ends.log_end)
+                || !self.isr().committed().contains(broker)
+        };
+        self.high_watermark == self.ends.log_end
+            && !self.isr().is_pending()
+            && !self.isr.recovering
+            && self.to_confirm <= self.isr.accepted
+            && self.followers.iter().all(has_all)
+    }
+
     /// Members of the ISR that have fallen out of sync.
     fn out_of_sync(&self, now: Monotonic) -> Replicas {
         self.isr

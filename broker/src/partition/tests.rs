@@ -280,6 +280,22 @@ pub(super) fn exchange(leader: &mut Replica, follower: &mut Replica) {
     follower.flush();
 }
 
+#[test]
+fn a_leader_is_at_rest_only_while_no_deadline_can_pass() {
+    let mut leader = Replica::new(1, terms(2));
+    leader.lead(5, 1, &[1, 2]);
+    assert!(!leader.it.is_at_rest(), "the follower may never come");
+    leader.fetch_as(2, 0).unwrap();
+    assert!(leader.it.is_at_rest());
+    leader.append(1).unwrap();
+    leader.flush();
+    assert!(!leader.it.is_at_rest(), "the follower may fall behind");
+    leader.fetch_as(2, 1).unwrap();
+    assert!(leader.it.is_at_rest());
+    leader.fetch_as(3, 1).unwrap();
+    assert!(!leader.it.is_at_rest(), "a proposal may go unanswered");
+}
+
 fn page_cache_leader() -> Replica {
     let terms = Terms {
         durability: Durability::PageCache,

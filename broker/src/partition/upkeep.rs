@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kuorum_protocol::{Now, Offset};
 use kuorum_replication::Durability;
-use kuorum_replication::leader::{LogEnds, Step};
+use kuorum_replication::leader::{Leader, LogEnds, Step};
 use kuorum_replication::mutation::{self, Mutation};
 use kuorum_storage::{
     Compacted, Compaction, Deletion, Dir, Dirt, FlushJob, LogError, RecoveryPoint, Rewriting,
@@ -152,6 +152,16 @@ impl<D: Dir, T> Partition<D, T> {
             self.log_failed(error, fx);
             false
         })
+    }
+
+    /// Whether [`Self::tick`] has nothing to do before something else happens to this replica.
+    #[must_use]
+    pub fn is_at_rest(&self) -> bool {
+        let awaits_flush = self.dirty_since.is_some() && self.log.config().flush_ms < i64::MAX;
+        self.waiters.is_empty()
+            && self.refusals.is_empty()
+            && !awaits_flush
+            && self.leader().is_none_or(Leader::is_at_rest)
     }
 
     /// Time has passed: ends produces whose deadline has come, looks for followers out of sync, sends proposals

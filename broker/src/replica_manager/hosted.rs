@@ -56,6 +56,8 @@ pub struct Hosted {
     pub(super) flushing: Mutex<()>,
     /// The partition is being deleted: what its files say no longer matters.
     pub(super) removed: AtomicBool,
+    /// [`Partition::is_at_rest`], to be read without the lock.
+    pub(super) at_rest: AtomicBool,
     /// Whether serving its replicas that are not in sync is throttled.
     pub(super) served_throttled: AtomicBool,
     /// Whether this replica is not in sync, and fetching it is throttled.
@@ -201,7 +203,7 @@ impl Hosted {
     ) -> R {
         let mut effects = Effects::default();
         // Somebody may hold the lock while he writes, and a write may have to wait for the disk.
-        let result = spare_a_worker(|| act(&mut self.state.lock(), &mut effects));
+        let result = spare_a_worker(|| self.step(&mut self.state.lock(), &mut effects, act));
         self.carry_out(effects);
         result
     }
@@ -212,9 +214,26 @@ impl Hosted {
         act: impl FnOnce(&mut Partition<AnyDir>, &mut Effects) -> R,
     ) -> Option<R> {
         let mut effects = Effects::default();
-        let result = act(&mut *self.state.try_lock_for(A_MOMENT)?, &mut effects);
+        let result = self.step(&mut *self.state.try_lock_for(A_MOMENT)?, &mut effects, act);
         self.carry_out(effects);
         Some(result)
+    }
+
+    fn step<R>(
+        &self,
+        partition: &mut Partition<AnyDir>,
+        effects: &mut Effects,
+        act: impl FnOnce(&mut Partition<AnyDir>, &mut Effects) -> R,
+    ) -> R {
+        let result = act(partition, effects);
+        self.at_rest
+            .store(partition.is_at_rest(), Ordering::Relaxed);
+        result
+    }
+
+    /// Whether the passing of time means nothing to it now.
+    pub fn is_at_rest(&self) -> bool {
+        self.at_rest.load(Ordering::Relaxed)
     }
 
     /// Hands the controllers' answer to the partition.

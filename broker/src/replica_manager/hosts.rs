@@ -72,6 +72,7 @@ impl Shell for Hosts {
             fetcher: Mutex::new(None),
             flush: OnceLock::new(),
             flushing: Mutex::new(()),
+            at_rest: AtomicBool::new(false),
             removed: AtomicBool::new(false),
             served_throttled: AtomicBool::new(false),
             fetched_throttled: AtomicBool::new(false),
