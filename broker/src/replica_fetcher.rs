@@ -126,6 +126,8 @@ struct Shared {
 struct Sight {
     /// The connection over which the last answer came.
     last: Option<Watch>,
+    /// When it came.
+    heard: Option<Instant>,
     /// Since when connections break, or are refused.
     lost: Option<Instant>,
 }
@@ -133,6 +135,7 @@ struct Sight {
 impl Sight {
     fn answered(&mut self, over: Option<&Connection>) {
         self.last = over.map(Connection::watch);
+        self.heard = Some(Instant::now());
         self.lost = None;
     }
 
@@ -236,6 +239,14 @@ impl Fetchers {
             Some((shared.leader, since))
         });
         lost.collect()
+    }
+
+    /// Whether the answers of `leader` arrive in time.
+    pub fn hears_from(&self, leader: BrokerId) -> bool {
+        let state = self.state.lock();
+        let shared = state.leaders.get(&leader);
+        let heard = shared.and_then(|shared| shared.sight.lock().heard);
+        heard.is_some_and(|at| at.elapsed() < self.limits.wait_max + ANSWER_PATIENCE)
     }
 
     /// The task of a leader, begun when it is first followed. There are never more than there are brokers.

@@ -78,6 +78,11 @@ impl ReplicaManager {
         self.hosts.tools.fetchers.just_lost()
     }
 
+    /// [`Fetchers::hears_from`].
+    pub fn hears_from(&self, leader: BrokerId) -> bool {
+        self.hosts.tools.fetchers.hears_from(leader)
+    }
+
     /// Holds nothing yet.
     pub fn new(log_dirs: LogDirs<AnyDir>, defaults: Defaults, tools: Tools) -> Arc<Self> {
         let (failures, failed) = mpsc::unbounded_channel();

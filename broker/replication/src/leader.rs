@@ -174,6 +174,21 @@ impl Leader {
         self.followers.iter().map(|(id, progress)| (*id, progress))
     }
 
+    /// Which of these followers a consumer at `offset` should read from (KIP-392): of those in the
+    /// ISR whose logs hold the offset, the one that has come furthest.
+    #[must_use]
+    pub fn read_replica(&self, among: &[BrokerId], offset: Offset) -> Option<BrokerId> {
+        let in_sync = among
+            .iter()
+            .filter(|it| self.isr().committed().contains(it));
+        let holders = in_sync.filter_map(|broker| {
+            let progress = self.followers.get(broker)?;
+            let (start, end) = (progress.log_start()?, progress.log_end()?);
+            (start..=end).contains(&offset).then_some((end, *broker))
+        });
+        holders.max().map(|(_, broker)| broker)
+    }
+
     /// How many replicas must have a record.
     #[must_use]
     pub fn min_isr(&self) -> usize {

@@ -76,6 +76,7 @@ fn read(
         current_leader_epoch: Some(epoch),
         last_fetched_epoch: None,
         log_start: None,
+        from_follower: false,
         reader: Reader::Consumer {
             isolation: Isolation::ReadUncommitted,
         },

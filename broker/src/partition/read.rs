@@ -1,6 +1,6 @@
 //! What a leader tells those who read: records, offsets, where epochs end. And DeleteRecords, which bounds them.
-//! Law: a consumer sees nothing beyond the high watermark, and nobody is told anything but by the leader, in the epoch
-//! that the caller knows.
+//! Law: a consumer sees nothing beyond the high watermark, and only in the epoch that it knows.
+//! A follower may hand out records; whatever else there is to say, only the leader says it.
 
 use bytes::Bytes;
 use kuorum_protocol::record::batches;
@@ -49,6 +49,8 @@ pub struct ReadSpec {
     /// Where the log of a replica that reads begins, if it says so.
     pub log_start: Option<Offset>,
     pub reader: Reader,
+    /// A follower may serve this consumer (KIP-392).
+    pub from_follower: bool,
 }
 
 /// What a read found.
@@ -66,6 +68,8 @@ pub struct ReadOutcome {
     pub aborted: Vec<EndedTransaction>,
     /// The reader is a replica in the ISR.
     pub is_in_sync: bool,
+    /// The consumer should read from this follower instead. `records` is empty then.
+    pub read_replica: Option<BrokerId>,
 }
 
 impl ReadOutcome {
@@ -138,8 +142,12 @@ impl<D: Dir, T> Partition<D, T> {
         now: Now,
         fx: &mut Effects<T>,
     ) -> Result<PlannedRead<D>, ReadError> {
-        let leader = self.check_leader(spec.current_leader_epoch)?;
-        let (leader_epoch, is_cut_off) = (leader.leader_epoch(), leader.is_cut_off());
+        let is_cut_off = match self.check_leader(spec.current_leader_epoch) {
+            Ok(leader) => leader.is_cut_off(),
+            Err(ReadError::NotLeader(_)) if self.serves_as_follower(&spec) => false,
+            Err(error) => return Err(error),
+        };
+        let leader_epoch = self.known.leader_epoch;
         let planned = |outcome, plan| PlannedRead {
             outcome,
             plan,
@@ -212,12 +220,13 @@ impl<D: Dir, T> Partition<D, T> {
         read: Unconfirmed,
         fx: &mut Effects<T>,
     ) -> Result<Option<ReadOutcome>, ReadError> {
-        let (Some(plan), leader) = (&planned.plan, self.check_leader(None)?) else {
+        let is_same_epoch = self.known.leader_epoch == planned.leader_epoch;
+        if !(is_same_epoch && matches!(self.role, Role::Follower(_))) {
+            self.check_leader(None)?;
+        }
+        let Some(plan) = planned.plan.as_ref().filter(|_| is_same_epoch) else {
             return Ok(None);
         };
-        if leader.leader_epoch() != planned.leader_epoch {
-            return Ok(None);
-        }
         match self.log.finish_read(plan, read) {
             Ok(found) => Ok(found.map(|found| ReadOutcome {
                 records: found.batches,
@@ -369,6 +378,21 @@ impl<D: Dir, T> Partition<D, T> {
         self.leader().ok_or(ReadError::NotLeader(hint))
     }
 
+    /// Whether this follower is in sync, agrees with this epoch's leader, and holds the consumer's
+    /// position. It may lag, so it never calls a position out of range or diverged.
+    fn serves_as_follower(&self, spec: &ReadSpec) -> bool {
+        let Role::Follower(follower) = &self.role else {
+            return false;
+        };
+        let log_end = self.log.end_offset();
+        spec.from_follower
+            && self.known.isr.contains(&self.identity.me)
+            && self.agreed_in == Some(follower.leader_epoch())
+            && !follower.is_truncating()
+            && (self.log.start_offset()..=log_end).contains(&spec.from)
+            && matches!(self.diverging(spec, log_end), Ok(None))
+    }
+
     /// Whether the caller's history parts from this one before `from` (KIP-595).
     fn diverging(
         &self,
@@ -442,6 +466,7 @@ impl<D: Dir, T> Partition<D, T> {
             log_start: self.log.start_offset(),
             diverging,
             aborted: Vec::new(),
+            read_replica: None,
             is_in_sync: match reader {
                 Reader::Replica { broker, .. } => self.known.isr.contains(&broker),
                 Reader::Consumer { .. } => false,

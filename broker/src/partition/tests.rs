@@ -166,6 +166,7 @@ pub(super) fn consume(from: i64) -> ReadSpec {
         current_leader_epoch: None,
         last_fetched_epoch: None,
         log_start: None,
+        from_follower: false,
         reader: Reader::Consumer {
             isolation: Isolation::ReadUncommitted,
         },
@@ -294,6 +295,43 @@ fn a_leader_is_at_rest_only_while_no_deadline_can_pass() {
     assert!(leader.it.is_at_rest());
     leader.fetch_as(3, 1).unwrap();
     assert!(!leader.it.is_at_rest(), "a proposal may go unanswered");
+}
+
+#[test]
+fn a_follower_serves_committed_records_while_it_is_in_sync_and_agrees_with_the_leader() {
+    let (mut leader, mut follower) = (Replica::new(1, terms(2)), Replica::new(2, terms(2)));
+    let nearby = |from| ReadSpec {
+        from_follower: true,
+        ..consume(from)
+    };
+    let ask_the_leader = Some(ErrorCode::NotLeaderOrFollower);
+    leader.lead(5, 1, &[1, 2]);
+    follower.follow(1, 5, 1);
+    assert_eq!(follower.code(nearby(0)), ask_the_leader, "not compared yet");
+    leader.append(3).unwrap();
+    leader.flush();
+    exchange(&mut leader, &mut follower);
+    assert!(follower.read(nearby(0)).unwrap().records.is_empty());
+    exchange(&mut leader, &mut follower);
+    assert!(!follower.read(nearby(0)).unwrap().records.is_empty());
+    for (among, offset, chosen) in [(2, 3, Some(2)), (2, 4, None), (3, 0, None)] {
+        let led = leader.it.leader().unwrap();
+        let found = led.read_replica(&[BrokerId(among)], Offset(offset));
+        assert_eq!(found, chosen.map(BrokerId), "{among} at {offset}");
+    }
+
+    assert_eq!(follower.code(consume(0)), ask_the_leader, "not near");
+    assert_eq!(follower.code(nearby(4)), ask_the_leader, "beyond its end");
+    let diverged = ReadSpec {
+        last_fetched_epoch: Some(LeaderEpoch(4)),
+        ..nearby(2)
+    };
+    assert_eq!(follower.code(diverged), ask_the_leader);
+    let shrunk = assignment(Some(1), 5, 2, &[1, 3]);
+    follower.step(|it, now, fx| it.apply(&shrunk, now, fx));
+    assert_eq!(follower.code(nearby(0)), ask_the_leader, "out of sync");
+    follower.follow(3, 6, 3);
+    assert_eq!(follower.code(nearby(0)), ask_the_leader, "a new epoch");
 }
 
 fn page_cache_leader() -> Replica {

@@ -361,7 +361,9 @@ impl World {
                     current_leader_epoch: *known,
                     last_fetched_epoch: epochs.last().map(|(epoch, _)| *epoch),
                 };
-                (leader, message)
+                // Every third time it tries some replica, as one with a `client.rack` would.
+                let nearby = anyone.filter(|_| attempt.is_multiple_of(3));
+                (nearby.map_or(leader, |(broker, _)| broker), message)
             }
             Client::Wanderer { attempt, asked, .. } => {
                 let Some((broker, epoch)) = anyone else {

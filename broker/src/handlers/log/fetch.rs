@@ -31,7 +31,7 @@ const READ_COMMITTED: i8 = 1;
 
 /// Reads what there is, waiting for `min_bytes` up to `max_wait_ms`.
 pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> FetchResponse {
-    let asker = Asker::read(&request);
+    let asker = Asker::read(cx, &request);
     cx.metrics.fetch_requests.inc();
     if asker.is_replica() && !cx.is_internal() {
         return refused(&request, ErrorCode::ClusterAuthorizationFailed);
@@ -84,13 +84,15 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> FetchRe
 }
 
 /// Who fetches.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Asker {
     reader: Reader,
+    /// The brokers in a consumer's rack, if followers serve consumers.
+    nearby: Vec<BrokerId>,
 }
 
 impl Asker {
-    fn read(request: &FetchRequest) -> Self {
+    fn read(cx: &Context, request: &FetchRequest) -> Self {
         // Version 15 moved the replica's id into a struct of its own (KIP-903).
         let state = &request.replica_state;
         let (id, epoch) = match state.replica_id {
@@ -101,7 +103,14 @@ impl Asker {
             READ_COMMITTED => Isolation::ReadCommitted,
             _ => Isolation::ReadUncommitted,
         };
+        let mut nearby = Vec::new();
+        if cx.config.follower_reads && id < 0 && !request.rack_id.is_empty() {
+            let (image, rack) = (cx.metadata.image(), Some(&request.rack_id));
+            let in_rack = image.brokers().filter(|it| it.rack.as_ref() == rack);
+            nearby.extend(in_rack.map(|it| it.id).filter(|id| image.is_active(*id)));
+        }
         Self {
+            nearby,
             reader: match id {
                 0.. => Reader::Replica {
                     broker: BrokerId(id),

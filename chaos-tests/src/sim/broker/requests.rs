@@ -86,6 +86,7 @@ impl World {
                     current_leader_epoch: Some(current_leader_epoch),
                     last_fetched_epoch,
                     log_start: None,
+                    from_follower: false,
                     reader: Reader::Replica {
                         broker: follower,
                         broker_epoch,
@@ -202,6 +203,7 @@ impl World {
                     current_leader_epoch: Some(current_leader_epoch),
                     last_fetched_epoch,
                     log_start: None,
+                    from_follower: true,
                     reader: Reader::Consumer {
                         isolation: Isolation::ReadUncommitted,
                     },

@@ -89,6 +89,7 @@ const ZSTD_LEVEL: Kind = Kind::Level {
 const CLEANUP: Kind = ListOf(&["compact", "delete"]);
 const TIMESTAMP: Kind = Choice(&["CreateTime", "LogAppendTime"]);
 const DURABILITY: Kind = Choice(&["flushed", "page.cache"]);
+const SELECTOR: Kind = Choice(&["org.apache.kafka.common.replica.RackAwareReplicaSelector"]);
 const RATIO: Kind = Kind::Double { min: 0.0, max: 1.0 };
 const UP: Kind = Kind::Double {
     min: 0.0,
@@ -254,6 +255,7 @@ pub static KEYS: &[ConfigKey] = &[
     key("http.listener", Broker, Text, Required, "host:port of /livez, /readyz and /metrics (ours)."),
     key("broker.rack", Broker, Text, Null, "The rack this broker stands in: replicas are spread over racks."),
     key("auto.create.topics.enable", Broker, Boolean, Is("true"), "Whether asking for a topic that does not exist creates it."),
+    key("replica.selector.class", Broker, SELECTOR, Null, "With the rack-aware selector, a consumer that sets client.rack reads from an in-sync replica in its rack. Set it on all brokers."),
     key("replica.lag.time.max.ms", Broker, long(1), Is("30000"), "A follower that has not caught up for so long leaves the in-sync set."),
     key("replica.fetch.min.bytes", Broker, int(0), Is("1"), "How little a follower's fetch waits for."),
     key("replica.fetch.max.bytes", Broker, int(0), Is("1048576"), "How much a follower asks for per partition; one batch comes even if larger."),

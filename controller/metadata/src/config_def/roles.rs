@@ -254,6 +254,8 @@ pub struct BrokerConfig {
     pub http_listener: ListenAddress,
     pub log_dirs: Vec<PathBuf>,
     pub rack: Option<String>,
+    /// `replica.selector.class` is set: consumers may read from followers.
+    pub follower_reads: bool,
     pub log_format: LogFormat,
     pub session_timeout: Duration,
     pub heartbeat_interval: Duration,
@@ -344,6 +346,7 @@ impl BrokerConfig {
             advertised_listeners: advertised(&values, &listeners)?,
             http_listener: values.address("http.listener")?,
             log_dirs,
+            follower_reads: values.optional("replica.selector.class").is_some(),
             rack: values.optional("broker.rack").map(str::to_owned),
             log_format: values.log_format(),
             session_timeout,

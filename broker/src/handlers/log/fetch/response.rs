@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kuorum_metadata::image::MetadataImage;
+use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::fetch::{
     AbortedTransaction, EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse,
@@ -132,6 +133,7 @@ fn found(index: i32, outcome: ReadOutcome, asker: &Asker) -> PartitionData {
             };
             outcome.aborted.iter().map(told).collect()
         }),
+        preferred_read_replica: outcome.read_replica.unwrap_or(BrokerId::NONE).0,
         records: Some(outcome.records),
         ..PartitionData::default()
     }

@@ -164,7 +164,11 @@ impl<'a> Reading<'a> {
 
     /// Whether this asker has to hear of `read` at once.
     pub(super) fn is_urgent(&self, read: &Read, wanted: &Wanted) -> bool {
-        read.is_urgent() || (self.asker.is_replica() && read.has_deleted_more(wanted))
+        // The follower's own consumers wait for its high watermark.
+        let is_awaited = self.cx.config.follower_reads
+            && matches!(read, Read::Found(it) if it.high_watermark.0 > wanted.high_watermark);
+        read.is_urgent()
+            || (self.asker.is_replica() && (is_awaited || read.has_deleted_more(wanted)))
     }
 
     /// Waits for a change, or until that time. `None` if a newer fetch has superseded this one.
@@ -255,7 +259,15 @@ fn read_one(
     };
     let wait = limit.and_then(|limit| limit.admit(now.monotonic).err());
     let room = if wait.is_some() { 0 } else { room };
+    let is_near = asker.nearby.contains(&cx.membership.id);
+    // A follower that is cut off would keep its consumers waiting for ever.
+    let hears_leader = || {
+        let partition = image.partition(hosted.topic_id, hosted.index);
+        let leader = partition.and_then(|partition| partition.leader);
+        leader.is_some_and(|leader| cx.replicas.hears_from(leader))
+    };
     let spec = ReadSpec {
+        from_follower: is_near && hears_leader(),
         from: Offset(wanted.fetch_offset),
         max_bytes: usize::try_from(wanted.max_bytes).unwrap_or(0).min(room),
         at_least_one: is_first && wait.is_none(),
@@ -266,10 +278,19 @@ fn read_one(
     };
     let mut tries = 0;
     loop {
-        let planned = cx
-            .replicas
-            .with(&hosted, |partition, fx| partition.plan_read(spec, now, fx))
-            .map_err(Trouble::Partition)?;
+        let planned = hosted.with(|partition, fx| {
+            let mut planned = partition.plan_read(spec, now, fx)?;
+            if !is_near
+                && planned.outcome.diverging.is_none()
+                && let Some(leader) = partition.leader()
+                && let Some(nearer) = leader.read_replica(&asker.nearby, spec.from)
+            {
+                planned.outcome.read_replica = Some(nearer);
+                planned.plan = None;
+            }
+            Ok(planned)
+        });
+        let planned = planned.map_err(Trouble::Partition)?;
         let Some(plan) = &planned.plan else {
             return Ok(Looked::Now(planned.outcome, wait));
         };
@@ -329,7 +350,7 @@ impl Read {
     /// It must be said at once.
     fn is_urgent(&self) -> bool {
         match self {
-            Self::Found(outcome) => outcome.diverging.is_some(),
+            Self::Found(outcome) => outcome.diverging.is_some() || outcome.read_replica.is_some(),
             Self::Failed(_) => true,
         }
     }
@@ -374,7 +395,7 @@ impl Read {
                     log_start_offset: outcome.log_start.0,
                     last_stable_offset: outcome.last_stable_offset.0,
                 },
-                must_tell: !outcome.records.is_empty() || outcome.diverging.is_some(),
+                must_tell: !outcome.records.is_empty() || self.is_urgent(),
                 has_records: !outcome.records.is_empty(),
             },
             Self::Failed(_) => Finding {
