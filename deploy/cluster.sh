@@ -109,7 +109,7 @@ render() { # role id [file]
         for word in $(cat "$CLUSTER_DIR/set"); do
             key=${word%%=*}
             grep -vE "^${key//./\\.}=" "$file.tmp" >"$file.tmp2" || true
-            printf '%s\n' "$word" >>"$file.tmp2"
+            printf '%s\n' "${word//@NODE_ID@/$n}" >>"$file.tmp2"
             mv "$file.tmp2" "$file.tmp"
         done
     fi
