@@ -57,17 +57,24 @@ pub fn processor_time(pids: &[u32]) -> Result<f64> {
     Ok(ticks as f64 / TICKS)
 }
 
+/// The memory of a process: all that is resident (`VmRSS`), or without files (`RssAnon`).
+///
+/// # Errors
+/// When it is gone.
+pub fn resident_bytes(pid: u32, field: &str) -> Result<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let line = status.lines().find(|line| line.starts_with(field));
+    let kib = line.and_then(|line| line.split_whitespace().nth(1));
+    Ok(kib.context("Linux reports it")?.parse::<u64>()? * 1_024)
+}
+
 /// All six processes of a local cluster.
 ///
 /// # Errors
 /// When one does not run.
 pub fn pids(cluster: &LocalCluster) -> Result<Vec<u32>> {
-    let homes = (1..=3).flat_map(|id| cluster.homes(Process::Node(id)));
-    let pids = homes.map(|home| {
-        let pid = std::fs::read_to_string(home.join("pid"))?;
-        Ok(pid.trim().parse()?)
-    });
-    pids.collect()
+    let all = (1..=3).flat_map(|id| [Process::Broker(id), Process::Controller(id)]);
+    all.map(|process| cluster.pid(process)).collect()
 }
 
 /// Another cluster of three brokers to measure beside this one, on three ports from the first on. It is started by a program that understands `up DIRECTORY PORT`, `pids DIRECTORY`,

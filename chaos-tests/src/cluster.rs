@@ -332,6 +332,15 @@ impl LocalCluster {
         &self.directory
     }
 
+    /// The process id of a broker or a controller.
+    ///
+    /// # Errors
+    /// When it does not run.
+    pub fn pid(&self, process: Process) -> Result<u32> {
+        let pid = std::fs::read_to_string(self.homes(process)[0].join("pid"))?;
+        Ok(pid.trim().parse()?)
+    }
+
     /// What a process keeps: its configuration, its log, its data. A node has two such folders.
     #[must_use]
     pub fn homes(&self, process: Process) -> Vec<PathBuf> {

@@ -13,6 +13,7 @@ use kuorum_client::{
 use tokio::sync::mpsc;
 
 use crate::admin::Admin;
+use crate::bench::resident_bytes;
 use crate::cluster::{LocalCluster, Process};
 
 /// So many partitions a topic has at most here: what one page of the admin API tells.
@@ -191,14 +192,7 @@ impl ManyReplicas {
 
 /// How many files a process has open, and how many MiB of memory it takes.
 fn usage(cluster: &LocalCluster, process: Process) -> Result<(usize, u64)> {
-    let home = &cluster.homes(process)[0];
-    let pid = std::fs::read_to_string(home.join("pid"))?;
-    let pid = pid.trim();
+    let pid = cluster.pid(process)?;
     let files = std::fs::read_dir(format!("/proc/{pid}/fd"))?.count();
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let memory = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next())
-        .context("the kernel does not say how much memory it takes")?;
-    Ok((files, memory.parse::<u64>()? >> 10))
+    Ok((files, resident_bytes(pid, "VmRSS")? >> 20))
 }

@@ -11,8 +11,8 @@ use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use kuorum_admin_api::CreateTopic;
 use kuorum_chaos_tests::admin::Admin;
-use kuorum_chaos_tests::bench::Table;
-use kuorum_chaos_tests::cluster::Place;
+use kuorum_chaos_tests::bench::{Table, resident_bytes};
+use kuorum_chaos_tests::cluster::{Place, Process};
 use kuorum_client::{Producer, ProducerConfig, ProducerRecord};
 use rustix::fs::{Advice, fadvise};
 use serde_json::json;
@@ -69,12 +69,15 @@ async fn main() -> Result<ExitCode> {
     admin.create_topic(BESIDE, 1, &[]).await?;
     write_updates(&bootstrap, &arguments).await?;
 
+    // The disk is to be done with the updates before anything is measured.
+    rustix::fs::sync();
     let quiet = latencies(&bootstrap, async |for_now| Ok(for_now > QUIET)).await?;
     let leader = admin.partition(UPDATES, 0).await?.leader;
     let leader = leader.context("the log is led")?;
     let home = cluster.directory().join(format!("broker-{leader}"));
+    let pid = cluster.pid(Process::Broker(leader))?;
     let before = log_bytes(&home)?;
-    let held = memory(&home)?;
+    let held = resident_bytes(pid, "RssAnon")?;
     let mut most = held;
     let began = Instant::now();
     let compact = json!({ "set": { "cleanup.policy": "compact" } });
@@ -82,7 +85,7 @@ async fn main() -> Result<ExitCode> {
         .patch(&format!("/topics/{UPDATES}/configs"), &compact)
         .await?;
     let compacted = async |_| {
-        most = most.max(memory(&home)?);
+        most = most.max(resident_bytes(pid, "RssAnon")?);
         let partition = admin.partition(UPDATES, 0).await?;
         // It takes a moment until anything is known to be dirty.
         Ok(partition.dirty_bytes == Some(0) && log_bytes(&home)? < before)
@@ -198,18 +201,4 @@ fn log_bytes(home: &Path) -> Result<u64> {
         }
     }
     Ok(bytes)
-}
-
-/// What a broker has taken of the machine's memory, files not counted.
-fn memory(home: &Path) -> Result<u64> {
-    let pid = std::fs::read_to_string(home.join("pid"))?;
-    let status = std::fs::read_to_string(format!("/proc/{}/status", pid.trim()))?;
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("RssAnon:"));
-    let kib = line
-        .context("Linux says it")?
-        .trim()
-        .trim_end_matches(" kB");
-    Ok(kib.parse::<u64>()? * 1_024)
 }

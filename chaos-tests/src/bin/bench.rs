@@ -251,7 +251,7 @@ async fn restart(cluster: &LocalCluster, admin: &Admin, topic: &str) -> Result<(
         })
         .await?;
     let held = logs(&cluster.broker_data(1), "")?;
-    let never_flushed = logs(&cluster.broker_data(1), CACHED)?;
+    let cached = logs(&cluster.broker_data(1), CACHED)?;
     let start = Instant::now();
     cluster.start(broker)?;
     admin.wait_until_whole(topic, limit).await?;
@@ -266,10 +266,10 @@ async fn restart(cluster: &LocalCluster, admin: &Admin, topic: &str) -> Result<(
         "a broker after SIGKILL, from its start to in sync",
         &seconds(elapsed),
         &format!(
-            "has read {:.0} of {:.0} MB, {:.0} of them never flushed",
+            "has read {:.0} of {:.0} MB, {:.0} of them page.cache",
             read as f64 / 1e6,
             held as f64 / 1e6,
-            never_flushed as f64 / 1e6
+            cached as f64 / 1e6
         ),
     );
     Ok(())

@@ -1,0 +1,136 @@
+//! What many partitions cost: creating them, restarting with them, and writing beside them.
+//! It ends with an error if a limit is missed.
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use clap::Parser;
+use kuorum_admin_api::BrokerState;
+use kuorum_chaos_tests::admin::Admin;
+use kuorum_chaos_tests::bench::{Table, processor_time, resident_bytes};
+use kuorum_chaos_tests::brokers::Brokers;
+use kuorum_chaos_tests::cluster::{LocalCluster, Place, Process};
+use kuorum_client::{Producer, ProducerConfig, ProducerRecord};
+
+/// Partitions of each idle topic.
+const THOUSAND: i32 = 1_000;
+const BUSY: &str = "busy";
+const PATIENCE: Duration = Duration::from_secs(120);
+/// Long enough for a checkpoint, and for followers to name all partitions again.
+const A_WHILE: Duration = Duration::from_secs(10);
+
+/// Measures a cluster that grows to 10,000 partitions of three replicas.
+#[derive(Debug, Parser)]
+struct Arguments {
+    #[command(flatten)]
+    place: Place,
+}
+
+#[tokio::main]
+async fn main() -> Result<ExitCode> {
+    let place = Arguments::parse().place;
+    let cluster = place.cluster(".cluster-partitions", 30_092)?.for_test();
+    cluster.clean()?;
+    cluster.up(&place.set)?;
+    let (admin, bootstrap) = (Admin::new(cluster.admin()?)?, cluster.bootstrap()?);
+    let brokers = Brokers::new(&bootstrap);
+    let producer = Producer::new(ProducerConfig::new(&bootstrap)?.with("linger.ms", "0")?)?;
+    let topics: Vec<_> = (0..10).map(|number| format!("idle-{number}")).collect();
+    let mut table = Table::default();
+
+    brokers.create(BUSY, 1).await?;
+    let alone = latencies(&producer).await?;
+
+    let mut creations = Vec::new();
+    for topic in &topics[..3] {
+        let began = Instant::now();
+        brokers.create(topic, THOUSAND).await?;
+        creations.push(began.elapsed().as_secs_f64());
+        write_to_each(&producer, topic).await?;
+    }
+    creations.sort_by(f64::total_cmp);
+    let what = "1,000 partitions created and led, median of three";
+    at_most(&mut table, what, creations[1], 1.0, "s");
+
+    tokio::time::sleep(A_WHILE).await;
+    let [ready, in_sync] = restart(&cluster, &admin, &topics[..3]).await?;
+    let what = "a killed broker with 3,000 partitions, from its start until ready";
+    at_most(&mut table, what, ready, 2.0, "s");
+    table.row("… until in every ISR", &format!("{in_sync:.2} s"), "", true);
+
+    for topic in &topics[3..] {
+        brokers.create(topic, THOUSAND).await?;
+        write_to_each(&producer, topic).await?;
+    }
+    tokio::time::sleep(2 * A_WHILE).await;
+    let pids = [1, 2, 3].map(|id| cluster.pid(Process::Broker(id)));
+    let pids = pids.into_iter().collect::<Result<Vec<_>>>()?;
+    let before = processor_time(&pids)?;
+    tokio::time::sleep(A_WHILE).await;
+    let busy = (processor_time(&pids)? - before) / A_WHILE.as_secs_f64() / 3.0;
+    let what = "10,000 idle partitions: processor time of a broker";
+    at_most(&mut table, what, busy * 100.0, 3.0, "% of a core");
+    let among = latencies(&producer).await?;
+    let what = format!("… a flushed write, median ({:.2} ms alone)", alone[0]);
+    at_most(&mut table, &what, among[0], 1.5 * alone[0], "ms");
+    let what = format!("… 99 % ({:.2} ms alone)", alone[1]);
+    table.row(&what, &format!("{:.2} ms", among[1]), "", true);
+    let memory = pids.iter().map(|pid| resident_bytes(*pid, "VmRSS"));
+    let memory = memory.collect::<Result<Vec<_>>>()?.into_iter().max();
+    let memory = memory.context("there are brokers")? as f64 / 1e6;
+    at_most(&mut table, "… memory of a broker", memory, 150.0, "MB");
+    Ok(table.verdict("bench-partitions"))
+}
+
+fn at_most(table: &mut Table, what: &str, value: f64, limit: f64, unit: &str) {
+    let (found, wanted) = (format!("{value:.2} {unit}"), format!("at most {limit:.2}"));
+    table.row(what, &found, &wanted, value <= limit);
+}
+
+async fn write_to_each(producer: &Producer, topic: &str) -> Result<()> {
+    let mut deliveries = Vec::new();
+    for partition in 0..THOUSAND {
+        let record = ProducerRecord::new(topic, vec![b'x'; 100]).with_partition(partition);
+        deliveries.push(producer.send(record).await?);
+    }
+    for delivery in deliveries {
+        delivery.await?;
+    }
+    Ok(())
+}
+
+/// The median and the 99th percentile of one write after the other, in milliseconds.
+async fn latencies(producer: &Producer) -> Result<[f64; 2]> {
+    let (began, mut times) = (Instant::now(), Vec::new());
+    while began.elapsed() < A_WHILE {
+        let sent = Instant::now();
+        let record = ProducerRecord::new(BUSY, vec![b'x'; 100]);
+        producer.send(record).await?.await?;
+        times.push(sent.elapsed());
+    }
+    times.sort_unstable();
+    Ok([50, 99].map(|percent| times[times.len() * percent / 100].as_secs_f64() * 1e3))
+}
+
+/// Kills a broker and starts it again: the seconds until it is ready, and until it is in sync.
+async fn restart(cluster: &LocalCluster, admin: &Admin, topics: &[String]) -> Result<[f64; 2]> {
+    cluster.kill(Process::Broker(1))?;
+    let is_out = async || {
+        let partitions = admin.partitions(&topics[0]).await?;
+        Ok(partitions.iter().all(|it| !it.isr.contains(&1)))
+    };
+    admin.wait_until(PATIENCE, "it is missed", is_out).await?;
+    let began = Instant::now();
+    cluster.start(Process::Broker(1))?;
+    let is_ready = async || {
+        let brokers = admin.brokers().await?;
+        Ok(brokers.iter().all(|it| it.state == BrokerState::Active))
+    };
+    admin.wait_until(PATIENCE, "it is ready", is_ready).await?;
+    let ready = began.elapsed();
+    for topic in topics {
+        admin.wait_until_whole(topic, PATIENCE).await?;
+    }
+    Ok([ready, began.elapsed()].map(|time| time.as_secs_f64()))
+}
