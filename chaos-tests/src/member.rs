@@ -99,6 +99,8 @@ pub struct Member {
     shared_out: usize,
     /// The broker that last took it for a member while it had partitions, and when.
     heard: Option<(i32, f64)>,
+    /// Its last heartbeat got no answer, so a rebalance may go on that it does not know of.
+    missed_heartbeat: bool,
     /// What has happened to it, for the history.
     pub happened: Vec<Membership>,
 }
@@ -123,6 +125,7 @@ impl Member {
             next_commit: Monotonic::default(),
             shared_out: 0,
             heard: None,
+            missed_heartbeat: false,
             happened: vec![joins],
         }
     }
@@ -273,6 +276,9 @@ impl Member {
             }
             Told::Outcome(outcome) => outcome,
         };
+        if let Ask::Heartbeat(_) = asked {
+            self.missed_heartbeat = matches!(outcome, Err(ErrorCode::NetworkException));
+        }
         match (asked, outcome) {
             (Ask::Join(_), Ok(Answer::JoinAs(member_id))) => self.member_id = member_id,
             (Ask::Join(_), Ok(Answer::Joined(joined))) => {
@@ -293,7 +299,10 @@ impl Member {
             }
             (Ask::Heartbeat(_), Ok(_)) => self.heard = Some((broker, sent)),
             (Ask::Commit(_, offsets), Ok(_)) => {
-                self.heard = Some((broker, sent));
+                // Commits do not keep a member that fails to join within the rebalance timeout.
+                if !self.missed_heartbeat {
+                    self.heard = Some((broker, sent));
+                }
                 for (partition, offset) in offsets {
                     self.committed.insert(*partition, *offset);
                     self.happened.push(Membership::Committed {
