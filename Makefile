@@ -116,13 +116,20 @@ bench: build ## criterion for the hot paths, then end to end, each beside this m
 bench-failover: build ## how long writes stop when a leader dies or freezes, for our producer, librdkafka and Java: KILLS=50 PAUSES=5 STOCK_KILLS=50 STOCK_PAUSES=1; picture in .bench/failover.html
 	$(BIN_DIR)/bench-failover
 
+.PHONY: first-cluster first-cluster-smoke
+first-cluster: ## the commands of docs/first-cluster.md, from a clone and with cargo install
+	CARGO_TARGET_DIR="$(TARGET_DIR)" deploy/first-cluster.sh
+
+first-cluster-smoke: ## the same in seconds, with the programs in BIN_DIR; after `make build`
+	deploy/first-cluster.sh "$(BIN_DIR)"
+
 fuzz: ## every decoder against hostile bytes: SECONDS=n for each target
 	broker/protocol/fuzz/run.sh $(SECONDS)
 
 # --- the code ---------------------------------------------------------------------------------------------------------
 
-.PHONY: verify fmt-check clippy layers doc fix
-verify: fmt-check layers clippy doc test ## the quick part of what CI runs (.ci/run is all of it); never edits a file
+.PHONY: verify fmt-check clippy layers links doc fix
+verify: fmt-check layers links clippy doc test ## the quick part of what CI runs (.ci/run is all of it); never edits a file
 
 fmt-check:
 	cargo fmt --all --check
@@ -133,6 +140,9 @@ clippy:
 
 layers: ## which crate may know which (docs/ARCHITECTURE.md)
 	deploy/layers.sh
+
+links: ## relative links and anchors in all Markdown files
+	deploy/links.sh
 
 doc:
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps -q $(STORES)

@@ -1,0 +1,167 @@
+#!/usr/bin/env bash
+# Runs the commands of docs/first-cluster.md from a file:// clone of HEAD, and checks what the page
+# promises. The page itself is read from the working tree. It needs no privileges.
+#
+#   deploy/first-cluster.sh      builds with the page's `cargo install`, in CARGO_TARGET_DIR if set
+#   deploy/first-cluster.sh DIR  takes the three programs from DIR instead
+#
+# Machine n is a temporary directory and the address 127.0.0.1n; PORT_BASE moves the ports. The
+# functions below stand in for sudo, useradd and systemctl, so users and permissions are not tested.
+set -euo pipefail
+
+die() { echo "first-cluster: $*" >&2; exit 1; }
+
+checkout=$(cd "$(dirname "$0")/.." && pwd)
+built=${1:+$(realpath -m "$1")}
+base=${PORT_BASE:-9092}
+REPO=file://$checkout
+[[ $base =~ ^[1-9][0-9]{0,4}$ ]] && ((base <= 65495)) || die "PORT_BASE must be 1 to 65495"
+for program in kuorum{,-broker,-controller}; do
+    [[ -z $built || -x $built/$program ]] || die "$built/$program is missing: run 'make build'"
+done
+if [[ -z $built && -n ${CARGO_TARGET_DIR:-} ]]; then
+    CARGO_TARGET_DIR=$(realpath -m "$CARGO_TARGET_DIR")
+    # Otherwise cargo would later mistake the clone's build for a build of the edited files.
+    git -C "$checkout" diff --quiet HEAD -- '*.rs' '*.toml' Cargo.lock ||
+        die "commit your changes to the code first, or unset CARGO_TARGET_DIR"
+fi
+
+# The page's commands must not reach a cluster that is already there.
+for address in 127.0.0.1{1,2,3}:{$base,$((base + 10)),$((base + 20)),$((base + 30)),$((base + 40))}
+do
+    perl -MIO::Socket::INET -e \
+        'exit !IO::Socket::INET->new(LocalAddr => shift, Listen => 1, ReuseAddr => 1)' "$address" ||
+        die "cannot listen on $address: choose another PORT_BASE"
+done
+
+work=$(mktemp -d)
+exec 3>&2
+finish() {
+    local status=$? units
+    units=$(jobs -p)
+    [[ -z $units ]] || kill $units 2>/dev/null || true
+    wait
+    if ((status == 0)); then
+        rm -rf "$work"
+    else
+        tail -n 30 "$work/output" >&3
+        echo "first-cluster: failed; commands and logs are in $work" >&3
+    fi
+}
+trap finish EXIT
+trap 'exit 1' INT TERM
+
+# --- one machine ---------------------------------------------------------------------------------
+
+# Moves the paths, addresses and ports in a text to the current machine.
+localise() {
+    perl -pe '
+        BEGIN { ($root, $n, $base) = splice @ARGV }
+        s/^N=1$/N=$n/;
+        s/^HOST=10\.0\.0\.1$/HOST=10.0.0.$n/;
+        s/\b127\.0\.0\.1\b/127.0.0.1$n/g;
+        s/\b10\.0\.0\.(\d)\b/127.0.0.1$1/g;
+        s/:(9[01]\d2)\b/":" . ($1 - 9092 + $base)/ge;
+        s{(^|[\s=>"\x27])~?/(?=[\w.])}{$1$root/}g;
+    ' "$root" "$machine" "$base"
+}
+
+sudo() {
+    [[ $1 != -u ]] || shift 2
+    "$@"
+}
+
+useradd() {
+    while [[ $1 != --home-dir ]]; do shift; done
+    mkdir "$2"
+}
+
+# Only machine 1 builds. The others copy its programs, as the page allows.
+cargo() {
+    local file program
+    if [[ -z $built && $machine == 1 ]]; then
+        # With the checkout's modification times, cargo reuses what it has built for the checkout.
+        git ls-files -z | while IFS= read -rd '' file; do
+            if cmp -s "$checkout/$file" "$file"; then touch -r "$checkout/$file" "$file"; fi
+        done
+        CARGO_INSTALL_ROOT=$root/.cargo command cargo "$@" 2>&3
+    else
+        [[ $# == 4 && "$1 $2 $3" == 'install --locked --path' ]] || die "unexpected: cargo $*"
+        program=$(sed -n '/^\[\[bin\]\]/{n;s/name = "\(.*\)"/\1/p}' "$4/Cargo.toml")
+        ln -s "${built:-$work/1/.cargo/bin}/$program" "$root/.cargo/bin/$program"
+    fi
+}
+
+setting() { sed -n "s/^$2=//p" "$root/etc/systemd/system/$1.service"; } # unit key
+
+# Runs a unit by its ExecStart, Restart and RestartSec.
+supervise() {
+    local start
+    trap 'kill -KILL $(jobs -p) 2>/dev/null || true; wait; exit' TERM
+    read -ra start < <(setting "$1" ExecStart | localise)
+    while true; do
+        "${start[@]}" &
+        echo $! >"$root/$1.pid"
+        if wait $! || [[ $(setting "$1" Restart) != on-failure ]]; then return; fi
+        sleep "$(setting "$1" RestartSec)"
+    done
+}
+
+systemctl() {
+    local unit
+    case "$1 ${2:-}" in
+        'daemon-reload ') ;;
+        'enable --now') for unit in "${@:3}"; do supervise "$unit" &>"$root/$unit.log" & done ;;
+        'kill --signal=KILL') kill -KILL "$(<"$root/$3.pid")" ;;
+        *) die "unexpected: systemctl $*" ;;
+    esac
+}
+
+kuorum() { timeout 60 "$root/usr/local/bin/kuorum" "$@"; }
+
+# --- the page ------------------------------------------------------------------------------------
+
+page=$checkout/docs/first-cluster.md
+
+# Runs the code blocks that have this label, in this shell, as a reader would paste them.
+run() {
+    sed -n '/^```sh '"$1"'$/,/^```$/{/^```/!p}' "$page" | localise >"$root/$1.sh"
+    source "$root/$1.sh" &>"$work/output"
+}
+
+await() {
+    local deadline=$((SECONDS + 60))
+    until "$@" &>"$work/output"; do
+        ((SECONDS < deadline)) || die "not true after 60 s: $*"
+        sleep 0.2
+    done
+}
+
+healthy() { kuorum status && [[ $(kuorum brokers list | grep -cw active) == 3 ]]; }
+
+failed_over() {
+    kuorum events --topic payments -o json | grep -E "\"previous_leader\": ?$machine\b"
+}
+
+printed() { # times pattern
+    [[ $(grep -cE "$2" "$work/output") == "$1" ]] || die "expected $1 line(s) that match: $2"
+}
+
+if grep '^```.' "$page" | grep -vE '^```sh (every|one)-machine$' >"$work/output"; then
+    die "label each code block 'sh every-machine' or 'sh one-machine'"
+fi
+
+for machine in 1 2 3; do
+    root=$work/$machine
+    mkdir -p "$root"/{.cargo/bin,usr/local/bin,etc/systemd/system,var/lib}
+    cd "$root"
+    run every-machine
+done
+await healthy
+
+run one-machine
+printed 2 '"amount":50000'
+printed 1 '"amount":700'
+await failed_over
+await healthy
+echo "first-cluster: three nodes started, a leader was killed, no record was lost ($SECONDS s)"
