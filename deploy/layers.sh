@@ -5,18 +5,19 @@ cd "$(dirname "$0")/.."
 
 # crate: the workspace crates it may depend on
 allowed="
-kuorum-mutations:
+kuorum-mutation-macros:
+kuorum-mutations: kuorum-mutation-macros
 kuorum-protocol:
 kuorum-transport: kuorum-protocol
 kuorum-storage: kuorum-protocol kuorum-mutations
 kuorum-coordinator: kuorum-protocol kuorum-mutations
 kuorum-metadata: kuorum-protocol kuorum-mutations
 kuorum-admin-api:
-kuorum-replication: kuorum-protocol kuorum-metadata
+kuorum-replication: kuorum-protocol kuorum-metadata kuorum-mutations
 kuorum-client: kuorum-protocol kuorum-transport
 kuorum-cli: kuorum-client kuorum-admin-api kuorum-protocol
-kuorum-controller: kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-admin-api
-kuorum-broker: kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication
+kuorum-controller: kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-admin-api kuorum-mutations
+kuorum-broker: kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-mutations
 kuorum-chaos-tests: *
 kuorum-shell-tests: *
 "
@@ -41,5 +42,8 @@ for crate in $pure; do
         grep -qx "$dep" <<<"$tree" && complain "$crate is pure and must not reach $dep"
     done
 done
+if grep -rnE --include='*.rs' --exclude-dir=target 'mutations?::(\{.*)?\boff\b|\boff\(Mutation' broker client controller >&2; then
+    complain "a test switch in product code: use the attribute 'without' (chaos-tests/mutations)"
+fi
 [ $failed -eq 0 ] && echo "layers: every arrow is allowed"
 exit $failed

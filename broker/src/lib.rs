@@ -2,6 +2,10 @@
 //! controllers; everything a partition decides is in `partition`; the rest of this crate carries it out.
 //! Law: handlers are thin and typed; no lock crosses an await; every task has an owner.
 
+#[cfg(feature = "mutations")]
+#[macro_use(without)]
+extern crate kuorum_mutations;
+
 pub mod authorizer;
 pub mod config;
 pub mod context;

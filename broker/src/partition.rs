@@ -21,7 +21,6 @@ use kuorum_protocol::{
     BrokerId, LeaderEpoch, Monotonic, Now, Offset, PartitionEpoch, PartitionIndex, TopicId,
 };
 use kuorum_replication::follower::LogView;
-use kuorum_replication::mutation::{self, Mutation};
 use kuorum_replication::{Assignment, Follower, IsrReply, Leader, Terms, Waiters};
 use kuorum_storage::salvage::Aside;
 use kuorum_storage::{Dir, EpochEntry, Log, LogConfig, StorageFailure};
@@ -239,9 +238,22 @@ impl<D: Dir, T> Partition<D, T> {
                 }
                 _ => self.become_leader(assignment, now, fx),
             },
-            Some(_) | None
-                if mutation::off(Mutation::DeposedLeaderStays)
-                    && matches!(self.role, Role::Leader(_)) => {}
+            _ => self.follow_or_go_offline(assignment, same_epoch, now, fx),
+        }
+    }
+
+    /// Another replica leads, or none.
+    #[cfg_attr(feature = "mutations", without(
+        DeposedLeaderStays if matches!(self.role, Role::Leader(_)) => {}
+    ))]
+    fn follow_or_go_offline(
+        &mut self,
+        assignment: &Assignment,
+        same_epoch: bool,
+        now: Now,
+        fx: &mut Effects<T>,
+    ) {
+        match assignment.leader {
             Some(leader) if assignment.replicas.contains(&self.identity.me) => {
                 if same_epoch && matches!(self.role, Role::Follower(_)) {
                     self.known = assignment.clone();
@@ -262,9 +274,14 @@ impl<D: Dir, T> Partition<D, T> {
             self.role = Role::Leaderless;
             return;
         }
-        if mutation::off(Mutation::LatestBeforeEpochStart) {
-            self.high_watermark = self.log.start_offset();
-        }
+        self.begin_epoch(assignment, now, fx);
+    }
+
+    /// Leads from the log end on, with the high watermark that this replica knew before.
+    #[cfg_attr(feature = "mutations", without(
+        LatestBeforeEpochStart => before self.high_watermark = self.log.start_offset()
+    ))]
+    fn begin_epoch(&mut self, assignment: &Assignment, now: Now, fx: &mut Effects<T>) {
         self.log
             .assign_epoch(assignment.leader_epoch, self.log.end_offset());
         let leader = Leader::new(
@@ -338,6 +355,9 @@ impl<D: Dir, T> Partition<D, T> {
     /// a leader's since the partition's last unclean election, nobody can say any more how much of it the others have: all
     /// of it is set aside. Returns whether the log may be deleted: not if it should have been set aside and is not.
     #[must_use]
+    #[cfg_attr(feature = "mutations", without(
+        DeletedWithoutSalvage => !matches!(self.role, Role::Failed(_))
+    ))]
     pub fn leave_for_good(
         &mut self,
         last_unclean_epoch: Option<LeaderEpoch>,
@@ -347,7 +367,7 @@ impl<D: Dir, T> Partition<D, T> {
         if matches!(self.role, Role::Failed(_)) {
             return false;
         }
-        if self.agreed_in >= last_unclean_epoch || mutation::off(Mutation::DeletedWithoutSalvage) {
+        if self.agreed_in >= last_unclean_epoch {
             return true;
         }
         self.known.last_unclean_epoch = last_unclean_epoch;
@@ -379,23 +399,28 @@ impl<D: Dir, T> Partition<D, T> {
         self.leaders_high_watermark = None;
         self.verifications.forget_all();
         fx.role_changed = true;
-        if !mutation::off(Mutation::AckOutlivesEpoch) {
-            let hint = self.leader_hint();
-            for token in self.waiters.drain() {
-                fx.completed
-                    .push((token, Err(ProduceError::NotLeader(hint))));
-            }
-        }
+        self.turn_waiters_away(fx);
         for token in self.refusals.drain() {
             fx.completed
                 .push((token, Err(ProduceError::NotLeader(self.leader_hint()))));
         }
     }
 
+    /// A produce is acknowledged in the epoch that appended it, or not at all.
+    #[cfg_attr(feature = "mutations", without(AckOutlivesEpoch => {}))]
+    fn turn_waiters_away(&mut self, fx: &mut Effects<T>) {
+        let hint = self.leader_hint();
+        for token in self.waiters.drain() {
+            fx.completed
+                .push((token, Err(ProduceError::NotLeader(hint))));
+        }
+    }
+
+    #[cfg_attr(feature = "mutations", without(RestartedLeaderResumes => true))]
     fn led_by_this_process(&self, epoch: LeaderEpoch) -> bool {
         self.log
             .leader_epochs()
             .latest()
-            .is_none_or(|latest| latest < epoch || mutation::off(Mutation::RestartedLeaderResumes))
+            .is_none_or(|latest| latest < epoch)
     }
 }

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use kuorum_metadata::{LogStates, MetadataImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId};
-use kuorum_replication::{Mutation, mutation};
 use kuorum_storage::{AnyDir, Dir, Flusher, LogDirs, StorageFailure};
 use kuorum_transport::Clock;
 use parking_lot::Mutex;
@@ -280,13 +279,14 @@ impl ReplicaManager {
         }
     }
 
+    #[cfg_attr(feature = "mutations", without(DiskFailureGoesUntold => {}))]
     fn take_offline(
         &self,
         directory: DirectoryId,
         failure: &StorageFailure,
         offline: &mut BTreeSet<DirectoryId>,
     ) {
-        if mutation::off(Mutation::DiskFailureGoesUntold) || !offline.insert(directory) {
+        if !offline.insert(directory) {
             return;
         }
         // First the controllers: one of the partitions may still wait for the disk.
@@ -315,10 +315,8 @@ impl ReplicaManager {
     }
 
     /// Looks whether the disks still answer.
+    #[cfg_attr(feature = "mutations", without(DiskFailureGoesUntold => {}))]
     fn look_for_silence(self: &Arc<Self>, watches: &mut HashMap<DirectoryId, DiskWatch>) {
-        if mutation::off(Mutation::DiskFailureGoesUntold) {
-            return;
-        }
         let roots = self.log_dirs().roots();
         let roots: Vec<_> = roots
             .map(|(directory, dir)| (directory, dir.clone()))

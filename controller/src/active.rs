@@ -16,7 +16,6 @@ use kuorum_metadata::control::{
     self, Command, CommandReply, Decision, Heartbeats, Random, Refusal,
 };
 use kuorum_metadata::image::{SalvageReplayImage, SalvageReplayedImage};
-use kuorum_metadata::mutation::{self, Mutation};
 use kuorum_metadata::record::SalvageHistory;
 use kuorum_metadata::rpc::{
     AllocateProducerIdsReply, AllocateProducerIdsRequest, AlterPartitionReply,
@@ -476,14 +475,14 @@ impl Active {
     }
 
     /// What time it is, for sessions and for decisions.
-    fn now(&self) -> Now {
-        let now = self.inner.clock.now();
-        if mutation::off(Mutation::SessionsByWallClock) {
-            let since_1970 = Duration::from_millis(now.wall.0.unsigned_abs());
-            let monotonic = Monotonic(since_1970);
-            return Now { monotonic, ..now };
+    #[cfg_attr(feature = "mutations", without(
+        SessionsByWallClock => {
+            let now = self.inner.clock.now();
+            Now { monotonic: Monotonic(Duration::from_millis(now.wall.0.unsigned_abs())), ..now }
         }
-        now
+    ))]
+    fn now(&self) -> Now {
+        self.inner.clock.now()
     }
 
     /// Decides what time asks for: expired sessions, and leaders that have become possible.

@@ -3,6 +3,10 @@
 //! Law: pure. Time, names and what was committed are handed in; records to write and answers are
 //! handed out. What must survive a failover changes only when its record is committed.
 
+#[cfg(feature = "mutations")]
+#[macro_use(without)]
+extern crate kuorum_mutations;
+
 pub mod group;
 pub mod machine;
 pub mod overview;

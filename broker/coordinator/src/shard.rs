@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kuorum_mutations::{self as mutation, Mutation};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Monotonic, Now, ProducerId};
 
@@ -109,6 +108,7 @@ impl<T> Shard<T> {
     }
 
     /// A committed record while the group lives: its members know more than the record.
+    #[cfg_attr(feature = "mutations", without(StagedOffsetsCount => let producer = None))]
     fn apply(&mut self, entry: Entry, producer: Option<ProducerId>, now: Now) {
         let id = entry.group().to_owned();
         match entry {
@@ -120,9 +120,7 @@ impl<T> Shard<T> {
             } => {
                 let offsets = &mut self.group(&id, now).offsets;
                 match (value, producer) {
-                    (Some(value), Some(producer))
-                        if !mutation::off(Mutation::StagedOffsetsCount) =>
-                    {
+                    (Some(value), Some(producer)) => {
                         offsets.stage(producer, topic, partition, value);
                         self.staging.entry(producer).or_default().insert(id.clone());
                     }
@@ -161,7 +159,7 @@ impl<T> Shard<T> {
     fn awake(&mut self, now: Now) -> Now {
         let last = self.last_seen.unwrap_or(now.monotonic);
         let gap = now.monotonic.since(last);
-        if gap > STOOD_STILL && !mutation::off(Mutation::PausesEndSessions) {
+        if Self::is_pause(gap) {
             self.stood_still += gap;
         }
         self.last_seen = Some(now.monotonic.max(last));
@@ -169,6 +167,12 @@ impl<T> Shard<T> {
             monotonic: now.monotonic - self.stood_still,
             wall: now.wall,
         }
+    }
+
+    /// Whether so long a gap between two steps means that this process stood still.
+    #[cfg_attr(feature = "mutations", without(PausesEndSessions => false))]
+    fn is_pause(gap: Duration) -> bool {
+        gap > STOOD_STILL
     }
 
     /// Lets a group act, then takes care of what it asked for.

@@ -10,7 +10,6 @@ use std::time::Duration;
 use kuorum_protocol::{BrokerId, LeaderEpoch, Monotonic, Offset};
 
 use crate::assignment::Durability;
-use crate::mutation::{self, Mutation};
 
 /// What the follower must know of its own log to decide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,23 +120,23 @@ impl Follower {
     /// life fits.
     #[must_use]
     pub fn new(leader: BrokerId, leader_epoch: LeaderEpoch, generation: u64) -> Self {
-        // The rule about divergence in a fetch shows only where nothing was compared before.
-        let by_fetching_alone = mutation::off(Mutation::NoTruncation)
-            || mutation::off(Mutation::NoTruncatingPhase)
-            || mutation::off(Mutation::DivergenceIsProgress);
-        let phase = if by_fetching_alone {
-            Phase::Fetching
-        } else {
-            Phase::Truncating
-        };
         Self {
             leader,
             leader_epoch,
             last_unclean_epoch: None,
-            phase,
+            phase: Self::first_phase(),
             generation: generation + 1,
             not_before: Monotonic::default(),
         }
+    }
+
+    /// In a new leader epoch histories are compared before anything is fetched.
+    #[cfg_attr(feature = "mutations", without(
+        // The rule about divergence in a fetch shows only where nothing was compared before.
+        NoTruncation | NoTruncatingPhase | DivergenceIsProgress => Phase::Fetching
+    ))]
+    fn first_phase() -> Phase {
+        Phase::Truncating
     }
 
     /// The partition's last unclean election: a log without an epoch as new has not been compared with a leader's since.
@@ -202,21 +201,10 @@ impl Follower {
             },
             // Nothing written under any epoch: there is no history that could differ.
             (Phase::Truncating, None) | (Phase::Fetching, _) => {
-                if durability == Durability::Flushed
-                    && log.flushed_end < log.log_end
-                    && !mutation::off(Mutation::FollowerReportsUnflushed)
-                {
+                if Self::awaits_flush(log, durability) {
                     return FollowerStep::Nothing;
                 }
-                let last_fetched_epoch = match self.phase {
-                    Phase::Fetching
-                        if !mutation::off(Mutation::NoTruncation)
-                            && !mutation::off(Mutation::StaleAnswersAppended) =>
-                    {
-                        log.latest_epoch
-                    }
-                    _ => None,
-                };
+                let last_fetched_epoch = self.last_fetched_epoch(log);
                 FollowerStep::Fetch {
                     leader: self.leader,
                     offset: log.log_end,
@@ -229,12 +217,26 @@ impl Follower {
         }
     }
 
+    #[cfg_attr(feature = "mutations", without(FollowerReportsUnflushed => false))]
+    fn awaits_flush(log: &LogView, durability: Durability) -> bool {
+        durability == Durability::Flushed && log.flushed_end < log.log_end
+    }
+
+    /// The epoch by which the leader sees in a fetch that the logs diverge (KIP-595).
+    #[cfg_attr(feature = "mutations", without(NoTruncation | StaleAnswersAppended => None))]
+    fn last_fetched_epoch(&self, log: &LogView) -> Option<LeaderEpoch> {
+        match self.phase {
+            Phase::Fetching => log.latest_epoch,
+            Phase::Truncating => None,
+        }
+    }
+
     /// Whether an answer is one to the question that stands.
     #[must_use]
+    #[cfg_attr(feature = "mutations", without(
+        StaleAnswersAppended => ticket.offset == Offset::UNKNOWN || ticket.offset == log.log_end
+    ))]
     pub fn is_current(&self, ticket: &Ticket, log: &LogView) -> bool {
-        if mutation::off(Mutation::StaleAnswersAppended) {
-            return ticket.offset == Offset::UNKNOWN || ticket.offset == log.log_end;
-        }
         ticket.leader_epoch == self.leader_epoch
             && ticket.generation == self.generation
             && (ticket.offset == Offset::UNKNOWN || ticket.offset == log.log_end)
@@ -254,10 +256,19 @@ impl Follower {
             return Cut::None; // a second copy of an answer already acted upon
         }
         self.generation += 1;
-        if mutation::off(Mutation::TruncateToHighWatermark) {
-            self.phase = Phase::Fetching;
-            return Cut::To(log.high_watermark);
-        }
+        self.cut_by_epochs(answer, log, own_end_of)
+    }
+
+    /// The epochs say where the logs diverge; the high watermark does not (KIP-101).
+    #[cfg_attr(feature = "mutations", without(
+        TruncateToHighWatermark => { self.phase = Phase::Fetching; Cut::To(log.high_watermark) }
+    ))]
+    fn cut_by_epochs(
+        &mut self,
+        answer: Option<(LeaderEpoch, Offset)>,
+        log: &LogView,
+        own_end_of: impl Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
+    ) -> Cut {
         let Some((epoch, leader_end)) = answer else {
             // A log from before there were epochs: only what is below the high watermark is sure to be shared.
             self.phase = Phase::Fetching;
@@ -310,9 +321,7 @@ impl Follower {
             // This log is the longer one, or nobody knows: compare histories again.
             FetchFailure::OutOfRange { .. } => {
                 self.generation += 1;
-                if !mutation::off(Mutation::NoTruncation) {
-                    self.phase = Phase::Truncating;
-                }
+                self.compare_again();
                 self.not_before = now + BACKOFF;
                 Cut::None
             }
@@ -327,19 +336,27 @@ impl Follower {
         }
     }
 
+    #[cfg_attr(feature = "mutations", without(NoTruncation => {}))]
+    fn compare_again(&mut self) {
+        self.phase = Phase::Truncating;
+    }
+
     /// Cuts where the histories part. After an unclean election that may lie at this log's start or before it: the leader
     /// need not have deleted what was deleted here. Then nothing that is left of this log is known to be shared, and it
     /// begins anew: not there, since what the leader has before that is not here, but at the very beginning, so that the
     /// leader says where its log begins. (Nobody who may be waited for or elected does so: only the leader outlives an
     /// unclean election in the ISR.)
     fn cut_to(&self, end: Offset, log: &LogView) -> Cut {
-        let was_compared = log.latest_epoch >= self.last_unclean_epoch;
-        let nothing_shared = end < log.log_start
-            || end == log.log_start && log.log_start > Offset::ZERO && !was_compared;
-        if nothing_shared && !mutation::off(Mutation::CutStopsAtLogStart) {
+        if self.shares_nothing(end, log) {
             return Cut::Restart(Offset::ZERO);
         }
         Cut::To(end.min(log.log_end).max(log.log_start))
+    }
+
+    #[cfg_attr(feature = "mutations", without(CutStopsAtLogStart => false))]
+    fn shares_nothing(&self, end: Offset, log: &LogView) -> bool {
+        let was_compared = log.latest_epoch >= self.last_unclean_epoch;
+        end < log.log_start || end == log.log_start && log.log_start > Offset::ZERO && !was_compared
     }
 
     fn ticket(&self, offset: Offset, epoch: Option<LeaderEpoch>) -> Ticket {

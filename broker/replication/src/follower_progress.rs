@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use kuorum_protocol::{BrokerEpoch, Monotonic, Offset};
 
-use crate::mutation::{self, Mutation};
-
 /// One follower's place in the leader's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FollowerProgress {
@@ -86,16 +84,8 @@ impl FollowerProgress {
         if broker_epoch != self.broker_epoch && broker_epoch > self.broker_epoch {
             self.restart(broker_epoch);
         }
-        let caught_up = if from >= leader_end {
-            Some(now)
-        } else {
-            match self.last_fetch {
-                Some(last) if from >= last.leader_end => Some(last.at),
-                _ => None,
-            }
-        };
-        let nothing_new = self.log_end == Some(from) && mutation::off(Mutation::IdleFollowersLeave);
-        self.last_caught_up = self.last_caught_up.max(caught_up.filter(|_| !nothing_new));
+        let caught_up = self.caught_up_at(now, from, leader_end);
+        self.last_caught_up = self.last_caught_up.max(caught_up);
         self.log_end = Some(from);
         self.last_fetch = Some(LastFetch {
             at: now,
@@ -103,12 +93,25 @@ impl FollowerProgress {
         });
     }
 
-    /// Another process serves this replica now: what the one before it had is hearsay.
-    pub(crate) fn restart(&mut self, broker_epoch: BrokerEpoch) {
-        if mutation::off(Mutation::JoinIgnoresBrokerEpoch) {
-            self.broker_epoch = broker_epoch;
-            return;
+    /// The latest time at which the leader had no more than this fetch reports, if one is known.
+    #[cfg_attr(feature = "mutations", without(
+        IdleFollowersLeave if self.log_end == Some(from) => None
+    ))]
+    fn caught_up_at(&self, now: Monotonic, from: Offset, leader_end: Offset) -> Option<Monotonic> {
+        if from >= leader_end {
+            return Some(now);
         }
+        match self.last_fetch {
+            Some(last) if from >= last.leader_end => Some(last.at),
+            _ => None,
+        }
+    }
+
+    /// Another process serves this replica now: what the one before it had is hearsay.
+    #[cfg_attr(feature = "mutations", without(
+        JoinIgnoresBrokerEpoch => self.broker_epoch = broker_epoch
+    ))]
+    pub(crate) fn restart(&mut self, broker_epoch: BrokerEpoch) {
         let first_heard = self.broker_epoch == BrokerEpoch::UNKNOWN;
         *self = Self {
             broker_epoch,
@@ -122,9 +125,14 @@ impl FollowerProgress {
     /// In sync: its log ends where the leader's does, or it had everything at most `lag` ago.
     #[must_use]
     pub fn is_caught_up(&self, now: Monotonic, leader_end: Offset, lag: Duration) -> bool {
-        let at_the_end =
-            self.log_end == Some(leader_end) && !mutation::off(Mutation::IdleFollowersLeave);
-        at_the_end || self.last_caught_up.is_some_and(|at| now.since(at) <= lag)
+        self.has_everything(leader_end)
+            || self.last_caught_up.is_some_and(|at| now.since(at) <= lag)
+    }
+
+    /// However long ago it fetched: an idle partition keeps its ISR (KAFKA-7152).
+    #[cfg_attr(feature = "mutations", without(IdleFollowersLeave => false))]
+    fn has_everything(&self, leader_end: Offset) -> bool {
+        self.log_end == Some(leader_end)
     }
 }
 

@@ -9,7 +9,6 @@ use kuorum_metadata::rpc::AlterPartitionResult;
 use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Monotonic, PartitionEpoch};
 
 use crate::assignment::Assignment;
-use crate::mutation::{self, Mutation};
 
 /// A set of brokers.
 pub type Replicas = BTreeSet<BrokerId>;
@@ -44,23 +43,22 @@ impl Isr {
 
     /// Everyone who may be in the ISR as the controllers see it: the only set that may hold back the high watermark.
     #[must_use]
+    #[cfg_attr(feature = "mutations", without(
+        HighWatermarkIgnoresMaximalIsr => match self {
+            Self::Shrinking { isr, leaving } => isr.difference(leaving).copied().collect(),
+            _ => self.committed().clone(),
+        }
+    ))]
     pub fn maximal(&self) -> Replicas {
         match self {
-            Self::Committed { isr } | Self::Recovering { isr } | Self::Confirming { isr } => {
-                isr.clone()
-            }
+            Self::Committed { isr }
+            | Self::Recovering { isr }
+            | Self::Confirming { isr }
+            | Self::Shrinking { isr, .. } => isr.clone(),
             Self::Expanding { isr, joining } => {
                 let mut all = isr.clone();
-                if !mutation::off(Mutation::HighWatermarkIgnoresMaximalIsr) {
-                    all.insert(*joining);
-                }
+                all.insert(*joining);
                 all
-            }
-            Self::Shrinking { isr, leaving } => {
-                if mutation::off(Mutation::HighWatermarkIgnoresMaximalIsr) {
-                    return isr.difference(leaving).copied().collect();
-                }
-                isr.clone()
             }
         }
     }
@@ -199,6 +197,14 @@ struct Request {
     is_unheard: bool,
 }
 
+impl Request {
+    /// An unanswered proposal is sent again, or the ISR would stay pending (KAFKA-14144).
+    #[cfg_attr(feature = "mutations", without(UnansweredIsForgotten => {}))]
+    fn retry_at(&mut self, at: Monotonic) {
+        self.awaiting = Awaiting::Retry(at);
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaiting {
     Reply,
@@ -270,10 +276,11 @@ impl IsrState {
 
     /// The metadata image shows the partition so. Older news is ignored; newer news settles whatever was pending.
     /// Returns whether anything changed.
+    #[cfg_attr(feature = "mutations", without(
+        MetadataSettlesNothing if self.isr.is_pending() => false
+    ))]
     pub(crate) fn on_metadata(&mut self, assignment: &Assignment) -> bool {
-        if assignment.partition_epoch <= self.partition_epoch
-            || (self.isr.is_pending() && mutation::off(Mutation::MetadataSettlesNothing))
-        {
+        if assignment.partition_epoch <= self.partition_epoch {
             return false;
         }
         self.recovering = assignment.recovering;
@@ -331,9 +338,7 @@ impl IsrState {
             }
             IsrReply::Unanswered => {
                 request.is_unheard = true;
-                if !mutation::off(Mutation::UnansweredIsForgotten) {
-                    request.awaiting = Awaiting::Retry(now + backoff);
-                }
+                request.retry_at(now + backoff);
                 false
             }
         }

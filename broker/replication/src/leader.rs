@@ -14,7 +14,6 @@ use crate::acks::{self, Acks, Completion};
 use crate::assignment::{Assignment, Durability, Standing, Terms};
 use crate::follower_progress::FollowerProgress;
 use crate::isr::{Isr, IsrProposal, IsrReply, IsrState, Replicas};
-use crate::mutation::{self, Mutation};
 
 /// How long a leader that was confirmed does not ask again: other proposals must get their turn.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(100);
@@ -147,8 +146,9 @@ impl Leader {
 
     /// Whether the high watermark is the true one: not before it has reached the start of this epoch.
     #[must_use]
+    #[cfg_attr(feature = "mutations", without(LatestBeforeEpochStart => true))]
     pub fn knows_high_watermark(&self) -> bool {
-        self.high_watermark >= self.epoch_start || mutation::off(Mutation::LatestBeforeEpochStart)
+        self.high_watermark >= self.epoch_start
     }
 
     /// Whether others may have gone on without this leader: it hears neither from them nor from the controllers.
@@ -191,10 +191,8 @@ impl Leader {
 
     /// How many replicas must have a record.
     #[must_use]
+    #[cfg_attr(feature = "mutations", without(HighWatermarkIgnoresMinIsr => 1))]
     pub fn min_isr(&self) -> usize {
-        if mutation::off(Mutation::HighWatermarkIgnoresMinIsr) {
-            return 1;
-        }
         self.terms.effective_min_isr(self.replication_factor)
     }
 
@@ -261,11 +259,7 @@ impl Leader {
             from <= self.ends.log_end,
             "a follower cannot have more than its leader"
         );
-        if let Some(standing) = self.standing.get(&broker)
-            && broker_epoch != BrokerEpoch::UNKNOWN
-            && broker_epoch < standing.broker_epoch
-            && !mutation::off(Mutation::JoinIgnoresBrokerEpoch)
-        {
+        if self.is_replaced(broker, broker_epoch) {
             return Err(FetchRefused::StaleBrokerEpoch);
         }
         let progress = self
@@ -277,6 +271,14 @@ impl Leader {
             .propose_recovered(now)
             .or_else(|| self.propose_to_expand(broker, now));
         Ok(self.stepped(now, proposal))
+    }
+
+    /// Whether a later incarnation of this broker is registered.
+    #[cfg_attr(feature = "mutations", without(JoinIgnoresBrokerEpoch => false))]
+    fn is_replaced(&self, broker: BrokerId, broker_epoch: BrokerEpoch) -> bool {
+        self.standing.get(&broker).is_some_and(|standing| {
+            broker_epoch != BrokerEpoch::UNKNOWN && broker_epoch < standing.broker_epoch
+        })
     }
 
     /// A follower whose fetch was taken as progress has said where its log begins. Returns whether that has changed.
@@ -322,10 +324,7 @@ impl Leader {
                 progress.restart(standing.broker_epoch);
             }
         }
-        if mutation::off(Mutation::ShrinkForgetsHighWatermark) {
-            return Step::default();
-        }
-        self.stepped(now, None)
+        self.recount(now, None)
     }
 
     /// The controllers have answered proposal `number`, or the answer is lost.
@@ -337,10 +336,10 @@ impl Leader {
             now,
             self.terms.isr_retry_backoff,
         );
-        if !changed || mutation::off(Mutation::ShrinkForgetsHighWatermark) {
+        if !changed {
             return Step::default();
         }
-        self.stepped(now, None)
+        self.recount(now, None)
     }
 
     /// What is about to be said rests on being the leader now: to be said when [`Self::confirmed`] reaches the number returned.
@@ -371,13 +370,7 @@ impl Leader {
             }
         }
         let proposal = proposal.or_else(|| self.propose_to_confirm(now));
-        if mutation::off(Mutation::ShrinkForgetsHighWatermark) {
-            return Step {
-                high_watermark_advanced: false,
-                proposal,
-            };
-        }
-        self.stepped(now, proposal)
+        self.recount(now, proposal)
     }
 
     /// Whether time alone changes nothing: nothing is proposed or to be confirmed, and every member
@@ -415,8 +408,9 @@ impl Leader {
         progress.is_caught_up(now, self.ends.log_end, self.terms.replica_lag_time_max)
     }
 
+    #[cfg_attr(feature = "mutations", without(NeverShrinks => None))]
     fn propose_to_shrink(&mut self, now: Monotonic) -> Option<IsrProposal> {
-        if !self.isr.may_propose(now) || mutation::off(Mutation::NeverShrinks) {
+        if !self.isr.may_propose(now) {
             return None;
         }
         let leaving = self.out_of_sync(now);
@@ -460,28 +454,32 @@ impl Leader {
         let Some(progress) = self.followers.get(&broker) else {
             return false;
         };
-        let far_enough = progress.log_end().is_some_and(|end| {
-            end >= self.high_watermark
-                && (end >= self.epoch_start || mutation::off(Mutation::JoinBeforeEpochStart))
-        });
         !self.isr.isr.committed().contains(&broker)
-            && far_enough
+            && progress
+                .log_end()
+                .is_some_and(|end| self.is_far_enough(end))
             && self.is_eligible(broker, progress)
+    }
+
+    #[cfg_attr(feature = "mutations", without(JoinBeforeEpochStart => end >= self.high_watermark))]
+    fn is_far_enough(&self, end: Offset) -> bool {
+        end >= self.high_watermark && end >= self.epoch_start
     }
 
     /// Whether the controllers would take it: registered, not fenced, not leaving, and the very incarnation that
     /// fetched.
     fn is_eligible(&self, broker: BrokerId, progress: &FollowerProgress) -> bool {
         self.standing.get(&broker).is_some_and(|standing| {
-            (standing.may_join
-                || mutation::off(Mutation::LeavingIsProposed)
-                || mutation::off(Mutation::LeavingMayJoin))
-                && (progress.broker_epoch() == standing.broker_epoch
-                    || progress.broker_epoch() == BrokerEpoch::UNKNOWN
-                    || mutation::off(Mutation::JoinIgnoresBrokerEpoch))
+            is_in_service(standing) && is_same_incarnation(standing, progress)
         })
     }
 
+    /// Names each follower by the incarnation that fetched, not by the registered one (KIP-903).
+    #[cfg_attr(feature = "mutations", without(
+        JoinIgnoresBrokerEpoch => self.isr.propose(pending, self.leader_epoch, |broker| {
+            self.standing.get(&broker).map_or(BrokerEpoch::UNKNOWN, |it| it.broker_epoch)
+        })
+    ))]
     fn propose(&mut self, pending: Isr) -> IsrProposal {
         let me = self.me;
         let own = self
@@ -489,15 +487,9 @@ impl Leader {
             .get(&me)
             .map_or(BrokerEpoch::UNKNOWN, |standing| standing.broker_epoch);
         let followers = &self.followers;
-        let standing = &self.standing;
         self.isr.propose(pending, self.leader_epoch, |broker| {
             if broker == me {
                 return own;
-            }
-            if mutation::off(Mutation::JoinIgnoresBrokerEpoch) {
-                return standing
-                    .get(&broker)
-                    .map_or(BrokerEpoch::UNKNOWN, |standing| standing.broker_epoch);
             }
             followers
                 .get(&broker)
@@ -506,12 +498,11 @@ impl Leader {
     }
 
     /// Where the leader's own log ends, as far as it counts.
+    #[cfg_attr(feature = "mutations", without(LeaderCountsUnflushed => self.ends.log_end))]
     fn counted_end(&self) -> Offset {
         match self.terms.durability {
-            Durability::Flushed if !mutation::off(Mutation::LeaderCountsUnflushed) => {
-                self.ends.flushed_end
-            }
-            Durability::Flushed | Durability::PageCache => self.ends.log_end,
+            Durability::Flushed => self.ends.flushed_end,
+            Durability::PageCache => self.ends.log_end,
         }
     }
 
@@ -521,19 +512,33 @@ impl Leader {
         if in_sync < self.min_isr() {
             return false; // KAFKA-15583
         }
-        let elr_counts = !mutation::off(Mutation::HighWatermarkIgnoresElr)
-            && !mutation::off(Mutation::HighWatermarkIgnoresMinIsr);
-        if !self.isr.elr.is_empty() && elr_counts {
-            // The controllers may elect somebody who does not follow. That fewer are in sync than the minimum says so
-            // already, except while a new minimum is known there and not here.
+        if self.outsider_may_lead() {
             return false;
         }
+        match self.replicated_end(now) {
+            Some(end) if self.raises_high_watermark(end) => {
+                self.high_watermark = end;
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether the controllers may elect somebody who does not follow. That fewer are in sync than
+    /// the minimum says so already, except while a new minimum is known there and not here.
+    #[cfg_attr(feature = "mutations", without(
+        HighWatermarkIgnoresElr | HighWatermarkIgnoresMinIsr => false
+    ))]
+    fn outsider_may_lead(&self) -> bool {
+        !self.isr.elr.is_empty()
+    }
+
+    /// How far everyone who is waited for has come. `None` until all of the maximal ISR have said.
+    #[cfg_attr(feature = "mutations", without(LeaderAcknowledgesAlone => Some(self.counted_end())))]
+    fn replicated_end(&self, now: Monotonic) -> Option<Offset> {
         let maximal = self.isr.isr.maximal();
         let mut common = self.counted_end();
         for (broker, progress) in &self.followers {
-            if mutation::off(Mutation::LeaderAcknowledgesAlone) {
-                break;
-            }
             let holds = maximal.contains(broker)
                 || (self.is_caught_up(progress, now) && self.is_eligible(*broker, progress));
             if !holds {
@@ -541,15 +546,16 @@ impl Leader {
             }
             match progress.log_end() {
                 Some(end) => common = common.min(end),
-                None if maximal.contains(broker) => return false,
+                None if maximal.contains(broker) => return None,
                 None => {}
             }
         }
-        if common <= self.high_watermark && !mutation::off(Mutation::HighWatermarkFalls) {
-            return false;
-        }
-        self.high_watermark = common;
-        true
+        Some(common)
+    }
+
+    #[cfg_attr(feature = "mutations", without(HighWatermarkFalls => true))]
+    fn raises_high_watermark(&self, to: Offset) -> bool {
+        to > self.high_watermark
     }
 
     fn stepped(&mut self, now: Monotonic, proposal: Option<IsrProposal>) -> Step {
@@ -557,6 +563,14 @@ impl Leader {
             high_watermark_advanced: self.advance_high_watermark(now),
             proposal,
         }
+    }
+
+    /// Fewer followers may be waited for now, so the high watermark may rise without any fetch.
+    #[cfg_attr(feature = "mutations", without(
+        ShrinkForgetsHighWatermark => Step { high_watermark_advanced: false, proposal }
+    ))]
+    fn recount(&mut self, now: Monotonic, proposal: Option<IsrProposal>) -> Step {
+        self.stepped(now, proposal)
     }
 
     /// Keeps the progress of those who stay, and makes room for those who are new.
@@ -571,4 +585,17 @@ impl Leader {
                 .or_insert_with(|| FollowerProgress::unheard(in_sync_since));
         }
     }
+}
+
+/// Neither fenced nor shutting down (KIP-841).
+#[cfg_attr(feature = "mutations", without(LeavingIsProposed | LeavingMayJoin => true))]
+fn is_in_service(standing: &Standing) -> bool {
+    standing.may_join
+}
+
+/// Whether the process that fetched is the one that is registered, as far as fetches tell.
+#[cfg_attr(feature = "mutations", without(JoinIgnoresBrokerEpoch => true))]
+fn is_same_incarnation(standing: &Standing, progress: &FollowerProgress) -> bool {
+    progress.broker_epoch() == standing.broker_epoch
+        || progress.broker_epoch() == BrokerEpoch::UNKNOWN
 }

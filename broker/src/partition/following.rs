@@ -4,7 +4,6 @@
 use bytes::Bytes;
 use kuorum_protocol::{LeaderEpoch, Now, Offset};
 use kuorum_replication::follower::{Cut, FetchFailure, LogView};
-use kuorum_replication::mutation::{self, Mutation};
 use kuorum_replication::{FollowerStep, Ticket};
 use kuorum_storage::{AppendError, Dir, LogError};
 
@@ -123,16 +122,7 @@ impl<D: Dir, T> Partition<D, T> {
         };
         follower.on_fetched();
         self.agreed_in = Some(follower.leader_epoch());
-        self.leaders_high_watermark = Some(fetched.high_watermark);
-        let high_watermark = fetched.high_watermark.min(self.log.end_offset());
-        if high_watermark > self.high_watermark {
-            self.high_watermark = high_watermark;
-            self.log.settle_transactions(high_watermark);
-            fx.high_watermark_advanced = true;
-        }
-        if mutation::off(Mutation::AckOutlivesEpoch) {
-            self.release_waiters(fx);
-        }
+        self.learn_high_watermark(fetched.high_watermark, fx);
         let log_start = fetched.log_start.min(self.high_watermark);
         // Not made durable here, where the fetches of all others wait: the leader says it again after a restart, and retention
         // notes it before it deletes anything.
@@ -144,6 +134,18 @@ impl<D: Dir, T> Partition<D, T> {
         }
         self.ask_for_flush(now, fx);
         fx.fetcher_ready = true;
+    }
+
+    /// Takes over the leader's high watermark, as far as this log reaches.
+    #[cfg_attr(feature = "mutations", without(AckOutlivesEpoch => after self.release_waiters(fx)))]
+    fn learn_high_watermark(&mut self, leaders: Offset, fx: &mut Effects<T>) {
+        self.leaders_high_watermark = Some(leaders);
+        let high_watermark = leaders.min(self.log.end_offset());
+        if high_watermark > self.high_watermark {
+            self.high_watermark = high_watermark;
+            self.log.settle_transactions(high_watermark);
+            fx.high_watermark_advanced = true;
+        }
     }
 
     /// The leader has deleted everything before its `start`, all of this log lies there, and it was not compared before that
@@ -220,16 +222,27 @@ impl<D: Dir, T> Partition<D, T> {
             self.generation = follower.generation();
         }
         let before = self.log_view();
-        let (from, epoch) = (before.log_end, before.latest_epoch);
         let first_cut = match cut {
             Cut::None => return,
             Cut::To(end) => end,
             Cut::Restart(_) => before.log_start,
         };
-        if from <= first_cut && mutation::off(Mutation::EmptyEpochsStay) {
-            fx.fetcher_ready = true;
-            return;
-        }
+        self.cut_from(first_cut, cut, before, now, fx);
+    }
+
+    /// Cuts even if that takes no record: epochs that begin there must go too (KAFKA-10706).
+    #[cfg_attr(feature = "mutations", without(
+        EmptyEpochsStay if before.log_end <= first_cut => fx.fetcher_ready = true
+    ))]
+    fn cut_from(
+        &mut self,
+        first_cut: Offset,
+        cut: Cut,
+        before: LogView,
+        now: Now,
+        fx: &mut Effects<T>,
+    ) {
+        let (from, epoch) = (before.log_end, before.latest_epoch);
         let unclean = epoch < self.known.last_unclean_epoch;
         let takes_committed =
             matches!(cut, Cut::To(end) | Cut::Restart(end) if end < self.high_watermark);
@@ -272,6 +285,7 @@ impl<D: Dir, T> Partition<D, T> {
     /// Before a cut from `first` on: what was written before the partition's last unclean election is set aside. Committed
     /// records may be among it, and nobody else may have them. An ordinary cut takes only what was never committed; one that takes more has no
     /// explanation but a damaged disk, here or at the leader.
+    #[cfg_attr(feature = "mutations", without(CutWithoutSalvage => Ok(())))]
     pub(super) fn set_aside(
         &mut self,
         first: Offset,
@@ -289,9 +303,6 @@ impl<D: Dir, T> Partition<D, T> {
         let Some(salvager) = self.salvager.as_ref().filter(|_| policy.enable) else {
             return Ok(());
         };
-        if mutation::off(Mutation::CutWithoutSalvage) {
-            return Ok(());
-        }
         let loss = Loss {
             first,
             unclean_epoch,

@@ -5,7 +5,6 @@
 
 use kuorum_protocol::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use kuorum_replication::acks::{Acks, Completion};
-use kuorum_replication::mutation::{self, Mutation};
 use kuorum_storage::{AppendError, AppendInfo, Dir, Log};
 
 use super::{Effects, Partition, ProduceError, Role};
@@ -112,16 +111,16 @@ impl<D: Dir, T> Partition<D, T> {
     /// Waits, after [`Self::append`] refused something for what this log lacks ([`ProduceError::is_gap`]), until the
     /// controllers have confirmed that this replica leads. `token` comes back with `Ok` when the refusal holds, with an error
     /// when that is to be said instead.
+    #[cfg_attr(feature = "mutations", without(
+        GapsUnconfirmed if matches!(self.role, Role::Leader(_))
+            => fx.completed.push((token, Ok(())))
+    ))]
     pub fn park_refusal(&mut self, now: Now, deadline: Monotonic, token: T, fx: &mut Effects<T>) {
         let Role::Leader(leader) = &mut self.role else {
             let outcome = self.not_leading();
             fx.completed.push((token, Err(outcome)));
             return;
         };
-        if mutation::off(Mutation::GapsUnconfirmed) {
-            fx.completed.push((token, Ok(())));
-            return;
-        }
         let (number, step) = leader.confirm(now.monotonic);
         self.refusals.park(number, deadline, token);
         self.after(step, fx);

@@ -7,7 +7,6 @@ use kuorum_protocol::record::batches;
 use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Now, Offset, Timestamp};
 use kuorum_replication::Leader;
 use kuorum_replication::leader::{FetchRefused, FollowerFetch};
-use kuorum_replication::mutation::{self, Mutation};
 use kuorum_storage::{Dir, EndedTransaction, ReadPlan, Unconfirmed};
 
 use super::{Effects, LeaderHint, Partition, ReadError, Role};
@@ -136,6 +135,17 @@ impl<D: Dir, T> Partition<D, T> {
     ///
     /// # Errors
     /// Every one of [`ReadError`] but `OffsetNotAvailable`.
+    #[cfg_attr(feature = "mutations", without(
+        DivergenceIsProgress
+            if let Reader::Replica { broker, broker_epoch } = spec.reader
+                && self.check_leader(spec.current_leader_epoch).is_ok()
+                && self.diverging(&spec, self.log.end_offset())?.is_some()
+            => before {
+                let log_end = self.log.end_offset();
+                let spec = ReadSpec { from: spec.from.min(log_end), ..spec };
+                self.follower_progress(broker, broker_epoch, &spec, log_end, now, fx)?;
+            }
+    ))]
     pub fn plan_read(
         &mut self,
         spec: ReadSpec,
@@ -155,18 +165,7 @@ impl<D: Dir, T> Partition<D, T> {
         };
         let log_end = self.log.end_offset();
         if let Some(diverging) = self.diverging(&spec, log_end)? {
-            if mutation::off(Mutation::DivergenceIsProgress)
-                && let Reader::Replica {
-                    broker,
-                    broker_epoch,
-                } = spec.reader
-            {
-                let spec = ReadSpec {
-                    from: spec.from.min(log_end),
-                    ..spec
-                };
-                self.follower_progress(broker, broker_epoch, &spec, log_end, now, fx)?;
-            }
+            // Not progress: what the caller has is of another history (KAFKA-13141).
             return Ok(planned(
                 self.read_outcome(spec.reader, spec.from, Some(diverging)),
                 None,
@@ -309,15 +308,16 @@ impl<D: Dir, T> Partition<D, T> {
     ///
     /// # Errors
     /// `NotLeader`, `FencedLeaderEpoch`, `UnknownLeaderEpoch`, `Storage`.
+    #[cfg_attr(feature = "mutations", without(
+        EpochsEndAtLogEnd
+            => self.check_leader(current_leader_epoch).map(|_| Some((epoch, self.log.end_offset())))
+    ))]
     pub fn end_offset_for_epoch(
         &self,
         current_leader_epoch: Option<LeaderEpoch>,
         epoch: LeaderEpoch,
     ) -> Result<Option<(LeaderEpoch, Offset)>, ReadError> {
         self.check_leader(current_leader_epoch)?;
-        if mutation::off(Mutation::EpochsEndAtLogEnd) {
-            return Ok(Some((epoch, self.log.end_offset())));
-        }
         Ok(self.own_end_of(epoch))
     }
 
@@ -361,13 +361,13 @@ impl<D: Dir, T> Partition<D, T> {
     }
 
     /// Leads, and in the epoch the caller knows? KIP-320.
+    #[cfg_attr(feature = "mutations", without(EpochsNotCompared => let current = None))]
     pub(super) fn check_leader(&self, current: Option<LeaderEpoch>) -> Result<&Leader, ReadError> {
         if let Role::Failed(failure) = &self.role {
             return Err(ReadError::Storage(failure.clone()));
         }
         let hint = self.leader_hint();
-        let compared = current.filter(|epoch| epoch.0 >= 0);
-        if let Some(epoch) = compared.filter(|_| !mutation::off(Mutation::EpochsNotCompared)) {
+        if let Some(epoch) = current.filter(|epoch| epoch.0 >= 0) {
             if epoch < hint.leader_epoch {
                 return Err(ReadError::FencedLeaderEpoch(hint));
             }
@@ -442,10 +442,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
+    #[cfg_attr(feature = "mutations", without(ConsumersReadToLogEnd => self.log.end_offset()))]
     fn readable_until(&self, isolation: Isolation) -> Offset {
-        if mutation::off(Mutation::ConsumersReadToLogEnd) {
-            return self.log.end_offset();
-        }
         match isolation {
             Isolation::ReadUncommitted => self.high_watermark,
             Isolation::ReadCommitted => self.last_stable_offset(),

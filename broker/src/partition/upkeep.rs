@@ -7,7 +7,6 @@ use std::sync::Arc;
 use kuorum_protocol::{Now, Offset};
 use kuorum_replication::Durability;
 use kuorum_replication::leader::{Leader, LogEnds, Step};
-use kuorum_replication::mutation::{self, Mutation};
 use kuorum_storage::{
     Compacted, Compaction, Deletion, Dir, Dirt, FlushJob, LogError, RecoveryPoint, Rewriting,
     StorageFailure,
@@ -237,6 +236,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
+    #[cfg_attr(feature = "mutations", without(AckOutlivesEpoch => after self.release_waiters(fx)))]
     pub(super) fn after(&mut self, step: Step, fx: &mut Effects<T>) {
         if step.proposal.is_some() {
             fx.propose_isr = step.proposal;
@@ -245,9 +245,6 @@ impl<D: Dir, T> Partition<D, T> {
             self.follow_leaders_high_watermark(fx);
         }
         self.release_refusals(fx);
-        if mutation::off(Mutation::AckOutlivesEpoch) {
-            self.release_waiters(fx);
-        }
     }
 
     pub(super) fn follow_leaders_high_watermark(&mut self, fx: &mut Effects<T>) {
@@ -255,7 +252,7 @@ impl<D: Dir, T> Partition<D, T> {
             return;
         };
         let high_watermark = leader.high_watermark();
-        if high_watermark <= self.high_watermark && !mutation::off(Mutation::HighWatermarkFalls) {
+        if !self.raises_high_watermark(high_watermark) {
             return;
         }
         assert!(
@@ -266,6 +263,11 @@ impl<D: Dir, T> Partition<D, T> {
         self.log.settle_transactions(high_watermark);
         fx.high_watermark_advanced = true;
         self.release_waiters(fx);
+    }
+
+    #[cfg_attr(feature = "mutations", without(HighWatermarkFalls => true))]
+    fn raises_high_watermark(&self, to: Offset) -> bool {
+        to > self.high_watermark
     }
 
     pub(super) fn release_waiters(&mut self, fx: &mut Effects<T>) {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use kuorum_metadata::{LogState, LogStates, MetadataImage};
 use kuorum_protocol::{DirectoryId, TopicId};
-use kuorum_replication::{Durability, Mutation, Terms, mutation};
+use kuorum_replication::{Durability, Terms};
 use kuorum_storage::salvage::{self, SALVAGE};
 use kuorum_storage::{Dir, FoundLog, Known, Log, LogConfig, LogError, Recovery};
 use parking_lot::Mutex;
@@ -32,11 +32,14 @@ struct Found {
 
 impl Found {
     /// The evidence in a log that was just opened.
+    #[cfg_attr(feature = "mutations", without(
+        DamageGoesUntold => Self { is_short: false, has_booted: !known.same_boot }
+    ))]
     fn of<D: Dir>(log: &Log<D>, recovery: &Recovery, known: &Known) -> Self {
         let high_watermark = recovery.high_watermark(known.high_watermark);
         let is_short = recovery.corruption.is_some() || log.end_offset() < high_watermark;
         Self {
-            is_short: is_short && !mutation::off(Mutation::DamageGoesUntold),
+            is_short,
             has_booted: !known.same_boot,
         }
     }
@@ -44,13 +47,16 @@ impl Found {
     /// What is left of the replica, by how its topic's records were acknowledged.
     fn state<D: Dir>(self, log: &Log<D>, durability: Durability) -> LogState {
         let has_lost = self.is_short || (self.has_booted && durability == Durability::PageCache);
-        let is_empty =
-            log.start_offset() == log.end_offset() && !mutation::off(Mutation::EmptyLogsGoUntold);
-        match (has_lost, is_empty) {
+        match (has_lost, Self::holds_nothing(log)) {
             (true, true) => LogState::Empty,
             (true, false) => LogState::Behind,
             (false, _) => LogState::Intact,
         }
+    }
+
+    #[cfg_attr(feature = "mutations", without(EmptyLogsGoUntold => false))]
+    fn holds_nothing<D: Dir>(log: &Log<D>) -> bool {
+        log.start_offset() == log.end_offset()
     }
 }
 

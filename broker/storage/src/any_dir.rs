@@ -8,7 +8,6 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use kuorum_mutations::{self as mutation, Mutation};
 use kuorum_protocol::Timestamp;
 
 use crate::dir::{Dir, DirFile, Entry};
@@ -159,11 +158,9 @@ impl AnyDir {
 }
 
 /// A sync that failed is never tried again: the kernel forgets what it could not write, and says yes to the next.
+#[cfg_attr(feature = "mutations", without(FailedSyncIsRepeated => sync().or_else(|_| sync())))]
 fn sync_once(sync: impl Fn() -> io::Result<()>) -> io::Result<()> {
-    match sync() {
-        Err(_) if mutation::off(Mutation::FailedSyncIsRepeated) => sync(),
-        synced => synced,
-    }
+    sync()
 }
 
 impl Dir for AnyDir {

@@ -2,6 +2,10 @@
 //! Law: synchronous, no async runtime and no clock. Every byte passes through [`Dir`]; nothing is durable before a flush
 //! that began after it was written; an IO error is final for the log and for the directory it happened in.
 
+#[cfg(feature = "mutations")]
+#[macro_use(without)]
+extern crate kuorum_mutations;
+
 mod aborted_index;
 pub mod any_dir;
 #[cfg(feature = "chaos")]

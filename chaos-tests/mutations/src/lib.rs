@@ -1,6 +1,9 @@
 //! Rules of the product that a test may switch off, to prove that it would notice: in one thread for the simulation, in a whole process
 //! for the scenarios with real ones.
 //! Law: without the feature `mutations` every rule holds and [`off`] is the constant `false`.
+//!
+//! The product never calls [`off`]. A rule is a function, and what takes its place is written above
+//! it: `#[cfg_attr(feature = "mutations", without(Rule => value))]`. `macros/` has all the forms.
 
 /// One rule, named by what goes wrong without it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -244,6 +247,8 @@ mod switch {
     }
 }
 
+#[cfg(feature = "mutations")]
+pub use kuorum_mutation_macros::without;
 #[cfg(feature = "mutations")]
 pub use switch::{off, switch_off_everywhere, without};
 

@@ -1,6 +1,10 @@
 //! What the cluster has agreed on: the records, the image they build, and the rules for changing it.
 //! Law: pure. No clock, socket or file; a decision reads an image and returns records.
 
+#[cfg(feature = "mutations")]
+#[macro_use(without)]
+extern crate kuorum_mutations as _;
+
 pub mod config_def;
 pub mod control;
 pub mod delta;

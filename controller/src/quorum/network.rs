@@ -10,7 +10,6 @@ use axum::http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use kuorum_metadata::mutation::{self, Mutation};
 use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, HEADER_FROM, HEADER_TO, HEADER_VERSION, VERSION};
 use kuorum_protocol::DirectoryId;
 use openraft::error::{
@@ -299,6 +298,13 @@ impl Peer {
 }
 
 impl RaftNetwork<TypeConfig> for Peer {
+    #[cfg_attr(feature = "mutations", without(
+        OneControllerDecides => {
+            let sent = self.send(RPCTypes::AppendEntries, PATH_APPEND, &rpc, option.hard_ttl());
+            let answer: RpcResult<_, openraft::error::Infallible> = sent.await;
+            Ok(answer.unwrap_or(AppendEntriesResponse::Success))
+        }
+    ))]
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
@@ -311,9 +317,6 @@ impl RaftNetwork<TypeConfig> for Peer {
             &rpc,
             option.hard_ttl(),
         );
-        if mutation::off(Mutation::OneControllerDecides) {
-            return Ok(sent.await.unwrap_or(AppendEntriesResponse::Success));
-        }
         if entries <= 1 {
             return sent.await;
         }
@@ -340,18 +343,20 @@ impl RaftNetwork<TypeConfig> for Peer {
         .await
     }
 
+    #[cfg_attr(feature = "mutations", without(
+        OneControllerDecides => {
+            let sent = self.send(RPCTypes::Vote, PATH_VOTE, &rpc, option.hard_ttl());
+            let answer: RpcResult<_, openraft::error::Infallible> = sent.await;
+            Ok(answer.unwrap_or_else(|_| VoteResponse::new(rpc.vote, None, true)))
+        }
+    ))]
     async fn vote(
         &mut self,
         rpc: VoteRequest<ControllerId>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<ControllerId>, openraft::error::Infallible> {
-        let answer = self.send(RPCTypes::Vote, PATH_VOTE, &rpc, option.hard_ttl());
-        match answer.await {
-            Err(_) if mutation::off(Mutation::OneControllerDecides) => {
-                Ok(VoteResponse::new(rpc.vote, None, true))
-            }
-            answer => answer,
-        }
+        self.send(RPCTypes::Vote, PATH_VOTE, &rpc, option.hard_ttl())
+            .await
     }
 
     fn backoff(&self) -> Backoff {

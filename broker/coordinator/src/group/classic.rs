@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kuorum_mutations::{self as mutation, Mutation};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Monotonic, Now, Timestamp};
 
@@ -782,12 +781,18 @@ impl<T> Classic<T> {
                 _ => Err(ErrorCode::UnknownMemberId),
             };
         }
-        match self.heartbeat(who, now) {
-            Err(ErrorCode::IllegalGeneration | ErrorCode::UnknownMemberId)
-                if mutation::off(Mutation::OldGenerationsCommit) =>
-            {
-                Ok(())
-            }
+        let heartbeat = self.heartbeat(who, now);
+        self.member_may_commit(heartbeat)
+    }
+
+    /// Whether a member whose heartbeat is answered so may commit.
+    #[cfg_attr(feature = "mutations", without(
+        OldGenerationsCommit
+            if matches!(heartbeat, Err(ErrorCode::IllegalGeneration | ErrorCode::UnknownMemberId))
+            => Ok(())
+    ))]
+    fn member_may_commit(&self, heartbeat: Result<(), ErrorCode>) -> Result<(), ErrorCode> {
+        match heartbeat {
             // The partitions are still those of this generation until the next one begins.
             Err(ErrorCode::RebalanceInProgress) => Ok(()),
             Ok(()) if matches!(self.phase, Phase::Completing { .. }) => {

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use kuorum_mutations::{self as mutation, Mutation};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Monotonic, Now, Timestamp};
 
@@ -155,6 +154,7 @@ impl<T> Members<T> {
     }
 
     /// The same in a transaction. Older producers do not say for whom they commit: their own epoch is what fences them.
+    #[cfg_attr(feature = "mutations", without(OldGenerationsCommit => Ok(())))]
     pub(crate) fn may_commit_in_transaction(&self, who: &Committer) -> Result<(), ErrorCode> {
         let says_nothing =
             who.generation < 0 && who.member_id.is_empty() && who.instance_id.is_none();
@@ -162,7 +162,6 @@ impl<T> Members<T> {
             return Ok(());
         }
         match self {
-            _ if mutation::off(Mutation::OldGenerationsCommit) => Ok(()),
             Self::Classic(members) => members.is_member(who),
             Self::Consumer(members) => match members.is_member(&who.member_id, who.generation) {
                 // The request knows generations only.

@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kuorum_mutations::{self as mutation, Mutation};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::wire::WireError;
 use kuorum_protocol::{Now, ProducerId};
@@ -172,12 +171,7 @@ impl<T> Machine for Shard<T> {
 
     fn resign(self, fx: &mut Effects<T>) {
         for write in self.pending {
-            match write.then {
-                Then::Answer(token) if mutation::off(Mutation::AnswerOutlivesCoordinator) => {
-                    fx.answers.push((token, Ok(Answer::Done)));
-                }
-                then => refuse(then, ErrorCode::NotCoordinator, fx),
-            }
+            abandon(write.then, fx);
         }
         for mut group in self.groups.into_values() {
             let waiting = group.members.classic().map(Classic::take_all_waiting);
@@ -190,4 +184,13 @@ impl<T> Machine for Shard<T> {
     fn len(&self) -> usize {
         self.groups.len()
     }
+}
+
+/// A write that is pending when the coordinator resigns may never be committed (KAFKA-20634).
+#[cfg_attr(feature = "mutations", without(
+    AnswerOutlivesCoordinator if let Then::Answer(token) = then
+        => fx.answers.push((token, Ok(Answer::Done)))
+))]
+fn abandon<T>(then: Then<T>, fx: &mut Effects<T>) {
+    refuse(then, ErrorCode::NotCoordinator, fx);
 }

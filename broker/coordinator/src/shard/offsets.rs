@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kuorum_mutations::{self as mutation, Mutation};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Now, Timestamp};
 
@@ -76,7 +75,12 @@ impl<T> Shard<T> {
         if known != ELSEWHERE {
             *newest = known.max(who.connection);
         }
-        who.connection < known && !mutation::off(Mutation::GivenUpConnectionsCommit)
+        Self::uses_older_connection(who, known)
+    }
+
+    #[cfg_attr(feature = "mutations", without(GivenUpConnectionsCommit => false))]
+    fn uses_older_connection(who: &Committer, newest: u64) -> bool {
+        who.connection < newest
     }
 
     /// Whether a group has committed more than this, or is about to.
@@ -102,6 +106,10 @@ impl<T> Shard<T> {
     /// Tells how far a group has read. This broker may have been replaced and not know it; then the group has gone on elsewhere, and
     /// whoever began at what is known here would repeat that. So `stable` offsets are told when something is committed that was
     /// written after the question.
+    #[cfg_attr(feature = "mutations", without(
+        OffsetsUnconfirmed
+            => fx.answers.push((token, self.find_offsets(group, &wanted).map(Answer::Offsets)))
+    ))]
     pub fn fetch_offsets(
         &mut self,
         group: &str,
@@ -111,7 +119,7 @@ impl<T> Shard<T> {
     ) {
         let found = self.find_offsets(group, &wanted);
         let is_final = found.as_ref().is_ok_and(|found| !found.unstable);
-        if wanted.stable && is_final && !mutation::off(Mutation::OffsetsUnconfirmed) {
+        if wanted.stable && is_final {
             let then = Then::Find { token, wanted };
             return self.write(group, vec![Entry::nothing()], None, then, fx);
         }

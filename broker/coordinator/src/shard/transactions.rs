@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use kuorum_mutations::{self as mutation, Mutation};
 use kuorum_protocol::Now;
 use kuorum_protocol::error_code::ErrorCode;
 
@@ -53,9 +52,10 @@ impl<T> Shard<T> {
     }
 
     /// Whether an open transaction may still change what a group has committed for a partition.
+    #[cfg_attr(feature = "mutations", without(UnstableOffsetsTold => false))]
     pub fn is_unstable(&self, group: &str, topic: &str, partition: i32) -> bool {
         let group = self.groups.get(group);
         let place = group.and_then(|group| group.offsets.place(topic, partition));
-        place.is_some_and(Place::is_unstable) && !mutation::off(Mutation::UnstableOffsetsTold)
+        place.is_some_and(Place::is_unstable)
     }
 }

@@ -1,7 +1,6 @@
 //! What a producer asks for, and what becomes of its transaction.
 //! Law: decided from what is committed alone, so that a new coordinator decides the same.
 
-use kuorum_mutations::{self as mutation, Mutation};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{ProducerEpoch, ProducerId, Timestamp};
 
@@ -315,7 +314,7 @@ impl Transaction {
         }
         next.updated_at = now;
         next.version = end.version;
-        if end.version >= RAISES_EPOCHS && !mutation::off(Mutation::LateEndsCount) {
+        if Self::raises_epoch(end) {
             if self.producer.epoch >= LAST_EPOCH {
                 match end.fresh {
                     Some(id) => next.next_id = id,
@@ -329,14 +328,18 @@ impl Transaction {
         Decision::Record(next, answer)
     }
 
+    /// With a new epoch for each transaction, a late end cannot end the next one (KAFKA-17754).
+    #[cfg_attr(feature = "mutations", without(LateEndsCount => false))]
+    fn raises_epoch(end: &End) -> bool {
+        end.version >= RAISES_EPOCHS
+    }
+
     /// What its producer has begun is aborted, in an epoch that nobody has. Only one that asked for that itself `goes_on`, and may
     /// ask with its old epoch for the new one.
     pub(super) fn fence(&self, goes_on: bool, now: Timestamp) -> Self {
         let mut next = self.clone();
         next.state = State::PrepareAbort;
-        if !mutation::off(Mutation::LateProducersGoOn) {
-            next.producer.epoch = raised(self.producer.epoch);
-        }
+        next.shut_out_producer();
         next.last_epoch = match goes_on {
             true => self.producer.epoch,
             false => NO_EPOCH,
@@ -344,6 +347,12 @@ impl Transaction {
         next.updated_at = now;
         next.version = RAISES_EPOCHS;
         next
+    }
+
+    /// What the producer still sends in its epoch is refused from now on (KAFKA-6119).
+    #[cfg_attr(feature = "mutations", without(LateProducersGoOn => {}))]
+    fn shut_out_producer(&mut self) {
+        self.producer.epoch = raised(self.producer.epoch);
     }
 
     /// Who was cut off by [`Self::fence`].

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kuorum_mutations::{self as mutation, Mutation};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::wire::WireError;
 use kuorum_protocol::{Monotonic, Now, PartitionIndex, Timestamp};
@@ -461,10 +460,8 @@ impl<T> Machine for Shard<T> {
     }
 
     /// Partitions hear once more of outcomes that they may not have taken.
+    #[cfg_attr(feature = "mutations", without(OutcomesAreToldOnce => {}))]
     fn loaded(&mut self, now: Now, fx: &mut Effects<T>) {
-        if mutation::off(Mutation::OutcomesAreToldOnce) {
-            return;
-        }
         for (id, _) in self.settled(|known| known.state.is_prepared()) {
             self.tell_partitions(&id, now, fx);
         }

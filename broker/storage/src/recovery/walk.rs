@@ -4,12 +4,11 @@
 use std::io;
 use std::sync::Arc;
 
-use kuorum_mutations::{self as mutation, Mutation};
 use kuorum_protocol::{LeaderEpoch, Offset};
 
 use super::{Damage, Recoverer};
 use crate::dir::{Dir, DirFile};
-use crate::scan::{Scan, Step, remainder};
+use crate::scan::{Remainder, Scan, Step, remainder};
 use crate::segment::{DAMAGED, LOG, Segment, file_name};
 use crate::segments::remove_files;
 
@@ -165,11 +164,22 @@ impl<D: Dir> Recoverer<'_, D> {
             }
             return Ok(Ending::Sound);
         }
-        let is_torn = expected >= self.claims.flushed && !rest.valid_batch;
-        if is_torn && mutation::off(Mutation::TornTailStays) {
-            segment.size = file_end;
-            return Ok(Ending::Sound);
-        }
+        self.cut_tail(segment, expected, file_end, &rest, reason)
+    }
+
+    /// Cuts off what follows the last batch. What is more than a torn write is set aside first.
+    #[cfg_attr(feature = "mutations", without(
+        TornTailStays if expected >= self.claims.flushed && !rest.valid_batch
+            => { segment.size = file_end; Ok(Ending::Sound) }
+    ))]
+    fn cut_tail(
+        &mut self,
+        segment: &mut Segment<D>,
+        expected: Offset,
+        file_end: u64,
+        rest: &Remainder,
+        reason: &str,
+    ) -> io::Result<Ending> {
         if rest.valid_batch || expected < self.claims.flushed {
             self.set_bytes_aside(segment, expected, file_end - segment.size)?;
         }

@@ -14,7 +14,6 @@ use super::heartbeats::{Heartbeats, Silence};
 use super::{Decision, Refusal, features};
 use crate::image::{BrokerImage, MetadataImage, PartitionImage};
 use crate::log_state::LogState;
-use crate::mutation::{self, Mutation};
 use crate::record::{MetadataRecord, PartitionChange, RegisterBroker};
 use crate::rpc::{AssignDirectoriesRequest, HeartbeatReply, HeartbeatRequest, RegisterRequest};
 
@@ -140,7 +139,7 @@ fn take_roles(
         }
         let told = request.logs.get(topic.id, index);
         let state = told.max(state_by_place(partition, known, request));
-        let intact = state.has_lost_nothing() || mutation::off(Mutation::WipedCountsAsIntact);
+        let intact = is_intact(state);
         let mut before = PartitionImage::clone(partition);
         if !intact {
             before.isr.retain(|member| *member != id);
@@ -182,6 +181,12 @@ fn take_roles(
         records.push(MetadataRecord::PartitionChange(change));
     }
     records
+}
+
+/// Whether a replica that comes back so may keep its place in the ISR and the ELR.
+#[cfg_attr(feature = "mutations", without(WipedCountsAsIntact => true))]
+fn is_intact(state: LogState) -> bool {
+    state.has_lost_nothing()
 }
 
 /// What must be concluded of a replica from the directories that came back with its broker, whatever the broker says of it: it may not know all that was
@@ -282,12 +287,11 @@ pub fn heartbeat(
 }
 
 /// Whether another leader has this broker in its ISR.
+#[cfg_attr(feature = "mutations", without(LetGoWhileCountedOn => false))]
 fn is_counted_on(image: &MetadataImage, id: BrokerId) -> bool {
-    let mut partitions = image.partitions();
-    let counted_on = partitions.any(|(_, _, partition)| {
+    image.partitions().any(|(_, _, partition)| {
         partition.leader.is_some_and(|leader| leader != id) && partition.isr.contains(&id)
-    });
-    counted_on && !mutation::off(Mutation::LetGoWhileCountedOn)
+    })
 }
 
 /// Whether a broker that is shutting down leads nothing, no leader counts on it, and every active broker has learnt that.

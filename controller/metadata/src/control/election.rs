@@ -10,7 +10,6 @@ use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::log_state::LogState;
-use crate::mutation::{self, Mutation};
 use crate::record::{LeaderRecoveryState, MetadataRecord, PartitionChange};
 
 /// How the cause of every unclean election begins.
@@ -113,10 +112,7 @@ pub fn elect(
     let current_standing = current.map(&standing);
     match (current, current_standing) {
         (Some(leader), Some(Standing::Active)) => return led_by(leader),
-        (_, Some(Standing::Suspect)) => return unchanged(current),
-        (_, Some(Standing::Leaving)) if mutation::off(Mutation::LeavingKeepsLeading) => {
-            return unchanged(current);
-        }
+        (_, Some(standing)) if is_left_in_office(standing) => return unchanged(current),
         _ => {}
     }
     if let Some(leader) = first_in(&partition.isr, Standing::Active) {
@@ -128,12 +124,7 @@ pub fn elect(
             if let Some(drained) = first_in(&partition.isr, Standing::Draining) {
                 return led_by(drained);
             }
-            if mutation::off(Mutation::LeavingLeaderKeepsTheDead) {
-                return unchanged(current);
-            }
-            // It goes on alone: with members that are out in its ISR nobody else could ever join, and take over.
-            let mut isr = partition.isr.clone();
-            isr.retain(|member| *member == leader || standing(*member) == Standing::Suspect);
+            let isr = isr_of_leaving_leader(partition, leader, &standing);
             return Elected {
                 leader: current,
                 elr: elr_beside(partition, &isr, terms.min_isr),
@@ -166,6 +157,27 @@ pub fn elect(
     unchanged(None)
 }
 
+/// A leader that is only suspected stays as it is; one that is shutting down does not.
+#[cfg_attr(feature = "mutations", without(
+    LeavingKeepsLeading if leader == Standing::Leaving => true
+))]
+fn is_left_in_office(leader: Standing) -> bool {
+    leader == Standing::Suspect
+}
+
+/// A leader that is shutting down and has no successor goes on alone: with members that are out in
+/// its ISR nobody else could ever join, and take over.
+#[cfg_attr(feature = "mutations", without(LeavingLeaderKeepsTheDead => partition.isr.clone()))]
+fn isr_of_leaving_leader(
+    partition: &PartitionImage,
+    leader: BrokerId,
+    standing: impl Fn(BrokerId) -> Standing,
+) -> Vec<BrokerId> {
+    let mut isr = partition.isr.clone();
+    isr.retain(|member| *member == leader || standing(*member) == Standing::Suspect);
+    isr
+}
+
 /// Who leads when nobody who has all records can: the last to lose its place among those that had, if it is active, or else the first replica.
 /// One whose log began with nothing would make the others cut theirs: the setting alone elects it only if that is so of all replicas, an operator
 /// if whoever may have more is out.
@@ -174,10 +186,7 @@ pub fn heir(
     standing: impl Fn(BrokerId) -> Standing,
     policy: Policy,
 ) -> Option<BrokerId> {
-    let is_filled = |replica: &BrokerId| {
-        !partition.log_state(*replica).has_nothing()
-            || mutation::off(Mutation::UnfilledLeadsTheRest)
-    };
+    let is_filled = |replica: &BrokerId| has_filled_log(partition, *replica);
     let is_active = |replica: &BrokerId| standing(*replica) == Standing::Active;
     let last_known = partition.last_known_elr.iter().rev().copied();
     let mut had_all =
@@ -199,6 +208,11 @@ pub fn heir(
     });
     let first_active = candidates.iter().copied().find(is_active);
     first_active.or(candidates.first().copied())
+}
+
+#[cfg_attr(feature = "mutations", without(UnfilledLeadsTheRest => true))]
+fn has_filled_log(partition: &PartitionImage, replica: BrokerId) -> bool {
+    !partition.log_state(replica).has_nothing()
 }
 
 /// Whom an operator's unclean election would choose, by what every controller knows.
@@ -359,10 +373,9 @@ pub fn standing_of_replica(
 }
 
 /// The policy a topic's configuration asks for, as of now.
+#[cfg_attr(feature = "mutations", without(UncleanWhateverThePolicy => Policy::Unclean))]
 pub fn policy_of(image: &MetadataImage, topic: &TopicImage) -> Policy {
-    if image.unclean_election_allowed(&topic.name)
-        || mutation::off(Mutation::UncleanWhateverThePolicy)
-    {
+    if image.unclean_election_allowed(&topic.name) {
         Policy::Unclean
     } else {
         Policy::Clean

@@ -10,7 +10,6 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic, Now};
 
 use super::election::Standing;
 use crate::image::MetadataImage;
-use crate::mutation::{self, Mutation};
 
 /// How long a stream must have been broken before its broker is fenced even though nobody listens at its address: whoever was
 /// killed together with it is noticed first, so that none of the dead is elected and none leaves the ISR.
@@ -153,10 +152,11 @@ impl Heartbeats {
 
     /// Forgets everything and gives every unfenced broker a full session. To be called when this controller's own
     /// ControllerEpoch record has been applied, and never before.
+    #[cfg_attr(feature = "mutations", without(DeadBrokersForgotten => self.brokers.clear()))]
     pub fn take_office(&mut self, image: &MetadataImage, now: Now) {
         self.brokers = image
             .brokers()
-            .filter(|broker| !broker.fenced && !mutation::off(Mutation::DeadBrokersForgotten))
+            .filter(|broker| !broker.fenced)
             .map(|broker| (broker.id, Contact::new(broker.epoch, now.monotonic, false)))
             .collect();
     }

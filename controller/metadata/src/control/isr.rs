@@ -10,8 +10,7 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 
 use super::election::{self, Standing, standing_of_replica};
 use super::{Decision, Refusal, brokers, reassignment};
-use crate::image::{MetadataImage, PartitionImage};
-use crate::mutation::{self, Mutation};
+use crate::image::{BrokerImage, MetadataImage, PartitionImage};
 use crate::record::{LeaderRecoveryState, MetadataRecord, PartitionChange};
 use crate::rpc::{
     AlterPartition, AlterPartitionReply, AlterPartitionRequest, AlterPartitionResult,
@@ -154,16 +153,19 @@ fn is_eligible(
     };
     let same_incarnation =
         broker.epoch == epoch || epoch == BrokerEpoch::UNKNOWN && partition.isr.contains(&member);
-    // A leader that is shutting down must be able to take in the one that is to take over.
-    let leads_on = partition.leader == Some(member)
-        && !broker.fenced
-        && !mutation::off(Mutation::LeavingLeaderKeepsTheDead);
-    let may_join = broker.is_active() || leads_on || mutation::off(Mutation::LeavingMayJoin);
+    let may_join = is_in_service(broker, partition.leader == Some(member));
     let standing = |_| match may_join {
         true => Standing::Active,
         false => Standing::Out,
     };
     same_incarnation && standing_of_replica(image, partition, member, standing) == Standing::Active
+}
+
+/// A leader that is shutting down still counts: it must be able to take in its successor.
+#[cfg_attr(feature = "mutations", without(LeavingMayJoin => true))]
+#[cfg_attr(feature = "mutations", without(LeavingLeaderKeepsTheDead => broker.is_active()))]
+fn is_in_service(broker: &BrokerImage, leads: bool) -> bool {
+    broker.is_active() || (leads && !broker.fenced)
 }
 
 fn cause(partition: &PartitionImage, isr: &[BrokerId]) -> &'static str {

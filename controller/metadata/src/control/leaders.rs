@@ -9,7 +9,6 @@ use super::election::{self, Elected, Policy, Standing, Terms, UNCLEAN_ELECTION};
 use super::heartbeats::Heartbeats;
 use super::{Decision, Refusal, topics};
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
-use crate::mutation::{self, Mutation};
 use crate::record::{MetadataRecord, PartitionChange};
 
 /// Elects the leaders that were asked for. Asked for all partitions, those that need nothing are not answered.
@@ -82,9 +81,7 @@ fn preferred(
     }
     let standing = standing(image, soft, partition);
     let candidate = preferred
-        .filter(|replica| {
-            partition.isr.contains(replica) || mutation::off(Mutation::PreferredOutsideIsr)
-        })
+        .filter(|replica| is_in_sync(partition, *replica))
         .filter(|replica| standing(*replica) == Standing::Active);
     let Some(leader) = candidate else {
         return Err(Refusal::new(
@@ -103,6 +100,11 @@ fn preferred(
         election::change(topic.id, index, partition, &elected, "preferred election")
             .expect("another leader is a change"),
     )
+}
+
+#[cfg_attr(feature = "mutations", without(PreferredOutsideIsr => true))]
+fn is_in_sync(partition: &PartitionImage, replica: BrokerId) -> bool {
+    partition.isr.contains(&replica)
 }
 
 fn unclean(

@@ -15,7 +15,6 @@ use super::topics::check_budget;
 use super::{Decision, Refusal, topics};
 use crate::config_def::items;
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
-use crate::mutation::{self, Mutation};
 use crate::record::{ConfigResource, LeaderRecoveryState, MetadataRecord, PartitionChange};
 
 /// How fast a broker serves throttled replicas that are not in sync.
@@ -256,9 +255,7 @@ pub(super) fn complete(
         return false;
     }
     let target = after.target_replicas();
-    if !target.iter().all(|replica| after.isr.contains(replica))
-        && !mutation::off(Mutation::MoveCompletesTooSoon)
-    {
+    if !all_in_sync(&after, &target) {
         return false;
     }
     let kept = narrowed(&after, target);
@@ -281,6 +278,13 @@ pub(super) fn complete(
         topic.name, change.partition
     );
     true
+}
+
+#[cfg_attr(feature = "mutations", without(MoveCompletesTooSoon => true))]
+fn all_in_sync(partition: &PartitionImage, replicas: &[BrokerId]) -> bool {
+    replicas
+        .iter()
+        .all(|replica| partition.isr.contains(replica))
 }
 
 /// Completes every reassignment that can be; answers how many.
@@ -347,9 +351,7 @@ fn settle(
     change: &mut PartitionChange,
 ) {
     let leader_epoch = partition.leader_epoch.next();
-    let mut replicas = partition.replicas.iter();
-    let shrinks = replicas.any(|replica| !kept.replicas.contains(replica))
-        && !mutation::off(Mutation::MoveKeepsLeaderEpoch);
+    let shrinks = loses_replicas(partition, kept);
     let new_leader = elected.leader != partition.leader;
     change.leader = new_leader.then_some(elected.leader);
     change.leader_epoch = (new_leader || shrinks).then_some(leader_epoch);
@@ -366,6 +368,13 @@ fn settle(
     change.adding_replicas = Some(Vec::new());
     change.removing_replicas = Some(Vec::new());
     change.original_replicas = Some(Vec::new());
+}
+
+/// Whether a replica leaves, which ends the leader epoch that counted on it.
+#[cfg_attr(feature = "mutations", without(MoveKeepsLeaderEpoch => false))]
+fn loses_replicas(partition: &PartitionImage, kept: &PartitionImage) -> bool {
+    let mut replicas = partition.replicas.iter();
+    replicas.any(|replica| !kept.replicas.contains(replica))
 }
 
 /// The directory of each of these replicas, where it is known.

@@ -7,7 +7,6 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, PartitionIndex, ProducerId, Timesta
 
 use super::{Decision, Refusal};
 use crate::image::{MetadataImage, SalvageReplayImage, SalvageReplayedImage, is_internal_topic};
-use crate::mutation::{self, Mutation};
 use crate::record::{MetadataRecord, SalvageHistory};
 
 /// Keeps a producer id for the replay of `item`, which has so many records of this history, into a partition of `target`. Answers with the
@@ -29,9 +28,7 @@ pub fn reserve(
         let replays = image.salvage_replays(item);
         replays.filter(|(_, into, _)| *into == target)
     };
-    let same = into_target()
-        .find(|(_, _, replay)| replay.history.agrees_with(&history))
-        .filter(|_| !mutation::off(Mutation::ReplaysAreForgotten));
+    let same = into_target().find(|(_, _, replay)| is_replay_of(replay, &history));
     if let Some((name, _, known)) = same {
         let (name, known) = (name.to_owned(), known.clone());
         let is_longer = records > known.records;
@@ -107,6 +104,11 @@ pub fn reserve(
         ],
         response: (name, begun),
     })
+}
+
+#[cfg_attr(feature = "mutations", without(ReplaysAreForgotten => false))]
+fn is_replay_of(replay: &SalvageReplayImage, history: &SalvageHistory) -> bool {
+    replay.history.agrees_with(history)
 }
 
 /// So many records of a replay are in the target, and stay there.

@@ -12,7 +12,6 @@ use super::{
     SalvageReplayedImage, TopicImage,
 };
 use crate::delta::MetadataDelta;
-use crate::mutation::{self, Mutation};
 use crate::record::{
     BrokerEvent, ConfigResource, MetadataRecord, PartitionChange, PartitionRecord, RecordBatch,
     RegisterBroker,
@@ -41,16 +40,20 @@ impl MetadataImage {
     /// would open the same epoch, the first in the log does.
     pub fn apply_batch(&mut self, offset: i64, batch: &RecordBatch) -> Applied {
         let current = self.controller_epoch;
-        let decided_under = batch.controller_epoch;
-        let accepted = match epoch_opened_by(batch) {
-            Some(opened) => opened == decided_under && opened > current,
-            None => decided_under == current && current > ControllerEpoch(0),
-        };
-        if !accepted && !mutation::off(Mutation::DeposedControllerDecides) {
+        if !Self::accepts(current, batch) {
             self.offset = self.offset.max(offset);
             return Applied::Skipped { current };
         }
         Applied::Done(self.apply_records(offset, &batch.records))
+    }
+
+    #[cfg_attr(feature = "mutations", without(DeposedControllerDecides => true))]
+    fn accepts(current: ControllerEpoch, batch: &RecordBatch) -> bool {
+        let decided_under = batch.controller_epoch;
+        match epoch_opened_by(batch) {
+            Some(opened) => opened == decided_under && opened > current,
+            None => decided_under == current && current > ControllerEpoch(0),
+        }
     }
 
     /// Applies the records of one entry that is known to count, as the feed delivers them.
