@@ -172,7 +172,7 @@ async fn first(admin: &Admin, topic: &str) -> Result<kuorum_admin_api::Partition
         .with_context(|| topic.to_owned())
 }
 
-/// Loss versus availability, decided per topic (R18, R19, R20): the only complete replica is gone, and only the topic that
+/// Loss versus availability, decided per topic: the only complete replica is gone, and only the topic that
 /// prefers availability gets a leader, at the moment it says so.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
@@ -264,7 +264,7 @@ impl Policy {
                     .all(|broker| serves(broker) == (broker.id != 1)))
             })
             .await?;
-        // R18: nobody leads, and everybody knows why.
+        // Nobody leads, and everybody knows why.
         for topic in [CLEAN, UNCLEAN] {
             let partition = first(&admin, topic).await?;
             if partition.leader.is_some() || partition.isr != [1] {
@@ -288,7 +288,7 @@ impl Policy {
                 health.reasons
             );
         }
-        // R19 and R20: one topic is changed, and it alone is led.
+        // One topic is changed, and it alone is led.
         let set = serde_json::json!({"set": {"unclean.leader.election.enable": "true"}});
         admin
             .patch(&format!("/topics/{UNCLEAN}/configs"), &set)
@@ -303,7 +303,7 @@ impl Policy {
         if first(&admin, CLEAN).await?.leader.is_some() {
             bail!("{CLEAN} was led although only {UNCLEAN} allows it");
         }
-        // R18: the complete one comes back, leads, and everything is there; of the other topic it is a follower.
+        // The complete one comes back, leads, and everything is there; of the other topic it is a follower.
         cluster.start(Process::Broker(1))?;
         led_by(CLEAN, Some(1)).await?;
         admin.wait_until_whole(CLEAN, self.settle).await?;

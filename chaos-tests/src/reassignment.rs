@@ -65,7 +65,7 @@ impl Moves {
         ])
     }
 
-    /// R29: one of the brokers that are added dies on the way, and so does the active controller.
+    /// One of the brokers that are added dies on the way, and so does the active controller.
     async fn clean_move(
         self,
         cluster: &LocalCluster,
@@ -125,7 +125,7 @@ impl Moves {
         Ok(())
     }
 
-    /// R30: cancelled half-way, everything is as it was.
+    /// Cancelled half-way, everything is as it was.
     async fn cancelled_move(
         self,
         cluster: &LocalCluster,
@@ -154,7 +154,7 @@ impl Moves {
         Ok(())
     }
 
-    /// R31: a topic is deleted and made anew under the same name while one of its replicas sleeps.
+    /// A topic is deleted and made anew under the same name while one of its replicas sleeps.
     async fn made_anew(
         self,
         cluster: &LocalCluster,

@@ -20,7 +20,7 @@ const RESTART_ORDERS: [[usize; 6]; 3] =
     [[0, 1, 2, 3, 4, 5], [5, 4, 3, 2, 1, 0], [3, 0, 5, 2, 4, 1]];
 
 /// Kills the leader of partition 0 under a stream of acks=all writes, round after round; then all six processes at once, under
-/// a stream too (D1, R22).
+/// a stream too.
 #[derive(Clone, Copy, Debug)]
 pub struct KillTheLeader {
     pub rounds: u32,
@@ -184,7 +184,7 @@ impl KillTheLeader {
 }
 
 /// Kills and pauses each controller in turn, and then kills the active one again and again, under a stream of acks=all writes: producing must
-/// not notice (R26).
+/// not notice.
 #[derive(Clone, Copy, Debug)]
 pub struct WithoutAController {
     /// How often the active one is killed.

@@ -1,4 +1,5 @@
-//! Replicas move between real processes: R29, R30 and R31 in one cluster, which takes long enough to start.
+//! Replicas move between real processes: a move with failures, a cancelled move, and a topic made
+//! anew while a replica sleeps. All in one cluster, which takes long enough to start.
 
 use std::time::Duration;
 

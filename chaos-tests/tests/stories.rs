@@ -100,7 +100,7 @@ fn the_crisis_decided_for_availability() {
     told(story);
 }
 
-/// R18, R19, R20: two topics on the same two brokers; the follower is behind when the leader dies.
+/// Two topics on the same two brokers; the follower is behind when the leader dies.
 #[test]
 fn each_topic_has_its_own_policy() {
     for changed_live in [false, true] {
@@ -114,18 +114,18 @@ fn each_topic_has_its_own_policy() {
         story.kill(1);
         story.mend();
         story.wait(3 * SECOND);
-        assert_eq!(story.leader(0), None, "R18");
+        assert_eq!(story.leader(0), None, "no unclean election by default");
         assert_eq!(story.decided(0).isr, [BrokerId(1)], "remembered");
         if changed_live {
             assert_eq!(story.leader(1), None);
             let before = story.decided(1).leader_epoch;
             story.allow_unclean("telemetry-logs", true);
             story.wait(SECOND / 10);
-            assert_eq!(story.leader(1), Some(2), "R19: at once");
+            assert_eq!(story.leader(1), Some(2), "at once");
             assert!(story.decided(1).leader_epoch > before);
         }
-        assert_eq!(story.leader(0), None, "R20");
-        assert_eq!(story.leader(1), Some(2), "R20");
+        assert_eq!(story.leader(0), None, "the other topic still waits");
+        assert_eq!(story.leader(1), Some(2), "the policy is the topic's own");
         assert_eq!(story.produce(1, 7, SECOND), Ok(Offset(0)));
         story.start(1);
         story.wait(3 * SECOND);
@@ -156,7 +156,7 @@ fn an_unclean_election_by_hand() {
     told(story);
 }
 
-/// R14: two brokers take turns at being the only one alive, three times over, each writing its own history (KIP-279).
+/// Two brokers take turns at being the only one alive, three times over, each writing its own history (KIP-279).
 #[test]
 fn three_alternating_unclean_elections_converge() {
     for seed in 1..=8 {
@@ -183,7 +183,7 @@ fn three_alternating_unclean_elections_converge() {
     }
 }
 
-/// R21: the last one in sync dies and loses what it had not flushed. Those who were in sync while enough were have all that
+/// The last one in sync dies and loses what it had not flushed. Those who were in sync while enough were have all that
 /// was acknowledged: one of them leads (KIP-966).
 #[test]
 fn the_last_replica_standing() {
@@ -210,7 +210,7 @@ fn the_last_replica_standing() {
     told(story);
 }
 
-/// R22: the power goes everywhere at once. Whoever comes back first, nothing acknowledged is lost, and all orders lead to
+/// The power goes everywhere at once. Whoever comes back first, nothing acknowledged is lost, and all orders lead to
 /// the same log.
 #[test]
 fn the_order_of_return_does_not_matter() {
@@ -412,7 +412,7 @@ fn a_replica_that_was_moved_away_sets_aside_what_it_alone_has() {
     told(story);
 }
 
-/// R29: three replicas move to three other brokers. One of those is down, and the active controller dies on the way.
+/// Three replicas move to three other brokers. One of those is down, and the active controller dies on the way.
 #[test]
 fn replicas_move_although_a_broker_and_a_controller_die() {
     let plan = Plan {
@@ -440,7 +440,7 @@ fn replicas_move_although_a_broker_and_a_controller_die() {
     told(story);
 }
 
-/// R30: a move that waits for a dead broker is taken back.
+/// A move that waits for a dead broker is taken back.
 #[test]
 fn a_move_is_taken_back() {
     let plan = Plan {
@@ -462,7 +462,7 @@ fn a_move_is_taken_back() {
     told(story);
 }
 
-/// R30: only the broker that was added has all there is. Going back would lose records, so the move goes on.
+/// Only the broker that was added has all there is. Going back would lose records, so the move goes on.
 #[test]
 fn a_move_is_not_taken_back_at_a_loss() {
     let plan = Plan {
@@ -485,7 +485,7 @@ fn a_move_is_not_taken_back_at_a_loss() {
     told(story);
 }
 
-/// R11: the leader of both partitions is told to shut down; it is let go soon, and back in sync only when it is back.
+/// The leader of both partitions is told to shut down; it is let go soon, and back in sync only when it is back.
 #[test]
 fn a_leader_that_shuts_down_hands_over() {
     let mut story = Story::begin(Plan::calm(11, &[transfers(2), telemetry(2, false)]));
@@ -505,7 +505,7 @@ fn a_leader_that_shuts_down_hands_over() {
     told(story);
 }
 
-/// R11: the only one in sync is told to shut down while another is coming back: it waits for that one, lets it in, and
+/// The only one in sync is told to shut down while another is coming back: it waits for that one, lets it in, and
 /// hands over.
 #[test]
 fn the_only_one_in_sync_hands_over_to_the_one_that_catches_up() {

@@ -426,7 +426,7 @@ fn what_was_safe_in_the_page_cache_is_flushed_when_that_is_not_enough_any_more()
     assert!(leader.last.log_dirty);
 }
 
-/// R4: the leader is deposed while a produce is pending.
+/// The leader is deposed while a produce is pending.
 #[test]
 fn a_parked_produce_dies_with_its_epoch() {
     let mut leader = Replica::new(1, terms(1));
@@ -559,7 +559,7 @@ fn an_added_replica_that_leads_recognises_what_was_written_before_it_came() {
     assert!(!next.duplicate && next.base_offset == second.until);
 }
 
-/// E7: a leader dies with a record that nobody else has. Its producer sends that to the next one, and to the one after it.
+/// A leader dies with a record that nobody else has. Its producer sends that to the next one, and to the one after it.
 #[test]
 fn what_a_dead_leader_had_alone_is_written_once_by_the_next() {
     let mut old = Replica::new(1, terms(1));
@@ -789,7 +789,7 @@ fn a_follower_far_behind_starts_where_the_leader_does() {
     );
 }
 
-/// R32: what lies above the high watermark may still be cut, so neither a request nor retention deletes it.
+/// What lies above the high watermark may still be cut, so neither a request nor retention deletes it.
 #[test]
 fn nothing_above_the_high_watermark_is_deleted() {
     let mut leader = Replica::new(1, terms(1));
@@ -881,7 +881,7 @@ fn a_follower_may_begin_in_the_middle_of_a_batch() {
     assert_eq!(follower.it.high_watermark(), Offset(10));
 }
 
-/// R36: what a leader sent and this log cannot take is no part of it, and nothing else that came with it counts; histories are
+/// What a leader sent and this log cannot take is no part of it, and nothing else that came with it counts; histories are
 /// compared again, and then it goes on.
 #[test]
 fn a_batch_that_does_not_fit_sends_its_own_partition_back_to_comparing_histories() {

@@ -137,7 +137,7 @@ fn places(desk: &Desk) -> Vec<(i64, i64)> {
         .collect()
 }
 
-/// R36: what one partition cannot take holds up none of those that came in the same answer, before it or after it.
+/// What one partition cannot take holds up none of those that came in the same answer, before it or after it.
 #[tokio::test]
 async fn one_bad_partition_of_an_answer_holds_up_no_other() {
     for bad in 0..3 {

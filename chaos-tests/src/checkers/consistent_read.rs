@@ -1,4 +1,4 @@
-//! R17: what was visible at an offset is what is visible there for ever, whoever leads and whoever reads; as far as
+//! What was visible at an offset is what is visible there for ever, whoever leads and whoever reads; as far as
 //! unclean elections have kept it.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! R15: what a leader says of the end of an epoch is true of everything that was visible, and a caller with another
+//! What a leader says of the end of an epoch is true of everything that was visible, and a caller with another
 //! leader epoch than the leader's is told so.
 
 use kuorum_protocol::ErrorCode;

@@ -1,4 +1,4 @@
-//! R27: when a leader and the active controller die together, the next controller misses the broker all the same, and
+//! When a leader and the active controller die together, the next controller misses the broker all the same, and
 //! somebody takes over.
 
 use super::{Checker, Event, Verdict};

@@ -1,4 +1,4 @@
-//! R5, R10: when a follower stops fetching, a produce that waits for it is acknowledged soon after
+//! When a follower stops fetching, a produce that waits for it is acknowledged soon after
 //! replica.lag.time.max.ms, with no other traffic.
 
 use super::{Checker, Event, Verdict};

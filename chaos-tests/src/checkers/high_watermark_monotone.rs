@@ -1,4 +1,4 @@
-//! R2: a leader's high watermark never falls, and no client is ever told an earlier end than before.
+//! A leader's high watermark never falls, and no client is ever told an earlier end than before.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! R9: while nothing is written and nothing is broken, no ISR changes and nobody takes over.
+//! While nothing is written and nothing is broken, no ISR changes and nobody takes over.
 
 use super::{Checker, Event, Verdict};
 

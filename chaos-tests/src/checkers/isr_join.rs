@@ -1,4 +1,4 @@
-//! R6, R7 and leader completeness: whoever is in the ISR or ELR, and so may be elected, has every record that was ever
+//! Leader completeness: whoever is in the ISR or ELR, and so may be elected, has every record that was ever
 //! visible, as durably as it counts, with the history it was visible with.
 
 use kuorum_protocol::Offset;

@@ -1,4 +1,4 @@
-//! R12: below the lower of their high watermarks two replicas have the same history; at rest they are the same, record
+//! Below the lower of their high watermarks two replicas have the same history; at rest they are the same, record
 //! by record.
 
 use kuorum_protocol::{LeaderEpoch, Offset};

@@ -1,4 +1,4 @@
-//! R3: nothing becomes visible while fewer than min.insync.replicas are in sync, and whatever becomes visible lies,
+//! Nothing becomes visible while fewer than min.insync.replicas are in sync, and whatever becomes visible lies,
 //! as durably as it counts, on that many replicas.
 
 use super::{Checker, Event, Verdict};

@@ -1,4 +1,4 @@
-//! R11: no leader proposes a member that it knows to be fenced or shutting down, and none ever enters an ISR
+//! No leader proposes a member that it knows to be fenced or shutting down, and none ever enters an ISR
 //! (KIP-841).
 
 use super::{Checker, Event, Verdict};

@@ -1,4 +1,4 @@
-//! R4: an acknowledgement is given by the process, and in the leader epoch, that appended the record.
+//! An acknowledgement is given by the process, and in the leader epoch, that appended the record.
 
 use super::{Checker, Event, Verdict};
 

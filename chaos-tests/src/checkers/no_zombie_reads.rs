@@ -1,4 +1,4 @@
-//! R16: a client that knows a leader epoch is answered in that epoch, or not at all.
+//! A client that knows a leader epoch is answered in that epoch, or not at all.
 
 use super::{Checker, Event, Verdict};
 

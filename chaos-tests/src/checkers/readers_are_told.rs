@@ -1,4 +1,4 @@
-//! R17, R19: a consumer that compares epochs (KIP-320) never holds other records than the partition does without having
+//! A consumer that compares epochs (KIP-320) never holds other records than the partition does without having
 //! been told that what it had read was cut off; and it is never led past any.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! R24: a leader epoch belongs to one run of one broker's process. A broker that comes back, however fast, leads only
+//! A leader epoch belongs to one run of one broker's process. A broker that comes back, however fast, leads only
 //! in a new epoch; and no two brokers ever lead in the same one.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! R18, R19, R20: a leader that may lack records is elected only where the topic's own policy, or somebody by hand, says
+//! A leader that may lack records is elected only where the topic's own policy, or somebody by hand, says
 //! so.
 
 use super::{Checker, Event, Verdict};

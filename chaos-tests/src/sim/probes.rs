@@ -34,7 +34,7 @@ impl World {
         self.controller.image().partition(topic, index)?.leader
     }
 
-    /// R15: every epoch there was, and the two ways to be wrong about the current one.
+    /// Every epoch there was, and the two ways to be wrong about the current one.
     fn probe_epochs(&mut self) {
         for partition in 0..self.partitions.len() {
             let Some(leader) = self.leader_of(partition) else {
@@ -81,7 +81,7 @@ impl World {
         }
     }
 
-    /// R5, R10: one follower stops fetching; its heartbeats go on.
+    /// One follower stops fetching; its heartbeats go on.
     fn probe_shrink(&mut self) {
         if self.plan.topic_of(0).min_isr >= self.plan.replication_factor {
             return;
@@ -117,7 +117,7 @@ impl World {
         self.await_convergence("the follower that had been silent did not come back");
     }
 
-    /// R13: leadership goes around, nothing is written meanwhile.
+    /// Leadership goes around, nothing is written meanwhile.
     fn probe_elections_without_data(&mut self) {
         for _ in 0..3 {
             let Some(leader) = self.leader_of(0) else {
@@ -150,7 +150,7 @@ impl World {
         self.set_draining(leader, false);
     }
 
-    /// R11, R25: a leader is told to shut down while somebody writes.
+    /// A leader is told to shut down while somebody writes.
     fn probe_shutdown(&mut self) {
         if self.plan.topic_of(0).min_isr >= self.plan.replication_factor {
             return;
@@ -184,7 +184,7 @@ impl World {
         self.await_convergence("a broker that had shut down did not come back");
     }
 
-    /// R11: the only one in sync is told to shut down. It goes on until another has caught up, and hands over.
+    /// The only one in sync is told to shut down. It goes on until another has caught up, and hands over.
     fn probe_shutdown_of_the_only_one(&mut self) {
         let Some(leader) = self.leader_of(0) else {
             return;
@@ -227,7 +227,7 @@ impl World {
         node.run() == run && node.is_up()
     }
 
-    /// R27: a leader and the active controller die together, and the broker's host says that nobody listens there.
+    /// A leader and the active controller die together, and the broker's host says that nobody listens there.
     fn probe_failover(&mut self) {
         let Some(leader) = self.leader_of(0) else {
             return;
@@ -250,7 +250,7 @@ impl World {
         self.await_convergence("a broker that had died with the controller did not come back");
     }
 
-    /// R9, R26: nothing is written, nothing is broken; that another controller takes office is nobody's business.
+    /// Nothing is written, nothing is broken; that another controller takes office is nobody's business.
     fn stay_idle(&mut self) {
         self.checkers.event(&Event::Quiet(true));
         let span = self.plan.replica_lag_time_max * 4 + self.plan.session_timeout;

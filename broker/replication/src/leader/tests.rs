@@ -391,7 +391,7 @@ fn metadata_settles_what_a_lost_reply_left_open() {
     );
 }
 
-/// R5 and R10: without new traffic, the high watermark moves when the silent follower is out.
+/// Without new traffic, the high watermark moves when the silent follower is out.
 #[test]
 fn a_shrink_lets_the_high_watermark_go_on() {
     let mut leader = leader(&[1, 2, 3], 2);
@@ -425,7 +425,7 @@ fn a_shrink_lets_the_high_watermark_go_on() {
     assert_eq!(leader.high_watermark(), Offset(20));
 }
 
-/// R9: nothing is written, followers come by now and then, nobody leaves.
+/// Nothing is written, followers come by now and then, nobody leaves.
 #[test]
 fn idle_followers_stay() {
     let mut leader = leader(&[1, 2, 3], 2);

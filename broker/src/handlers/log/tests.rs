@@ -903,7 +903,7 @@ async fn a_follower_that_knows_more_is_not_refused_at_once() {
     assert_eq!(base_offsets(the_partition(&response)), [0]);
 }
 
-/// R34: whoever is parked when the leader changes is told so, and not kept until its deadline.
+/// Whoever is parked when the leader changes is told so, and not kept until its deadline.
 #[tokio::test]
 async fn a_parked_fetch_looks_again_at_who_leads() {
     let desk = Desk::with(&[Topic {
@@ -1178,7 +1178,7 @@ async fn a_session_tells_only_what_is_new() {
     assert!(out_of_step.responses.is_empty());
 }
 
-/// R37 (KAFKA-9338): the leader epoch that is compared is the one the consumer named last, not the one its session began with.
+/// KAFKA-9338: the leader epoch that is compared is the one the consumer named last, not the one its session began with.
 #[tokio::test]
 async fn a_session_carries_the_leader_epoch() {
     let desk = Desk::with(&[Topic {
@@ -1230,7 +1230,7 @@ async fn a_session_carries_the_leader_epoch() {
 
 // ----- Nobody leads -----
 
-/// R18: NOT_LEADER_OR_FOLLOWER, never LEADER_NOT_AVAILABLE, which is for Metadata: whether this broker has the log or not, and
+/// NOT_LEADER_OR_FOLLOWER, never LEADER_NOT_AVAILABLE, which is for Metadata: whether this broker has the log or not, and
 /// at once, however long the client would wait.
 #[tokio::test]
 async fn a_partition_that_nobody_leads() {

@@ -37,7 +37,7 @@ fn an_epoch_assigned_takes_back_what_contradicts_it() {
     }
 }
 
-/// R15: every case of where an epoch ends.
+/// Every case of where an epoch ends.
 #[test]
 fn where_an_epoch_ends() {
     let known = epochs(&[(2, 10), (4, 20), (7, 30)]);

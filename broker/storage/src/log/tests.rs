@@ -433,7 +433,7 @@ fn duplicates_are_answered_and_gaps_refused_across_roll_restart_and_retention() 
     for at in 0..6 {
         append(&mut log, produced(9, 0, at * 2, 2));
     }
-    // E1: one of the last five. E2: the sixth is too old. E3: a gap.
+    // One of the last five is a duplicate, the sixth is too old, and a gap is refused.
     let retry = append(&mut log, produced(9, 0, 4, 2));
     assert!(retry.duplicate && retry.first_offset == Offset(4) && retry.last_offset == Offset(5));
     for sequence in [0, 14] {
@@ -447,7 +447,7 @@ fn duplicates_are_answered_and_gaps_refused_across_roll_restart_and_retention() 
         ));
     }
     assert_eq!(log.end_offset(), Offset(12));
-    // E6: other data rolls the log, then everything but the last segment goes.
+    // Other data rolls the log, then everything but the last segment goes.
     for _ in 0..40 {
         append(&mut log, plain(1, 200, 1));
     }
@@ -884,7 +884,7 @@ fn a_restart_reads_only_what_was_not_known_flushed() {
     );
 }
 
-/// D3: whatever happens to the last batch, the log ends before it, and nothing else is lost.
+/// Whatever happens to the last batch, the log ends before it, and nothing else is lost.
 #[test]
 fn a_torn_tail_is_cut() {
     for damage in 1..120 {
@@ -1748,7 +1748,7 @@ fn life_of_deletions(dir: &SimDir, least: &mut Offset) -> Result<(), LogError> {
     Ok(())
 }
 
-/// D4: a flipped bit in a flushed segment is found before it is served.
+/// A flipped bit in a flushed segment is found before it is served.
 #[test]
 fn damage_in_a_flushed_segment_is_not_served() {
     let dir = SimDir::new(1);
@@ -1786,7 +1786,7 @@ fn damage_in_a_flushed_segment_is_not_served() {
     assert!(log.read(Offset(20), end, 1, true).is_ok());
 }
 
-/// D5: everything beside the log itself can be lost or zeroed.
+/// Everything beside the log itself can be lost or zeroed.
 #[test]
 fn indexes_epochs_and_snapshots_are_rebuilt() {
     for clean in [true, false] {
@@ -1850,7 +1850,7 @@ fn indexes_epochs_and_snapshots_are_rebuilt() {
     }
 }
 
-/// D8: a marker that says "clean" over files that are older than it.
+/// A marker that says "clean" over files that are older than it.
 #[test]
 fn a_clean_marker_over_an_older_file_is_tolerated_and_told() {
     let dir = SimDir::new(1);
@@ -1906,7 +1906,7 @@ fn a_recovery_point_from_before_a_truncation_is_not_believed() {
     }
 }
 
-/// D7, D10: the power goes at every single step of a life with rolls and a truncation, and again during recovery, up to twice.
+/// The power goes at every single step of a life with rolls and a truncation, and again during recovery, up to twice.
 #[test]
 fn the_power_may_go_at_any_step() {
     for steps in 0..220 {

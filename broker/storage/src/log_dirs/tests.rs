@@ -181,7 +181,7 @@ fn everything(log: &Log<SimDir>) -> Vec<u8> {
     bytes
 }
 
-/// D5: a directory's checkpoint that is lost or garbage says nothing: more of the log is read at the start, and where it begins
+/// A directory's checkpoint that is lost or garbage says nothing: more of the log is read at the start, and where it begins
 /// its own mark knows. No flushed record goes, none that was deleted comes back, and nothing is called damaged. The high
 /// watermark of a follower that knows none is the leader's to tell; a leader counts it anew.
 #[test]

@@ -74,7 +74,7 @@ fn retries_are_recognised_gaps_refused_and_old_epochs_fenced() {
     type Steps = &'static [(i16, i32, i32, &'static str)];
     let stories: [(&str, Steps); 7] = [
         (
-            "E1: retries of the last five are duplicates",
+            "retries of the last five are duplicates",
             &[
                 (0, 0, 1, "0"),
                 (0, 1, 1, "1"),
@@ -88,7 +88,7 @@ fn retries_are_recognised_gaps_refused_and_old_epochs_fenced() {
             ],
         ),
         (
-            "E2: the sixth is too old",
+            "the sixth is too old",
             &[
                 (0, 0, 1, "0"),
                 (0, 1, 1, "1"),
@@ -101,7 +101,7 @@ fn retries_are_recognised_gaps_refused_and_old_epochs_fenced() {
             ],
         ),
         (
-            "E3: a gap",
+            "a gap",
             &[
                 (0, 0, 1, "0"),
                 (0, 2, 1, "45 1"),
@@ -110,7 +110,7 @@ fn retries_are_recognised_gaps_refused_and_old_epochs_fenced() {
             ],
         ),
         (
-            "E4: sequences wrap to 0, and nothing is known of a new producer",
+            "sequences wrap to 0, and nothing is known of a new producer",
             &[
                 (0, MAX - 1, 2, "0"),
                 (0, MAX, 1, "45 0"),
@@ -128,7 +128,7 @@ fn retries_are_recognised_gaps_refused_and_old_epochs_fenced() {
             ],
         ),
         (
-            "E5: a new epoch begins at 0, an old one is fenced",
+            "a new epoch begins at 0, an old one is fenced",
             &[
                 (3, 7, 1, "0"),
                 (4, 5, 1, "45 0"),
@@ -191,7 +191,7 @@ fn a_silent_producer_is_forgotten_and_may_go_on() {
     assert_eq!(story.states.len(), 1);
     story.states.expire(Timestamp(1_000 + 100), 100);
     assert!(story.states.is_empty());
-    assert_eq!(story.produce(0, 57, 1, false), "1", "E8");
+    assert_eq!(story.produce(0, 57, 1, false), "1", "any sequence fits now");
 }
 
 /// The records say 1 000, whatever the clock says: an old event is no reason to forget who wrote it a moment ago.

@@ -1,4 +1,4 @@
-//! Of a transaction everything is read, in all partitions, or nothing (E13).
+//! Of a transaction everything is read, in all partitions, or nothing.
 
 use std::collections::HashMap;
 

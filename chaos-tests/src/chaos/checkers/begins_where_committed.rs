@@ -1,4 +1,4 @@
-//! Who takes a partition over goes on where the group had stopped (G2).
+//! Who takes a partition over goes on where the group had stopped.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Consume, transform, produce: what was consumed, as it is committed, and what came of it agree in the end (E20).
+//! Consume, transform, produce: what was consumed, as it is committed, and what came of it agree in the end.
 
 use std::collections::{BTreeMap, HashMap};
 

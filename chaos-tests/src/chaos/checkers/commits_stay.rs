@@ -1,4 +1,4 @@
-//! A commit that was acknowledged is in the log, and the next one goes on from there (G2, G3, G8).
+//! A commit that was acknowledged is in the log, and the next one goes on from there.
 
 use std::collections::{BTreeMap, BTreeSet};
 

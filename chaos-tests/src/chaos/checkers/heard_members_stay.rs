@@ -1,4 +1,4 @@
-//! Nobody is taken for dead who was heard of less than a session ago. Time in which the coordinator itself stood still does not count (G11).
+//! Nobody is taken for dead who was heard of less than a session ago. Time in which the coordinator itself stood still does not count.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! An offset holds one value for whoever reads it and whenever (R17; "inconsistent-offsets" in Jepsen's words). Only what an unclean
+//! An offset holds one value for whoever reads it and whenever ("inconsistent-offsets" in Jepsen's words). Only what an unclean
 //! election took away may be replaced, and then under another epoch.
 
 use std::collections::HashMap;

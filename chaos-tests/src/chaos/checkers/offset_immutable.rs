@@ -1,4 +1,4 @@
-//! What was read at an offset under one epoch is what is there for ever, over restarts, truncations and elections of every kind (R33).
+//! What was read at an offset under one epoch is what is there for ever, over restarts, truncations and elections of every kind.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! In one generation of a group nobody but one member is told that a partition is its own (G1).
+//! In one generation of a group nobody but one member is told that a partition is its own.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! Replicas are the same, byte for byte, below every high watermark (R12), and have all of it.
+//! Replicas are the same, byte for byte, below every high watermark, and have all of it.
 
 use std::collections::BTreeMap;
 

@@ -28,7 +28,7 @@ const TOLD: Duration = Duration::from_secs(3);
 pub(super) const POWER_LOSS: Scenario = Scenario {
     name: "power-loss",
     story: "The power of all six processes goes at once under a stream of acks=all writes: what was not synced is lost, kept or torn, by seed. Three times, started again in three orders; then twice when the leader's disk is by far the slowest, and twice when a follower's is, and the slow one comes back before the others.",
-    guards: "D1, D2, D3, R22: an acknowledged record is on the disks of every member of the ISR; a torn tail is cut, in any order of restart",
+    guards: "an acknowledged record is on the disks of every member of the ISR; a torn tail is cut, in any order of restart",
     without: "a leader or follower that counts what it has not flushed acknowledges what this takes away (acked-is-read); one that keeps a torn tail writes on behind it, and nobody comes past it",
     fails_without: &[
         Mutation::FollowerReportsUnflushed,
@@ -126,7 +126,7 @@ fn no_power(lab: &Lab, round: u64) -> Result<()> {
 pub(super) const TORN_TAIL_AND_BIT_FLIPS: Scenario = Scenario {
     name: "torn-tail-and-bit-flips",
     story: "Of killed followers' logs one gets half a batch more at its end, one loses its last bytes, and one has a bit flipped in the middle of what was flushed, and its checkpoint gone. Then the last of them has to lead. In the end all brokers die, and a damaged one comes back alone.",
-    guards: "D3, D4: a torn end is cut; damage below the flushed end is found before it is served, and mended from the leader",
+    guards: "a torn end is cut; damage below the flushed end is found before it is served, and mended from the leader",
     without: "a broker that keeps a torn end writes on behind it, and serves nothing from there on; one that takes damage for a torn end forgets what it had acknowledged",
     fails_without: &[Mutation::DamageGoesUntold, Mutation::TornTailStays],
     checkers: &["replicas-identical", "acked-is-read", "offset-immutable"],
@@ -329,7 +329,7 @@ fn segment(lab: &Lab, broker: i32) -> Result<PathBuf> {
 pub(super) const WIPED_FOLLOWER: Scenario = Scenario {
     name: "wiped-follower",
     story: "A follower is killed, its disk replaced by an empty one, and it is started again at once; the leader is killed right after. Three times. In the end all brokers die, and an emptied one comes back alone.",
-    guards: "R7 (KIP-903): an empty replica is not taken for the one it replaces",
+    guards: "KIP-903: an empty replica is not taken for the one it replaces",
     without: "the empty replica keeps the place of the one before, and leads with nothing (acked-is-read)",
     fails_without: &[Mutation::WipedCountsAsIntact],
     checkers: &["acked-is-read"],
@@ -365,7 +365,7 @@ async fn wiped_follower(lab: &Lab) -> Result<()> {
 pub(super) const FAILING_DISKS: Scenario = Scenario {
     name: "failing-disks",
     story: "The leader's disk becomes slow; a follower's says that it is full; the leader's refuses to sync; the leader's, a small one, is filled to the last byte. Each is mended by a restart.",
-    guards: "D6, rule 10: an IO error takes the directory out of service, leadership moves, nothing that was acknowledged is lost; a slow disk loses nothing",
+    guards: "an IO error takes the directory out of service, leadership moves, nothing that was acknowledged is lost; a slow disk loses nothing",
     without: "a broker that tries a failed sync again acknowledges what the kernel has dropped; one that stays leader stops all writes",
     fails_without: &[
         Mutation::DiskFailureGoesUntold,

@@ -29,7 +29,7 @@ const LENGTH: Duration = Duration::from_secs(300);
 pub(super) const THREE_CONSUMERS: Scenario = Scenario {
     name: "three-consumers",
     story: "Three consumers share twelve partitions for five minutes, while the group's coordinator, the active controller and they themselves are killed, frozen and cut off in turn.",
-    guards: "G1, G2, G3, G8, G11: one owner in a generation, nothing committed unread, committed offsets never go back, nobody waits longer than session and rebalance timeout",
+    guards: "one owner in a generation, nothing committed unread, committed offsets never go back, nobody waits longer than session and rebalance timeout",
     without: "a commit of an old generation takes the group back (commits-stay); members that nobody could hear of are given up (heard-members-stay)",
     fails_without: &[
         Mutation::OldGenerationsCommit,

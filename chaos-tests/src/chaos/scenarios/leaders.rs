@@ -16,7 +16,7 @@ const MIN_ISR: (&str, &str) = ("min.insync.replicas", "2");
 pub(super) const KILL_THE_LEADER: Scenario = Scenario {
     name: "kill-the-leader",
     story: "The leader of a partition is killed under a stream of acks=all writes, and started again, five times.",
-    guards: "R1, R2, R17, R24: acknowledged records survive any min.isr−1 replicas; a restarted leader does not resume its epoch",
+    guards: "acknowledged records survive any min.isr−1 replicas; a restarted leader does not resume its epoch",
     without: "a leader that acknowledges before its followers have a record loses it here (acked-is-read); that a restarted one does not resume its epoch is shown by the simulation (restart-is-new)",
     fails_without: &[Mutation::LeaderAcknowledgesAlone],
     checkers: &["acked-is-read", "one-leader-per-epoch"],
@@ -64,7 +64,7 @@ const GONE: Duration = Duration::from_secs(10);
 pub(super) const ROLLING_RESTART: Scenario = Scenario {
     name: "rolling-restart",
     story: "Every controller and every broker is told to stop and started again, one after the other, under a stream of acks=all writes.",
-    guards: "R11, R25, R26: an orderly stop hands over first; no write fails",
+    guards: "an orderly stop hands over first; no write fails",
     without: "a broker that cannot hand over goes on until its patience ends, and then leaves its partitions to be missed",
     fails_without: &[Mutation::LeavingKeepsLeading],
     checkers: &["acked-is-read", "duplicate", "send-order"],
@@ -106,7 +106,7 @@ async fn rolling_restart(lab: &Lab) -> Result<()> {
 pub(super) const ISOLATE_THE_LEADER: Scenario = Scenario {
     name: "isolate-the-leader",
     story: "The leader's host is cut off from the other hosts: both ways, then only what it sends, then only what it receives. Clients reach all of them all the time.",
-    guards: "R2, R4, R16, R17: a leader that is alone acknowledges nothing and serves nothing that is taken back",
+    guards: "a leader that is alone acknowledges nothing and serves nothing that is taken back",
     without: "an old leader that still acknowledges loses what it acknowledged (acked-is-read), or readers of two leaders disagree (inconsistent-offsets); one that goes on leading never comes back in sync",
     fails_without: &[
         Mutation::LeaderAcknowledgesAlone,
@@ -156,7 +156,7 @@ async fn isolate_the_leader(lab: &Lab) -> Result<()> {
 pub(super) const PAUSE_A_ZOMBIE: Scenario = Scenario {
     name: "pause-a-zombie",
     story: "The leader is frozen until another one leads and has been written to, then thawed with requests still in its sockets. Three times, no restart.",
-    guards: "R4, R16, R28: what was pending when leadership was lost is not acknowledged by the old leader",
+    guards: "what was pending when leadership was lost is not acknowledged by the old leader",
     without: "a thawed leader that answers from before its sleep acknowledges records the log does not have (acked-is-read); one that goes on leading never comes back in sync",
     fails_without: &[
         Mutation::LeaderAcknowledgesAlone,
@@ -213,7 +213,7 @@ async fn pause_a_zombie(lab: &Lab) -> Result<()> {
 pub(super) const CONTROLLER_AND_BROKER: Scenario = Scenario {
     name: "controller-and-broker",
     story: "The active controller and the leader of a partition are killed at the same moment, three times.",
-    guards: "R26, R27: a controller that has just taken office still fences who is dead, and nobody else; at once, since the dead broker's host refuses connections",
+    guards: "a controller that has just taken office still fences who is dead, and nobody else; at once, since the dead broker's host refuses connections",
     without: "a new controller that forgets whom to expect never fences the dead broker, one that asks nobody does so after a minute: no leader, no writes",
     fails_without: &[Mutation::DeadBrokersForgotten],
     checkers: &["leader-in-isr", "metadata-digests"],
@@ -252,7 +252,7 @@ async fn controller_and_broker(lab: &Lab) -> Result<()> {
 pub(super) const BACK_TO_BACK: Scenario = Scenario {
     name: "back-to-back-elections",
     story: "Leadership goes from A to B and back to A, twice, without a record in between, while C sleeps through all of it; then C wakes.",
-    guards: "R13 (KAFKA-10706): epochs without records resolve; nobody stays out of sync",
+    guards: "KAFKA-10706: epochs without records resolve; nobody stays out of sync",
     without: "a replica that keeps the conflicting empty epoch never finds where to continue: C stays out of sync for ever",
     fails_without: &[Mutation::EmptyEpochsStay],
     checkers: &["replicas-identical"],

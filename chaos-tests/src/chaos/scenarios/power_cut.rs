@@ -1,4 +1,4 @@
-//! The night of the power cut, as the third seed tells it, with its figures: 150,000 transfers everywhere; the racks cut apart by
+//! The night of the power cut: 150,000 transfers everywhere; the racks cut apart by
 //! network; 50,000 more on brokers 1 and 2; then both lose power. Path A prefers availability, path B waits; in the third story two
 //! controllers die too. `SCALE=10` divides the figures by ten.
 
@@ -116,7 +116,7 @@ async fn goes_on(lab: &Lab, count: u64) -> Result<()> {
 pub(super) const PATH_A: Scenario = Scenario {
     name: "power-cut-path-a",
     story: "Availability is preferred: broker 3 leads at once without the suffix; what was cut is salvaged, replayed once, and a table that a consumer fills has it again.",
-    guards: "R19, CONTRACTS 8: writes go on within the election time; what an unclean election takes is set aside and comes back once",
+    guards: "writes go on within the election time; what an unclean election takes is set aside and comes back once",
     without: "a truncation that does not set aside leaves nothing to replay; a replay without its own producer id brings records twice (duplicate)",
     fails_without: &[Mutation::CutWithoutSalvage, Mutation::ReplaysAreForgotten],
     checkers: &["duplicate", "offset-immutable"],
@@ -316,7 +316,7 @@ impl Table {
 pub(super) const PATH_B: Scenario = Scenario {
     name: "power-cut-path-b",
     story: "Consistency is preferred: the partition is offline until a broker that has everything returns; clients buffer, and nothing is lost.",
-    guards: "R18, D2, P1: offline with its ISR remembered; what was acknowledged was on the disks of both that lost power",
+    guards: "offline with its ISR remembered; what was acknowledged was on the disks of both that lost power",
     without: "an election outside the ISR loses the suffix (acked-is-read); that a follower reports only what it has flushed is shown by power-loss",
     fails_without: &[Mutation::UncleanWhateverThePolicy],
     checkers: &["acked-is-read", "monotone-end"],
@@ -395,7 +395,7 @@ async fn path_b(lab: &Lab) -> Result<()> {
 pub(super) const TWO_CONTROLLERS: Scenario = Scenario {
     name: "power-cut-two-controllers",
     story: "Two controllers die with the rack: nobody is elected, not even uncleanly, until the quorum returns.",
-    guards: "CONTRACTS 1: no election without a quorum of controllers",
+    guards: "no election without a quorum of controllers",
     without: "a lone controller that decides elects broker 3, and the controllers that return know nothing of it (metadata-digests)",
     fails_without: &[Mutation::OneControllerDecides],
     checkers: &["one-leader-per-epoch", "metadata-digests"],

@@ -38,7 +38,7 @@ const ANSWERS: u64 = 50;
 pub(super) const CONSUME_TRANSFORM_PRODUCE: Scenario = Scenario {
     name: "consume-transform-produce",
     story: "Three applications, with librdkafka and Java, book transfers in transactions while brokers are killed in rotation for five minutes; then they themselves are killed and frozen.",
-    guards: "E15, E16, E20, E25: every input once in the output, committed offsets equal what was consumed, the same total in every snapshot",
+    guards: "every input once in the output, committed offsets equal what was consumed, the same total in every snapshot",
     without: "a replay after a failover is appended again, and the transfer is booked twice",
     fails_without: &[Mutation::ReplaysAreForgotten],
     checkers: checkers::OF_TRANSACTIONS,
@@ -54,7 +54,7 @@ pub(super) const CONSUME_TRANSFORM_PRODUCE: Scenario = Scenario {
 pub(super) const ANSWERED_AND_DEAD: Scenario = Scenario {
     name: "answered-and-dead",
     story: "A transaction over twelve partitions is committed or aborted, and its coordinator is killed the moment that it has said so: fifty times.",
-    guards: "E13: all or nothing each time, and the next transaction works",
+    guards: "all or nothing each time, and the next transaction works",
     without: "a replay after a failover is appended again",
     fails_without: &[Mutation::ReplaysAreForgotten],
     checkers: checkers::OF_TRANSACTIONS,

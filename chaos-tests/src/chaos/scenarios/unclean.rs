@@ -18,7 +18,7 @@ const COMPLETE: [Process; 2] = [Process::Broker(1), Process::Broker(2)];
 pub(super) const THE_CRISIS: Scenario = Scenario {
     name: "the-crisis",
     story: "Log ends 100, 100 and 80; the two that have everything die. The topic that says false waits for them; the one that says true is led by the third, from offset 80.",
-    guards: "R17–R20 and the third seed's table: the policy is the topic's; a returning log is cut to where the new epoch begins",
+    guards: "the policy is the topic's; a returning log is cut to where the new epoch begins",
     without: "cut at the high watermark (Kafka before 0.11) the returning logs keep [80, 100) beside the new records: replicas-identical",
     fails_without: &[
         Mutation::TruncateToHighWatermark,
@@ -164,7 +164,7 @@ fn is_taken(lab: &Lab, id: u64) -> bool {
 pub(super) const BOTH_SETTINGS: Scenario = Scenario {
     name: "both-settings",
     story: "unclean.leader.election.enable=true and min.insync.replicas=2: the last broker leads, acks=1 is taken, and acks=all is refused.",
-    guards: "R3 and the seeds' point 11: availability needs both settings; one replica never acknowledges for two",
+    guards: "availability needs both settings; one replica never acknowledges for two",
     without: "a leader that ignores min.insync.replicas acknowledges what one disk has",
     fails_without: &[Mutation::HighWatermarkIgnoresMinIsr],
     checkers: &["acked-is-read"],
@@ -240,7 +240,7 @@ async fn both_settings(lab: &Lab) -> Result<()> {
 pub(super) const THREE_UNCLEAN_ELECTIONS: Scenario = Scenario {
     name: "three-unclean-elections",
     story: "Two replicas; in turn only one of them lives, leads uncleanly and is written to. Three rounds; then both live.",
-    guards: "R14 (KIP-279): divergence over several epochs resolves; logs are identical, offsets unique, no hole",
+    guards: "KIP-279: divergence over several epochs resolves; logs are identical, offsets unique, no hole",
     without: "a follower that asks for one epoch's end only keeps records of an epoch the leader never had: replicas-identical",
     fails_without: &[Mutation::NoTruncation],
     checkers: &["replicas-identical", "offset-immutable"],
@@ -294,7 +294,7 @@ async fn three_unclean_elections(lab: &Lab) -> Result<()> {
 pub(super) const LAST_REPLICA_STANDING: Scenario = Scenario {
     name: "last-replica-standing",
     story: "Both followers freeze until the leader is alone; then its power goes, with all that was not synced; then the followers thaw.",
-    guards: "R3, R18, R21: nothing is acknowledged by one for two; whoever leads next has all that was acknowledged",
+    guards: "nothing is acknowledged by one for two; whoever leads next has all that was acknowledged",
     without: "without the gate on min.insync.replicas the leader acknowledges alone, and the follower that leads next has none of it (acked-is-read)",
     fails_without: &[Mutation::HighWatermarkIgnoresMinIsr],
     checkers: &["acked-is-read", "monotone-end"],

@@ -1127,7 +1127,7 @@ fn a_broker_without_any_directory_leads_nothing_and_gets_nothing() {
     assert_eq!(world.line("u"), "leader=2 epoch=0 isr=2");
 }
 
-/// T(2,1): the leader dies alone in the ISR, the follower returns. R18 to R20.
+/// Two replicas, min.insync.replicas=1: the leader dies alone in the ISR, the follower returns.
 fn only_the_incomplete_one_is_alive(world: &mut World, topics: &[&str]) {
     for topic in topics {
         world.topic(topic, "1,2");

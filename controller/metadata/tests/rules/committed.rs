@@ -510,7 +510,7 @@ fn a_fetch_of_an_earlier_life_lets_nobody_join() {
     }
 }
 
-/// R21: two of three die one after the other, then the last, and the others return first.
+/// Two of three die one after the other, then the last, and the others return first.
 #[test]
 fn last_replica_standing() {
     for (killed, returns, expected) in [

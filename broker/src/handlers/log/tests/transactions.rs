@@ -66,7 +66,7 @@ fn committed_fetch(fetch_offset: i64) -> FetchRequest {
     }
 }
 
-/// E11: who reads what was committed stops before the first open transaction, and is told which ones were given up.
+/// Who reads what was committed stops before the first open transaction, and is told which ones were given up.
 #[tokio::test]
 async fn consumers_are_told_what_was_committed() {
     let desk = Desk::with(&[Topic::default()]).await;

@@ -8,7 +8,7 @@ use super::*;
 use crate::testing::{change, leader_change, topic_id};
 use crate::transactions::PATIENCE;
 
-/// E14, E19: one partition has no leader for a while, one too few replicas, and one is deleted.
+/// One partition has no leader for a while, one too few replicas, and one is deleted.
 #[tokio::test]
 async fn an_outcome_is_told_until_every_partition_that_is_left_has_it() {
     let short = Topic {

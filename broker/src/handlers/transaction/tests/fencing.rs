@@ -120,7 +120,6 @@ async fn what_makes_no_sense_is_refused_by_a_broker_that_does_not_coordinate_it_
     }
 }
 
-/// E16
 #[tokio::test]
 async fn a_second_producer_aborts_what_the_first_began_and_fences_it() {
     let office = Office::open().await;

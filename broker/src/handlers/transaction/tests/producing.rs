@@ -87,7 +87,7 @@ impl Office {
     }
 }
 
-/// E18: who may begin to write in a transaction. By version of the request; whether the client has added the partition; in whose name.
+/// Who may begin to write in a transaction. By version of the request; whether the client has added the partition; in whose name.
 #[tokio::test]
 async fn a_leader_asks_the_coordinator_before_a_transaction_begins() {
     use ErrorCode::{

@@ -77,7 +77,7 @@ fn offsets(log: &Log<SimDir>, high_watermark: i64) -> Vec<i64> {
     batches.iter().map(base).collect()
 }
 
-/// E11, and what Kafka calls unreplicated: the marker must be everywhere, too.
+/// A transaction holds readers back until its marker is everywhere (Kafka: "unreplicated").
 #[test]
 fn nothing_is_stable_before_the_marker_is_on_every_replica() {
     let dir = SimDir::new(1);
@@ -413,7 +413,7 @@ impl Model {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 96, ..ProptestConfig::default() })]
 
-    /// E12, E23, E26: over many segments, cuts, deletions, power cuts and restarts.
+    /// What is known of transactions holds over many segments, cuts, deletions, power cuts and restarts.
     #[test]
     fn consumers_see_what_was_committed(seed in any::<u64>(), steps in steps()) {
         let dir = SimDir::new(seed);
