@@ -32,7 +32,7 @@ pub(crate) struct Admin {
 
 impl Admin {
     pub(crate) fn new(global: &Global) -> Result<Self, Failure> {
-        let addresses = addresses(&global.admin)?;
+        let addresses = addresses(global.admin()?)?;
         let client = reqwest::Client::builder()
             .no_proxy()
             .connect_timeout(Duration::from_secs(2).min(global.timeout()))
@@ -376,7 +376,7 @@ impl fmt::Display for Tries<'_> {
 }
 
 /// The addresses in `--admin`.
-fn addresses(text: &str) -> Result<Vec<String>, Failure> {
+pub(crate) fn addresses(text: &str) -> Result<Vec<String>, Failure> {
     let mut addresses = Vec::new();
     for given in text.split(',').map(str::trim) {
         if given.is_empty() {
@@ -470,7 +470,7 @@ fn causes(error: &dyn std::error::Error) -> String {
 }
 
 /// What lies behind everything else.
-fn root(error: &dyn std::error::Error) -> String {
+pub(crate) fn root(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
         error = source;
@@ -597,7 +597,9 @@ mod tests {
             }
         });
         let admin = Admin::new(&Global {
-            admin: address.to_string(),
+            admin: Some(address.to_string()),
+            profile: None,
+            target: crate::profiles::Target::default(),
             timeout: Some(30),
             output: crate::output::Output::Json,
         })

@@ -32,7 +32,7 @@ const BROKER: i8 = 4;
 #[derive(Debug, Args)]
 pub(crate) struct Configs {
     /// Ask brokers over Kafka's protocol instead of controllers over HTTP. The settings of one broker are always asked so,
-    /// at KUORUM_BOOTSTRAP or the local cluster if this is not said
+    /// at the profile's brokers, KUORUM_BOOTSTRAP or the local cluster if this is not said
     #[arg(long, value_name = "HOST:PORT")]
     bootstrap_server: Option<String>,
     /// Whose settings
@@ -122,7 +122,7 @@ impl Configs {
             (Some(servers), _) => Asked::Brokers(Box::new(Wire::new(servers, global)?)),
             // A broker's own file is known to nobody else.
             (None, Entity::Broker(_)) => {
-                Asked::Brokers(Box::new(Wire::new(&crate::usual_bootstrap(), global)?))
+                Asked::Brokers(Box::new(Wire::new(global.target.bootstrap()?, global)?))
             }
             (None, _) => Asked::Controllers(Admin::new(global)?),
         };

@@ -82,7 +82,7 @@ pub(crate) struct Consume {
 impl Consume {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let format = Format::parse(&self.format)?;
-        let mut config = ConsumerConfig::new(&self.bootstrap.bootstrap_server)?;
+        let mut config = ConsumerConfig::new(self.bootstrap.servers(global)?)?;
         config.set("client.id", "kuorum-cli")?;
         // Who names an offset wants that one and no other.
         let reset = if self.offset.is_some_and(|offset| offset >= 0) {

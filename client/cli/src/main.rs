@@ -3,9 +3,12 @@
 //! 1 usage, 2 refused, 3 unreachable or out of time, 4 done in part.
 
 mod admin;
+mod bench;
 mod brokers;
+mod completion;
 mod configs;
 mod consume;
+mod doctor;
 mod dump_log;
 mod elect_leaders;
 mod events;
@@ -14,6 +17,7 @@ mod format;
 mod groups;
 mod output;
 mod produce;
+mod profiles;
 mod reassignments;
 mod salvage;
 mod status;
@@ -30,6 +34,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
+use crate::profiles::Target;
 
 /// Kuorum: a replicated log that speaks Kafka's protocol.
 #[derive(Debug, Parser)]
@@ -41,24 +46,6 @@ struct Cli {
     command: Command,
 }
 
-/// The controllers and the brokers of the local cluster.
-const LOCAL_ADMIN: &str = "http://localhost:9132,http://localhost:9133,http://localhost:9134";
-const LOCAL_BOOTSTRAP: &str = "localhost:9092,localhost:9093,localhost:9094";
-
-/// What the environment says, or else what is usual. Not clap's own `env`: a usage line would then name what is required
-/// together with whatever the environment happens to say.
-fn said(variable: &str, usual: &str) -> String {
-    match std::env::var(variable) {
-        Ok(said) if !said.trim().is_empty() => said,
-        _ => usual.to_owned(),
-    }
-}
-
-/// The brokers to begin with when the command line names none.
-fn usual_bootstrap() -> String {
-    said("KUORUM_BOOTSTRAP", LOCAL_BOOTSTRAP)
-}
-
 /// How long a command tries if nobody says.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -66,9 +53,14 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, Args)]
 struct Global {
     /// Where the controllers serve the admin API; several separated by commas, of which any that answers is enough.
-    /// KUORUM_ADMIN says it once for all commands
-    #[arg(long, global = true, default_value_t = said("KUORUM_ADMIN", LOCAL_ADMIN))]
-    admin: String,
+    /// By default those of the profile or KUORUM_ADMIN, or else localhost:9132 to 9134
+    #[arg(long, global = true)]
+    admin: Option<String>,
+    /// The cluster to talk to, by its name in the profile file; or set KUORUM_PROFILE
+    #[arg(long, global = true, value_name = "NAME")]
+    profile: Option<String>,
+    #[arg(skip)]
+    target: Target,
     /// Seconds after which the command gives up, 30 by default; what follows the cluster (consume without -e, events
     /// --follow) goes on until it is stopped
     #[arg(long, global = true, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
@@ -79,8 +71,16 @@ struct Global {
 }
 
 impl Global {
+    fn admin(&self) -> Result<&str, Failure> {
+        self.admin
+            .as_deref()
+            .map_or_else(|| self.target.admin(), Ok)
+    }
+
     fn timeout(&self) -> Duration {
-        self.said_timeout().unwrap_or(TIMEOUT)
+        let of_profile = self.target.settings.timeout;
+        let of_profile = of_profile.map(|seconds| Duration::from_secs(seconds.get().into()));
+        self.said_timeout().or(of_profile).unwrap_or(TIMEOUT)
     }
 
     /// The timeout, if the command line names one.
@@ -92,9 +92,17 @@ impl Global {
 /// Where the brokers are.
 #[derive(Clone, Debug, Args)]
 struct Bootstrap {
-    /// Brokers to begin with, host:port separated by commas or spaces. KUORUM_BOOTSTRAP says it once for all commands
-    #[arg(short, long, default_value_t = usual_bootstrap())]
-    bootstrap_server: String,
+    /// Brokers to begin with, host:port separated by commas or spaces. By default those of the
+    /// profile or KUORUM_BOOTSTRAP, or else localhost:9092 to 9094
+    #[arg(short, long)]
+    bootstrap_server: Option<String>,
+}
+
+impl Bootstrap {
+    fn servers<'a>(&'a self, global: &'a Global) -> Result<&'a str, Failure> {
+        let given = self.bootstrap_server.as_deref();
+        given.map_or_else(|| global.target.bootstrap(), Ok)
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -131,6 +139,18 @@ enum Command {
     Status(status::Status),
     /// Show the batches of log files on this machine
     DumpLog(dump_log::DumpLog),
+    /// Check listeners, clocks, limits and disks, as seen from this machine
+    Doctor(doctor::Doctor),
+    /// Measure throughput, latency and failover, of Kuorum or Apache Kafka
+    #[command(subcommand)]
+    Bench(bench::Bench),
+    /// List the clusters in the profile file
+    ///
+    /// The file is KUORUM_PROFILE_FILE, or kuorum/profiles.toml in XDG_CONFIG_HOME or ~/.config.
+    /// Each [name] in it may set bootstrap-server, admin and timeout.
+    Profiles,
+    /// Write a completion script for a shell
+    Completion(completion::Completion),
 }
 
 fn main() -> ExitCode {
@@ -183,7 +203,7 @@ fn tip(error: &clap::Error) -> Option<&'static str> {
     match (error.kind(), argument) {
         (ErrorKind::UnknownArgument, "--bootstrap-server" | "-b") => Some(
             "\nThis command asks the controllers, not the brokers: --admin http://HOST:PORT or KUORUM_ADMIN says where they are. \
-             Only produce, consume, groups and configs take --bootstrap-server.",
+             Only produce, consume, groups, configs, doctor and bench take --bootstrap-server.",
         ),
         (ErrorKind::UnknownArgument, "--topic" | "-t") if of_topics => {
             Some("\nThe topic's name stands by itself: kuorum topics describe payments")
@@ -218,7 +238,14 @@ fn tip(error: &clap::Error) -> Option<&'static str> {
 }
 
 async fn run(cli: Cli) -> Result<(), Failure> {
-    let global = cli.global;
+    let mut global = cli.global;
+    // A mistake in the profiles must not stop commands that need no cluster.
+    if !matches!(
+        cli.command,
+        Command::DumpLog(_) | Command::Profiles | Command::Completion(_)
+    ) {
+        global.target = Target::find(global.profile.as_deref())?;
+    }
     match cli.command {
         Command::Produce(command) => Box::pin(command.run(&global)).await,
         Command::Consume(command) => Box::pin(command.run(&global)).await,
@@ -233,6 +260,10 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Salvage(command) => Box::pin(command.run(&global)).await,
         Command::Status(command) => command.run(&global).await,
         Command::DumpLog(command) => command.run(&global),
+        Command::Doctor(command) => Box::pin(command.run(&global)).await,
+        Command::Bench(command) => Box::pin(command.run(&global)).await,
+        Command::Profiles => profiles::list(&global),
+        Command::Completion(command) => command.run(),
     }
 }
 

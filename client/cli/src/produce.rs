@@ -257,7 +257,7 @@ impl Produce {
     }
 
     fn config(&self, global: &Global) -> Result<ProducerConfig, Failure> {
-        let mut config = ProducerConfig::new(&self.bootstrap.bootstrap_server)?;
+        let mut config = ProducerConfig::new(self.bootstrap.servers(global)?)?;
         config.set("client.id", "kuorum-cli")?;
         config.set("acks", &self.acks)?;
         config.set("compression.type", &self.compression)?;

@@ -72,7 +72,7 @@ pub(super) struct Brokers {
 impl Brokers {
     pub(super) fn new(bootstrap: &Bootstrap, global: &Global) -> Result<Self, Failure> {
         let config =
-            ConsumerConfig::new(&bootstrap.bootstrap_server)?.with("client.id", "kuorum-cli")?;
+            ConsumerConfig::new(bootstrap.servers(global)?)?.with("client.id", "kuorum-cli")?;
         Ok(Self {
             consumer: Consumer::new(config),
             deadline: Instant::now() + global.timeout(),

@@ -1,0 +1,190 @@
+//! Reads a topic for a benchmark, by assignment and without committing.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use kuorum_client::{Consumer, ConsumerConfig, ConsumerRecord, StartAt, TopicPartition};
+use tokio::sync::oneshot;
+
+use super::report::Throughput;
+use super::tally::{Numbers, Run, Seen};
+use crate::failure::Failure;
+use crate::waiting;
+
+const POLL: Duration = Duration::from_millis(20);
+/// How long to wait for an acknowledged record to become readable. With `acks=1` the
+/// acknowledgement comes before the high watermark moves.
+const GRACE: Duration = Duration::from_secs(2);
+
+type Offsets = BTreeMap<TopicPartition, i64>;
+
+pub(super) struct Reader {
+    consumer: Consumer,
+    partitions: Vec<TopicPartition>,
+    timeout: Duration,
+}
+
+impl Reader {
+    /// Fixes the offsets at once, so that nothing written afterwards is missed.
+    pub(super) async fn open(
+        config: ConsumerConfig,
+        topic: &str,
+        start: StartAt,
+        timeout: Duration,
+    ) -> Result<Self, Failure> {
+        let mut consumer = Consumer::new(config);
+        let cluster = consumer.cluster().clone();
+        waiting::for_brokers(&cluster, consumer.assign_topic(topic, start, timeout)).await?;
+        let partitions: Vec<_> = consumer.assignment().cloned().collect();
+        let offsets = consumer
+            .offsets(&partitions, start, timeout)
+            .await?
+            .into_iter();
+        consumer.assign(offsets.map(|(partition, at)| (partition, StartAt::Offset(at))));
+        Ok(Self {
+            consumer,
+            partitions,
+            timeout,
+        })
+    }
+
+    /// The leader of each partition, as last heard.
+    pub(super) fn leaders(&self) -> Vec<Option<i32>> {
+        let view = self.consumer.cluster().view();
+        let leader = |of: &TopicPartition| Some(view.leader(&of.topic, of.partition)?.0);
+        self.partitions.iter().map(leader).collect()
+    }
+
+    pub(super) async fn read_all(&mut self) -> Result<Throughput, Failure> {
+        let ends = self.ends().await?;
+        let (mut records, mut bytes) = (0, 0);
+        let start = Instant::now();
+        let size = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len) as u64;
+        self.read_to(ends, |record| {
+            records += 1;
+            bytes += size(&record.key) + size(&record.value);
+        })
+        .await?;
+        match records {
+            0 => Err(Failure::usage(
+                "the topic is empty: `kuorum bench produce` fills it",
+            )),
+            _ => Ok(Throughput::new(records, bytes, start.elapsed())),
+        }
+    }
+
+    /// Reads while the run is written, and then until it has all that was acknowledged.
+    pub(super) async fn follow(
+        &mut self,
+        run: Run,
+        mut done: oneshot::Receiver<Numbers>,
+    ) -> Result<(Seen, Numbers), Failure> {
+        let mut seen = Seen::default();
+        let acknowledged = loop {
+            tokio::select! {
+                acknowledged = &mut done => break acknowledged.unwrap_or_default(),
+                polled = self.poll(run, &mut seen) => polled?,
+            }
+        };
+        // Asking for the ends would delay the last records, so that is the last resort.
+        if !self.wait_for(run, &acknowledged, &mut seen).await? {
+            let ends = self.ends().await?;
+            self.read_to(ends, |record| count(run, record, &mut seen))
+                .await?;
+        }
+        Ok((seen, acknowledged))
+    }
+
+    /// Reads a finished run.
+    pub(super) async fn read_back(
+        &mut self,
+        run: Run,
+        acknowledged: &Numbers,
+    ) -> Result<Seen, Failure> {
+        let cluster = self.consumer.cluster();
+        cluster
+            .refresh(cluster.view().version, cluster.deadline(self.timeout))
+            .await?;
+        let mut seen = Seen::default();
+        let ends = self.ends().await?;
+        self.read_to(ends, |record| count(run, record, &mut seen))
+            .await?;
+        self.wait_for(run, acknowledged, &mut seen).await?;
+        Ok(seen)
+    }
+
+    /// Returns whether every acknowledged record came within the grace period.
+    async fn wait_for(
+        &mut self,
+        run: Run,
+        acknowledged: &Numbers,
+        seen: &mut Seen,
+    ) -> Result<bool, Failure> {
+        let start = Instant::now();
+        while seen.compare(acknowledged).missing > 0 {
+            if start.elapsed() > GRACE {
+                return Ok(false);
+            }
+            self.poll(run, seen).await?;
+        }
+        Ok(true)
+    }
+
+    async fn poll(&mut self, run: Run, seen: &mut Seen) -> Result<(), Failure> {
+        for record in self.consumer.poll(POLL).await? {
+            count(run, &record, seen);
+        }
+        Ok(())
+    }
+
+    async fn ends(&self) -> Result<Offsets, Failure> {
+        Ok(self
+            .consumer
+            .offsets(&self.partitions, StartAt::End, self.timeout)
+            .await?)
+    }
+
+    async fn read_to(
+        &mut self,
+        mut ends: Offsets,
+        mut each: impl FnMut(&ConsumerRecord),
+    ) -> Result<(), Failure> {
+        let mut progress = Instant::now();
+        loop {
+            let reached = |partition: &TopicPartition, end: &mut i64| {
+                self.consumer
+                    .position(partition)
+                    .is_ok_and(|at| at >= Some(*end))
+            };
+            // A fetch for finished partitions alone would wait at the broker and hold up the rest.
+            for (partition, _) in ends.extract_if(.., reached).collect::<Vec<_>>() {
+                self.consumer.pause(&partition, true)?;
+            }
+            let Some(partition) = ends.keys().next() else {
+                break;
+            };
+            if progress.elapsed() > self.timeout {
+                let why = format!("no record came from {partition} for {:?}", self.timeout);
+                return Err(Failure::unreachable(why));
+            }
+            let records = self.consumer.poll(POLL).await?;
+            if !records.is_empty() {
+                progress = Instant::now();
+            }
+            records.iter().for_each(&mut each);
+        }
+        for partition in &self.partitions {
+            self.consumer.pause(partition, false)?;
+        }
+        Ok(())
+    }
+}
+
+fn count(run: Run, record: &ConsumerRecord, seen: &mut Seen) {
+    seen.read(
+        &run,
+        record.value.as_deref().unwrap_or_default(),
+        run.start.elapsed(),
+    );
+}

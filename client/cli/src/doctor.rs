@@ -1,0 +1,108 @@
+//! `kuorum doctor`: checks listeners, clocks, limits and disks from this machine.
+//! Law: it only reads. A check that could not run is listed as skipped, never as passed.
+
+mod brokers;
+mod nodes;
+mod rules;
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+
+use self::rules::{Check, Finding, Level};
+use crate::failure::Failure;
+use crate::output::{Output, counted, json, say, table};
+use crate::{Bootstrap, Global};
+
+/// How long each probe waits unless `--timeout` is given.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+listeners  Fails if a bootstrap or advertised address is silent, or leads to the wrong broker.
+clocks     Warns 2 seconds from this machine's clock, and fails at an hour.
+limits     Warns at 80 % of a process's open files or a broker's replicas, and fails at 95 %.
+disks      Warns at 80 % full, and fails at 95 % or if a log directory is offline.
+
+Clocks and limits need the admin API. Each probe waits for 3 seconds, or for --timeout.
+The exit code is 4 if a check fails, and 3 if nothing answers. Warnings leave it 0.")]
+pub(crate) struct Doctor {
+    #[command(flatten)]
+    bootstrap: Bootstrap,
+}
+
+impl Doctor {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let patience = global.said_timeout().unwrap_or(PATIENCE);
+        let set = &global.target.settings;
+        let has_brokers =
+            self.bootstrap.bootstrap_server.is_some() || set.bootstrap_server.is_some();
+        let has_admin = global.admin.is_some() || set.admin.is_some();
+        // If only one side is named, the local cluster is not the other side.
+        let mut findings = Vec::new();
+        let mut view = None;
+        if has_brokers || !has_admin {
+            view =
+                brokers::examine(self.bootstrap.servers(global)?, patience, &mut findings).await?;
+        }
+        if has_admin || !has_brokers {
+            nodes::examine(global, view.as_deref(), patience, &mut findings).await?;
+        }
+        for (check, needs) in [
+            (Check::Clocks, "needs a controller that answers at --admin"),
+            (Check::Limits, "needs a controller that answers at --admin"),
+            (
+                Check::Disks,
+                "needs a broker that answers at --bootstrap-server",
+            ),
+        ] {
+            if !findings.iter().any(|finding| finding.check == check) {
+                findings.push(check.found("all", Level::Skipped, needs));
+            }
+        }
+        if view.is_none() {
+            let needs = "needs a broker that answers at --bootstrap-server";
+            findings.push(Check::Listeners.found("advertised", Level::Skipped, needs));
+        }
+        findings.sort_by_key(|finding| finding.check);
+        let count = |level| findings.iter().filter(|one| one.level == level).count() as u64;
+        let failed = count(Level::Failed);
+        match global.output {
+            Output::Json => json(&json!({ "ok": failed == 0, "findings": findings }))?,
+            Output::Table => show(&findings)?,
+        }
+        match (failed, count(Level::Ok)) {
+            (0, _) => Ok(()),
+            (_, 0) => Err(Failure::unreachable("nothing answered")),
+            _ => Err(Failure::partial(counted(
+                failed,
+                "check failed",
+                "checks failed",
+            ))),
+        }
+    }
+}
+
+fn show(findings: &[Finding]) -> Result<(), Failure> {
+    table(
+        &["CHECK", "OF", "RESULT", "DETAIL"],
+        findings.iter().map(|finding| {
+            vec![
+                format!("{:?}", finding.check).to_lowercase(),
+                finding.subject.clone(),
+                format!("{:?}", finding.level).to_lowercase(),
+                finding.detail.clone(),
+            ]
+        }),
+    )?;
+    let mut said = Vec::new();
+    for advice in findings.iter().filter_map(|finding| finding.advice) {
+        if !said.contains(&advice) {
+            said.push(advice);
+            say("")?;
+            say(advice)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,247 @@
+//! What `doctor` concludes from what it saw. Pure.
+
+use std::net::IpAddr;
+
+use kuorum_protocol::ErrorCode;
+use kuorum_protocol::messages::describe_log_dirs::DescribeLogDirsResult;
+use serde::Serialize;
+
+pub(super) const ADVERTISED: &str = "After bootstrap, clients connect to the address that each \
+    broker advertises. Check that the broker runs, and set its advertised.listeners to a host and \
+    port that lead to it from the clients' machines.";
+pub(super) const ONE_CLUSTER: &str =
+    "The addresses belong to different clusters. Correct --bootstrap-server or --admin.";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Check {
+    Listeners,
+    Clocks,
+    Limits,
+    Disks,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Level {
+    Ok,
+    Skipped,
+    Warning,
+    Failed,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Finding {
+    pub(super) check: Check,
+    pub(super) subject: String,
+    pub(super) level: Level,
+    pub(super) detail: String,
+    pub(super) advice: Option<&'static str>,
+}
+
+impl Check {
+    pub(super) fn found(self, subject: &str, level: Level, detail: impl Into<String>) -> Finding {
+        Finding {
+            check: self,
+            subject: subject.to_owned(),
+            level,
+            detail: detail.into(),
+            advice: None,
+        }
+    }
+}
+
+impl Finding {
+    /// Adds what to do, if something is wrong.
+    pub(super) fn advise(mut self, advice: &'static str) -> Self {
+        self.advice = matches!(self.level, Level::Warning | Level::Failed).then_some(advice);
+        self
+    }
+}
+
+/// Whether `host:port` means the machine of whoever dials it.
+fn is_local(address: &str) -> bool {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    match host.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(ip) => ip.is_loopback() || ip.is_unspecified(),
+        Err(_) => host.eq_ignore_ascii_case("localhost"),
+    }
+}
+
+/// Judges the `advertised` address that a client learns at `bootstrap`.
+pub(super) fn listener(
+    subject: &str,
+    bootstrap: &str,
+    advertised: &str,
+    error: Option<&str>,
+) -> Finding {
+    let misleads = is_local(advertised) && !is_local(bootstrap);
+    let level = match (error, misleads) {
+        (Some(_), _) => Level::Failed,
+        (None, true) => Level::Warning,
+        (None, false) => Level::Ok,
+    };
+    let remark = if misleads {
+        ", which is each client's own machine"
+    } else {
+        ""
+    };
+    let detail = format!(
+        "advertises {advertised}{remark}: {}",
+        error.unwrap_or("it answers")
+    );
+    Check::Listeners
+        .found(subject, level, detail)
+        .advise(ADVERTISED)
+}
+
+/// Judges an HTTP `Date` by when the request left and the answer came, all in seconds since 1970.
+/// The date is rounded down and the answer may be slow, so only the certain difference counts.
+pub(super) fn clock(subject: &str, sent: f64, date: f64, received: f64) -> Finding {
+    let (ahead, behind) = (date - received, sent - (date + 1.0));
+    let skew = ahead.max(behind);
+    let level = match skew {
+        ..2.0 => Level::Ok,
+        2.0..3600.0 => Level::Warning,
+        _ => Level::Failed,
+    };
+    let most = (date + 1.0 - sent).max(received - date).ceil();
+    let detail = match level {
+        Level::Ok => format!("within {most} s of this machine"),
+        _ if ahead > behind => format!("{skew:.0} s ahead of this machine"),
+        _ => format!("{skew:.0} s behind this machine"),
+    };
+    Check::Clocks.found(subject, level, detail).advise(
+        "Synchronise the clocks with NTP. Retention goes by record timestamps, and by default \
+         brokers refuse records more than an hour ahead (message.timestamp.after.max.ms).",
+    )
+}
+
+fn fullness(used: f64, most: f64) -> Level {
+    match used / most {
+        ..0.8 => Level::Ok,
+        0.8..0.95 => Level::Warning,
+        _ => Level::Failed,
+    }
+}
+
+pub(super) fn limit(subject: &str, used: f64, most: f64, what: &str) -> Finding {
+    let detail = format!("{used} of {most} {what}");
+    Check::Limits
+        .found(subject, fullness(used, most), detail)
+        .advise(
+            "Raise the hard limit of open files (LimitNOFILE, ulimit -Hn) and restart the process. \
+         A broker carries half as many replicas as it may open files.",
+        )
+}
+
+/// Judges the file descriptors on a page of Prometheus metrics.
+pub(super) fn open_files(subject: &str, metrics: &str) -> Finding {
+    let gauge = |name: &str| {
+        let mut lines = metrics.lines();
+        lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+    };
+    match (gauge("process_open_fds"), gauge("process_max_fds")) {
+        (Some(open), Some(most)) => limit(subject, open, most, "open files"),
+        _ => Check::Limits.found(
+            subject,
+            Level::Skipped,
+            "its metrics do not count open files",
+        ),
+    }
+}
+
+pub(super) fn disk(subject: &str, directory: &DescribeLogDirsResult) -> Finding {
+    let found = |level, what: &str| {
+        Check::Disks.found(subject, level, format!("{}: {what}", directory.log_dir))
+    };
+    let code = ErrorCode::from(directory.error_code);
+    if code != ErrorCode::None {
+        return found(Level::Failed, &format!("offline ({})", code.name()))
+            .advise("Free or replace the disk of an offline directory, then restart its broker.");
+    }
+    if directory.total_bytes <= 0 || directory.usable_bytes < 0 {
+        return found(Level::Skipped, "the broker does not report its size");
+    }
+    let (total, free) = (directory.total_bytes as f64, directory.usable_bytes as f64);
+    let room = format!("{:.1} of {:.1} GB free", free / 1e9, total / 1e9);
+    found(fullness(total - free, total), &room).advise(
+        "A full disk takes its log directory offline. Add space, lower retention.ms or \
+         retention.bytes, or move replicas away.",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_loopback_address_is_suspect_only_if_the_cluster_was_reached_by_another() {
+        for (bootstrap, advertised, error, level) in [
+            ("localhost:1", "127.0.0.1:1", None, Level::Ok),
+            ("node1:1", "node2:1", None, Level::Ok),
+            ("node1:1", "LOCALHOST:1", None, Level::Warning),
+            ("node1:1", "[::1]:1", None, Level::Warning),
+            ("node1:1", "0.0.0.0:1", None, Level::Warning),
+            (
+                "localhost:1",
+                "container:1",
+                Some("no such host"),
+                Level::Failed,
+            ),
+        ] {
+            let finding = listener("b", bootstrap, advertised, error);
+            assert_eq!(finding.level, level, "{finding:?}");
+            assert_eq!(finding.advice.is_none(), level == Level::Ok);
+        }
+    }
+
+    #[test]
+    fn neither_rounding_nor_a_slow_answer_is_taken_for_skew() {
+        for (sent, date, received, level, detail) in [
+            (100.9, 100.0, 100.95, Level::Ok, "within 1 s"),
+            (100.0, 109.0, 110.0, Level::Ok, "within 10 s"),
+            (100.0, 105.0, 100.0, Level::Warning, "5 s ahead"),
+            (100.0, 94.0, 100.0, Level::Warning, "5 s behind"),
+            (4000.0, 99.0, 4000.0, Level::Failed, "3900 s behind"),
+        ] {
+            let finding = clock("b", sent, date, received);
+            assert!(
+                finding.level == level && finding.detail.starts_with(detail),
+                "{finding:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn open_files_are_held_against_their_limit() {
+        for (open, level) in [
+            ("79", Level::Ok),
+            ("80", Level::Warning),
+            ("95.0", Level::Failed),
+            ("", Level::Skipped),
+        ] {
+            let page = format!("process_open_fds {open}\nprocess_max_fds 100\n");
+            assert_eq!(open_files("b", &page).level, level, "{open}");
+        }
+    }
+
+    #[test]
+    fn disks_are_judged_by_state_and_room() {
+        for (error_code, total_bytes, usable_bytes, level) in [
+            (0, 100, 21, Level::Ok),
+            (0, 100, 20, Level::Warning),
+            (0, 100, 0, Level::Failed),
+            (0, -1, -1, Level::Skipped),
+            (56, -1, -1, Level::Failed),
+        ] {
+            let directory = DescribeLogDirsResult {
+                error_code,
+                total_bytes,
+                usable_bytes,
+                ..Default::default()
+            };
+            assert_eq!(disk("b", &directory).level, level, "{directory:?}");
+        }
+    }
+}

@@ -1,0 +1,289 @@
+//! Profiles: clusters by name, and which cluster a command talks to.
+//! Law: a profile is never completed from the environment or the local cluster. Otherwise a command
+//! could read from one cluster and change another.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::num::NonZeroU32;
+use std::path::{Path, PathBuf};
+
+use kuorum_client::ConsumerConfig;
+use kuorum_protocol::text;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::json;
+
+use crate::failure::Failure;
+use crate::output::{Output, json, note, or_dash, table};
+use crate::{Global, admin};
+
+const LOCAL_ADMIN: &str = "http://localhost:9132,http://localhost:9133,http://localhost:9134";
+const LOCAL_BOOTSTRAP: &str = "localhost:9092,localhost:9093,localhost:9094";
+/// The profile that applies when nothing else names a cluster.
+const DEFAULT: &str = "default";
+const EXAMPLE: &str = "A profile looks like this:\n\n[prod]\n\
+    bootstrap-server = \"node1:9092,node2:9092\"\nadmin = \"http://node1:9132,http://node2:9132\"";
+
+/// One table of the profile file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields, rename_all(deserialize = "kebab-case"))]
+#[serde(expecting = "a [name] line above the settings")]
+pub(crate) struct Profile {
+    #[serde(default, deserialize_with = "addresses")]
+    pub(crate) bootstrap_server: Option<String>,
+    #[serde(default, deserialize_with = "addresses")]
+    pub(crate) admin: Option<String>,
+    pub(crate) timeout: Option<NonZeroU32>,
+}
+
+type Profiles = BTreeMap<String, Profile>;
+
+fn addresses<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(
+        untagged,
+        expecting = "expected addresses in quotes, or a list of them"
+    )]
+    enum Addresses {
+        Joined(String),
+        List(Vec<String>),
+    }
+    Ok(Some(match Addresses::deserialize(from)? {
+        Addresses::Joined(text) => text.trim().to_owned(),
+        Addresses::List(list) => list.join(","),
+    }))
+}
+
+/// The cluster that a command talks to unless its options name another.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Target {
+    /// `None` if the settings come from the environment.
+    name: Option<String>,
+    pub(crate) settings: Profile,
+}
+
+impl Target {
+    /// Chooses by `--profile`, the environment and the profile file.
+    pub(crate) fn find(option: Option<&str>) -> Result<Self, Failure> {
+        Self::choose(option, variable, || load(path().as_deref()))
+    }
+
+    fn choose(
+        option: Option<&str>,
+        variable: impl Fn(&str) -> Option<String>,
+        load: impl FnOnce() -> Result<Profiles, Failure>,
+    ) -> Result<Self, Failure> {
+        let named = option
+            .map(str::to_owned)
+            .or_else(|| variable("KUORUM_PROFILE"));
+        let settings = Profile {
+            bootstrap_server: variable("KUORUM_BOOTSTRAP"),
+            admin: variable("KUORUM_ADMIN"),
+            timeout: None,
+        };
+        if option.is_none() && settings != Profile::default() {
+            return match named {
+                None => Ok(Self {
+                    name: None,
+                    settings,
+                }),
+                Some(_) => Err(Failure::usage(
+                    "KUORUM_PROFILE is set together with KUORUM_BOOTSTRAP or KUORUM_ADMIN, and \
+                     they may mean different clusters: unset one, or give --profile",
+                )),
+            };
+        }
+        let mut profiles = load()?;
+        match (
+            profiles.remove_entry(named.as_deref().unwrap_or(DEFAULT)),
+            named,
+        ) {
+            (Some((name, settings)), _) => Ok(Self {
+                name: Some(name),
+                settings,
+            }),
+            (None, None) => Ok(Self::default()),
+            (None, Some(name)) => Err(Failure::usage(format!(
+                "there is no profile {name:?}; `kuorum profiles` lists them and names their file"
+            ))),
+        }
+    }
+
+    pub(crate) fn admin(&self) -> Result<&str, Failure> {
+        self.or_local(self.settings.admin.as_deref(), "admin", LOCAL_ADMIN)
+    }
+
+    pub(crate) fn bootstrap(&self) -> Result<&str, Failure> {
+        let set = self.settings.bootstrap_server.as_deref();
+        self.or_local(set, "bootstrap-server", LOCAL_BOOTSTRAP)
+    }
+
+    fn or_local<'a>(
+        &self,
+        set: Option<&'a str>,
+        key: &str,
+        local: &'a str,
+    ) -> Result<&'a str, Failure> {
+        match (set, &self.name) {
+            (None, Some(name)) => Err(Failure::usage(format!(
+                "profile {name:?} has no {key}: add it there, or give --{key}"
+            ))),
+            _ => Ok(set.unwrap_or(local)),
+        }
+    }
+}
+
+/// Not clap's `env`, with which usage lines would list whatever the environment happens to set.
+fn variable(name: &str) -> Option<String> {
+    let value = std::env::var(name).ok()?;
+    Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+}
+
+fn path() -> Option<PathBuf> {
+    let folder = variable("XDG_CONFIG_HOME").map(PathBuf::from);
+    let folder = folder.or_else(|| Some(PathBuf::from(variable("HOME")?).join(".config")));
+    let named = variable("KUORUM_PROFILE_FILE").map(PathBuf::from);
+    named.or_else(|| Some(folder?.join("kuorum/profiles.toml")))
+}
+
+fn load(path: Option<&Path>) -> Result<Profiles, Failure> {
+    let Some(path) = path else {
+        return Ok(Profiles::new());
+    };
+    // A service account often has a home that it cannot enter, and no profiles.
+    if variable("KUORUM_PROFILE_FILE").is_none() && !path.exists() {
+        return Ok(Profiles::new());
+    }
+    let file = std::fs::read(path).map_err(|error| match error.kind() {
+        ErrorKind::NotFound => "KUORUM_PROFILE_FILE names it, and it does not exist".to_owned(),
+        _ => error.to_string(),
+    });
+    file.and_then(|file| parse(&file))
+        .map_err(|why| Failure::usage(format!("{}: {why}", path.display())))
+}
+
+fn parse(file: &[u8]) -> Result<Profiles, String> {
+    let text = text::read(file).map_err(|error| error.to_string())?;
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    // Text pasted from a web page has no-break spaces, which an error could not show.
+    let text = text.replace('\u{a0}', " ");
+    let profiles: Profiles = toml::from_str(&text).map_err(|error| format!("{error}{EXAMPLE}"))?;
+    for (name, profile) in &profiles {
+        check(profile).map_err(|why| format!("profile {name:?}: {}", why.message))?;
+    }
+    Ok(profiles)
+}
+
+fn check(profile: &Profile) -> Result<(), Failure> {
+    if let Some(servers) = &profile.bootstrap_server {
+        ConsumerConfig::new(servers)?;
+    }
+    if let Some(controllers) = &profile.admin {
+        admin::addresses(controllers)?;
+    }
+    Ok(())
+}
+
+/// `kuorum profiles`. It lists them even if the chosen one is missing, because that error points
+/// here.
+pub(crate) fn list(global: &Global) -> Result<(), Failure> {
+    let path = path();
+    let profiles = load(path.as_deref())?;
+    let target = Target::choose(global.profile.as_deref(), variable, || Ok(profiles.clone()));
+    let current = target.as_ref().ok().and_then(|target| target.name.as_ref());
+    note(&format!(
+        "profile file: {}",
+        or_dash(path.as_deref().map(Path::display))
+    ));
+    match global.output {
+        Output::Json => json(&json!({ "current": current, "profiles": profiles }))?,
+        Output::Table if profiles.is_empty() => note(&format!("There are none. {EXAMPLE}")),
+        Output::Table => table(
+            &["PROFILE", "CURRENT", "BROKERS", "CONTROLLERS", "TIMEOUT"],
+            profiles.iter().map(|(name, profile)| {
+                vec![
+                    name.clone(),
+                    or_dash((current == Some(name)).then_some("yes")),
+                    or_dash(profile.bootstrap_server.as_ref()),
+                    or_dash(profile.admin.as_ref()),
+                    or_dash(profile.timeout),
+                ]
+            }),
+        )?,
+    }
+    target.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = "[default]\nadmin = 'd:1'\n[prod]\nadmin = ['p:1', 'p:2']\n\
+        [kafka]\nbootstrap-server = 'k:1'\n";
+
+    #[test]
+    fn one_source_names_the_cluster() {
+        let rows = [
+            ("", None, "", Ok(LOCAL_ADMIN)),
+            (FILE, None, "", Ok("d:1")),
+            (FILE, None, "KUORUM_PROFILE=prod", Ok("p:1,p:2")),
+            (FILE, Some("default"), "KUORUM_PROFILE=prod", Ok("d:1")),
+            (FILE, Some("prod"), "KUORUM_ADMIN=e:1", Ok("p:1,p:2")),
+            ("broken", None, "KUORUM_ADMIN=e:1", Ok("e:1")),
+            (FILE, None, "KUORUM_BOOTSTRAP=e:1", Ok(LOCAL_ADMIN)),
+            (FILE, Some("kafka"), "KUORUM_ADMIN=e:1", Err("has no admin")),
+            (FILE, Some("prdo"), "", Err("no profile \"prdo\"")),
+            (
+                FILE,
+                None,
+                "KUORUM_PROFILE=prod KUORUM_ADMIN=e:1",
+                Err("unset one"),
+            ),
+        ];
+        for (file, option, environment, wanted) in rows {
+            let variable = |name: &str| {
+                let mut pairs = environment
+                    .split(' ')
+                    .filter_map(|pair| pair.split_once('='));
+                pairs
+                    .find(|pair| pair.0 == name)
+                    .map(|pair| pair.1.to_owned())
+            };
+            let load = || parse(file.as_bytes()).map_err(Failure::usage);
+            let target = Target::choose(option, variable, load);
+            match (
+                target.and_then(|target| target.admin().map(str::to_owned)),
+                wanted,
+            ) {
+                (Ok(found), Ok(wanted)) if found == wanted => {}
+                (Err(found), Err(wanted)) if found.message.contains(wanted) => {}
+                other => panic!("{option:?} with {environment:?}: {other:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn line_ends_spaces_and_a_byte_order_mark_change_nothing() {
+        let plain = parse(FILE.as_bytes()).unwrap();
+        for end in ["\r\n", "\r"] {
+            let saved = format!("\u{feff}{}", FILE.replace('\n', end).replace(' ', "\u{a0}"));
+            assert_eq!(parse(saved.as_bytes()).unwrap(), plain);
+        }
+    }
+
+    #[test]
+    fn mistakes_in_the_file_are_named() {
+        let rows: [(&[u8], &str); 7] = [
+            (b"[a]\nbootstrap = 'a:1'", "`bootstrap-server`"),
+            (b"[a]\nadmin = a:1", "line 2"),
+            (b"admin = 'a:1'", "a [name] line"),
+            (b"[a]\ntimeout = 0", "nonzero"),
+            (b"[a]\nbootstrap-server = 'a'", "host:port"),
+            (b"[a]\nadmin = []", "no address"),
+            (b"\xff\xfe[\0a\0]\0", "UTF-16"),
+        ];
+        for (file, wanted) in rows {
+            let why = parse(file).unwrap_err();
+            assert!(why.contains(wanted), "{wanted:?} is missing in {why}");
+        }
+    }
+}
