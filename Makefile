@@ -25,7 +25,7 @@ help: ## this list
 .PHONY: build up down clean status logs env demo
 # Always the same packages together: other sets would share features differently, and compile the dependencies anew.
 build: ## all programs, optimised
-	cargo build --release --locked -p kuorum-controller -p kuorum-broker -p kuorum-cli -p kuorum-chaos-tests --bins
+	cargo build --release --locked -p kuorum-controller -p kuorum-broker -p kuorum-cli -p kuorum-chaos-tests -p kuorum-client-bench --bins
 
 up: build ## build, then start three controllers and three brokers (a new cluster, or the one in CLUSTER_DIR)
 	@$(CLUSTER) up
@@ -62,7 +62,7 @@ demo: build ## kill a leader under 100,000 bank transfers, and count what was lo
 
 # --- proofs -----------------------------------------------------------------------------------------------------------
 
-.PHONY: test sim sim-smoke sim-mutations sim-shells shells-build conformance bench bench-failover fuzz chaos chaos-smoke chaos-mutations chaos-build
+.PHONY: test sim sim-smoke sim-mutations sim-shells shells-build conformance bench bench-client bench-failover fuzz chaos chaos-smoke chaos-mutations chaos-build
 # Databases that effects of events can be kept in. The programs are built without them.
 STORES := --features kuorum-client/postgres,kuorum-client/sqlite
 # The same random cases each time, so that a test fails by a change and not by luck. PROPTEST_RNG_SEED=n looks at others.
@@ -112,6 +112,9 @@ conformance: build ## other people's Kafka clients against a real local cluster
 
 bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; last consumer groups and transactions, where a missed limit is an error
 	chaos-tests/bench/run.sh
+
+bench-client: build ## the last part of bench alone: our client beside librdkafka, ordered workers, dedup
+	chaos-tests/bench/client.sh
 
 bench-failover: build ## how long writes stop when a leader dies or freezes, for our producer, librdkafka and Java: KILLS=50 PAUSES=5 STOCK_KILLS=50 STOCK_PAUSES=1; picture in .bench/failover.html
 	$(BIN_DIR)/bench-failover

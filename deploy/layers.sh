@@ -18,6 +18,7 @@ kuorum-client: kuorum-protocol kuorum-transport
 kuorum-cli: kuorum-client kuorum-admin-api kuorum-protocol
 kuorum-controller: kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-admin-api kuorum-mutations
 kuorum-broker: kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-mutations
+kuorum-client-bench: kuorum-client
 kuorum-chaos-tests: *
 kuorum-shell-tests: *
 "

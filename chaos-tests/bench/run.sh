@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The table of `make bench`: criterion for the hot paths, then a real cluster, each figure beside what this machine can do at most.
-# Last come consumer groups and transactions, with limits: to miss one is an error. BENCH_PEER names a program that starts another cluster to compare with.
+# Last come consumer groups, transactions and the client, with limits: to miss one is an error. BENCH_PEER names a program that starts another cluster to compare with.
 # The driver is librdkafka's own example `rdkafka_performance`, built from Debian's librdkafka-dev (installed if this runs as root).
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -27,4 +27,5 @@ make -s build
 missed=0
 CLUSTER_DIR="$work/groups" "$target/release/bench-groups" || missed=1
 CLUSTER_DIR="$work/transactions" "$target/release/bench-transactions" || missed=1
+chaos-tests/bench/client.sh || missed=1
 exit $missed
