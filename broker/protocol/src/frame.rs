@@ -69,6 +69,18 @@ pub fn encode_request<M: RequestMessage>(
     header: &RequestHeader,
     message: &M,
 ) -> Result<Bytes, WireError> {
+    Ok(request(header, message)?.finish())
+}
+
+/// The same in parts: records are not copied.
+pub fn encode_request_parts<M: RequestMessage>(
+    header: &RequestHeader,
+    message: &M,
+) -> Result<Vec<Bytes>, WireError> {
+    Ok(request(header, message)?.finish_parts())
+}
+
+fn request<M: RequestMessage>(header: &RequestHeader, message: &M) -> Result<Encoder, WireError> {
     assert_eq!(
         header.api_key,
         M::API,
@@ -78,7 +90,7 @@ pub fn encode_request<M: RequestMessage>(
     header.encode(&mut out)?;
     message.encode(header.api_version, &mut out)?;
     end(&mut out)?;
-    Ok(out.finish())
+    Ok(out)
 }
 
 /// A whole response, size included, in parts: records are not copied.

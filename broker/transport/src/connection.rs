@@ -36,6 +36,9 @@ const LEAST_RESPONSE: usize = 4;
 /// that come.
 const MAX_RESPONSE: usize = i32::MAX as usize;
 
+/// A request in parts, so that its records need not be copied.
+type Frame = Vec<Bytes>;
+
 /// Why a call has no answer.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CallError {
@@ -80,7 +83,7 @@ impl Watch {
 #[derive(Debug)]
 struct Shared {
     client_id: Option<String>,
-    outgoing: mpsc::Sender<Bytes>,
+    outgoing: mpsc::Sender<Frame>,
     waiting: Arc<Mutex<Waiting>>,
     stop: CancellationToken,
 }
@@ -223,7 +226,8 @@ impl Connection {
         request: &Q,
         deadline: Instant,
     ) -> Result<(), CallError> {
-        self.post(|id| self.frame(version, id, request), deadline)
+        let id = lock(&self.shared.waiting).take_correlation_id();
+        self.enqueue(self.frame(version, id, request)?, deadline)
             .await
     }
 
@@ -234,8 +238,12 @@ impl Connection {
         deadline: Instant,
     ) -> Result<ApiVersionsResponse, CallError> {
         const VERSION: i16 = 3;
+        let patience = Patience {
+            deadline,
+            silence: None,
+        };
         let mut answer = self
-            .exchange(|id| self.frame(VERSION, id, request), deadline)
+            .exchange_within(|id| self.frame(VERSION, id, request), patience)
             .await?;
         let unreadable = |error: WireError| CallError::Decode(error.to_string().into());
         frame::decode_response_header(ApiKey::ApiVersions, VERSION, &mut answer)
@@ -248,14 +256,14 @@ impl Connection {
         version: i16,
         correlation_id: i32,
         request: &Q,
-    ) -> Result<Bytes, CallError> {
+    ) -> Result<Frame, CallError> {
         let header = RequestHeader {
             api_key: Q::API,
             api_version: version,
             correlation_id,
             client_id: self.shared.client_id.clone(),
         };
-        frame::encode_request(&header, request)
+        frame::encode_request_parts(&header, request)
             .map_err(|error| CallError::Encode(error.to_string().into()))
     }
 
@@ -270,12 +278,13 @@ impl Connection {
             deadline,
             silence: None,
         };
-        self.exchange_within(encode, patience).await
+        self.exchange_within(|id| Ok(vec![encode(id)?]), patience)
+            .await
     }
 
     async fn exchange_within(
         &self,
-        encode: impl FnOnce(i32) -> Result<Bytes, CallError>,
+        encode: impl FnOnce(i32) -> Result<Frame, CallError>,
         patience: Patience,
     ) -> Result<Bytes, CallError> {
         let (sender, mut receiver) = oneshot::channel();
@@ -320,7 +329,7 @@ impl Connection {
         deadline: Instant,
     ) -> Result<(), CallError> {
         let correlation_id = lock(&self.shared.waiting).take_correlation_id();
-        self.enqueue(encode(correlation_id)?, deadline).await
+        self.enqueue(vec![encode(correlation_id)?], deadline).await
     }
 
     /// What every request's header says of its sender.
@@ -328,7 +337,7 @@ impl Connection {
         self.shared.client_id.as_deref()
     }
 
-    async fn enqueue(&self, frame: Bytes, deadline: Instant) -> Result<(), CallError> {
+    async fn enqueue(&self, frame: Frame, deadline: Instant) -> Result<(), CallError> {
         match timeout_at(deadline, self.shared.outgoing.send(frame)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(self.closed_error()),
@@ -359,7 +368,7 @@ fn lock(waiting: &Mutex<Waiting>) -> MutexGuard<'_, Waiting> {
 async fn carry(
     from: impl AsyncRead + Unpin,
     to: impl AsyncWrite + Unpin,
-    queue: mpsc::Receiver<Bytes>,
+    queue: mpsc::Receiver<Frame>,
     waiting: Arc<Mutex<Waiting>>,
     stop: CancellationToken,
 ) {
@@ -374,10 +383,10 @@ async fn carry(
     waiting.callers.clear();
 }
 
-async fn write_frames(mut to: impl AsyncWrite + Unpin, mut queue: mpsc::Receiver<Bytes>) -> String {
+async fn write_frames(mut to: impl AsyncWrite + Unpin, mut queue: mpsc::Receiver<Frame>) -> String {
     let mut batch = Vec::new();
     while queue.recv_many(&mut batch, WRITE_QUEUE).await > 0 {
-        if let Err(error) = write_all(&mut to, batch.drain(..)).await {
+        if let Err(error) = write_all(&mut to, batch.drain(..).flatten()).await {
             return error.to_string();
         }
     }
@@ -472,7 +481,7 @@ mod tests {
             silence: Some(Duration::from_secs(3)),
         };
         let answer = connection
-            .exchange_within(|_| Ok(Bytes::from_static(&[0; 4])), patience)
+            .exchange_within(|_| Ok(vec![Bytes::from_static(&[0; 4])]), patience)
             .await;
         drop(link.await);
         answer
