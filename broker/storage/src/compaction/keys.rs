@@ -13,7 +13,7 @@ const STRETCHES_MOST: i64 = 1 << 20;
 const ENTRY_BYTES: usize = size_of::<(Hashed, Offset)>() + 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Hashed(u64, u64);
+pub(super) struct Hashed(u64, u64);
 
 impl Hash for Hashed {
     fn hash<H: Hasher>(&self, state: &mut H) {
@@ -62,14 +62,13 @@ impl Keys {
         }
     }
 
-    fn hashed(&self, key: &[u8]) -> Hashed {
+    pub(super) fn hashed(&self, key: &[u8]) -> Hashed {
         let [one, other] = &self.hashers;
         Hashed(one.hash_one(key), other.hash_one(key))
     }
 
     /// Takes note of a later record of `key`; `false` if that is one key too many.
-    pub(super) fn note(&mut self, key: &[u8], offset: Offset) -> bool {
-        let key = self.hashed(key);
+    pub(super) fn note(&mut self, key: Hashed, offset: Offset) -> bool {
         if self.last.len() >= self.most && !self.last.contains_key(&key) {
             return false;
         }
@@ -122,8 +121,8 @@ mod tests {
     #[test]
     fn only_noted_offsets_are_said_to_hold_no_survivor() {
         let mut keys = Keys::new(0, 2);
-        keys.note(b"a", Offset(110));
-        keys.note(b"a", Offset(150));
+        keys.note(keys.hashed(b"a"), Offset(110));
+        keys.note(keys.hashed(b"a"), Offset(150));
         for end in [200, 10 * STRETCHES_MOST] {
             let survivors = keys.survivors(Offset(100)..Offset(end));
             for (first, last, none) in [
@@ -145,10 +144,13 @@ mod tests {
         let mut keys = Keys::new(0, 1_000_000);
         let names: Vec<String> = (0..14).map(|name| name.to_string()).collect();
         for (at, name) in names.iter().enumerate() {
-            assert!(keys.note(name.as_bytes(), Offset(at as i64)), "{name}");
+            assert!(
+                keys.note(keys.hashed(name.as_bytes()), Offset(at as i64)),
+                "{name}"
+            );
         }
-        assert!(!keys.note(b"one more", Offset(20)));
-        assert!(keys.note(b"3", Offset(21)));
+        assert!(!keys.note(keys.hashed(b"one more"), Offset(20)));
+        assert!(keys.note(keys.hashed(b"3"), Offset(21)));
         assert_eq!(keys.last(b"3"), Some(Offset(21)));
         assert_eq!(keys.last(b"4"), Some(Offset(4)));
         assert_eq!(keys.last(b"one more"), None);

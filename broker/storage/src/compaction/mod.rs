@@ -135,6 +135,7 @@ impl<D: Dir> Compaction<D> {
         let mut keys = Keys::new(memory, records);
         let mut until = self.cleaned;
         let dirty = self.sources.iter().filter(|it| it.next > self.cleaned);
+        let mut found = Vec::new();
         'all: for source in dirty {
             let mut scan = Scan::new(&*source.log, 0, source.size);
             loop {
@@ -144,15 +145,15 @@ impl<D: Dir> Compaction<D> {
                     Step::Batch(batch) => batch,
                 };
                 pace(batch.size() as u64)?;
-                let mut fit = true;
                 let counts = !batch.is_control() && !self.fates.is_aborted(&batch);
                 if batch.next_offset() > self.cleaned && counts {
                     let looked = look_at_records(&batch, |offset, record| {
-                        fit = fit && record.key.is_none_or(|key| keys.note(key, offset));
+                        found.extend(record.key.map(|key| (keys.hashed(key), offset)));
                     });
                     looked.map_err(|error| damage(&batch, error))?;
                 }
-                if !fit {
+                // In a loop of their own, the table's cache misses overlap.
+                if !found.drain(..).all(|(key, offset)| keys.note(key, offset)) {
                     break 'all;
                 }
                 until = batch.next_offset();
