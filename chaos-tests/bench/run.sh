@@ -25,6 +25,8 @@ cargo bench --locked -q -p kuorum-storage --bench log -- --quick --quiet
 make -s build
 "$target/release/bench" "$work"
 missed=0
+CLUSTER_DIR="$work/partitions" "$target/release/bench-partitions" || missed=1
+CLUSTER_DIR="$work/compaction" "$target/release/bench-compaction" || missed=1
 CLUSTER_DIR="$work/groups" "$target/release/bench-groups" || missed=1
 CLUSTER_DIR="$work/transactions" "$target/release/bench-transactions" || missed=1
 chaos-tests/bench/client.sh || missed=1

@@ -47,7 +47,7 @@ async fn main() -> Result<ExitCode> {
         let began = Instant::now();
         brokers.create(topic, THOUSAND).await?;
         creations.push(began.elapsed().as_secs_f64());
-        write_to_each(&producer, topic).await?;
+        write_to_each(&producer, topic, THOUSAND).await?;
     }
     creations.sort_by(f64::total_cmp);
     let what = "1,000 partitions created and led, median of three";
@@ -60,8 +60,10 @@ async fn main() -> Result<ExitCode> {
     table.row("… until in every ISR", &format!("{in_sync:.2} s"), "", true);
 
     for topic in &topics[3..] {
-        brokers.create(topic, THOUSAND).await?;
-        write_to_each(&producer, topic).await?;
+        // The busy partition is the ten thousandth.
+        let partitions = THOUSAND - i32::from(Some(topic) == topics.last());
+        brokers.create(topic, partitions).await?;
+        write_to_each(&producer, topic, partitions).await?;
     }
     tokio::time::sleep(2 * A_WHILE).await;
     let pids = [1, 2, 3].map(|id| cluster.pid(Process::Broker(id)));
@@ -88,9 +90,9 @@ fn at_most(table: &mut Table, what: &str, value: f64, limit: f64, unit: &str) {
     table.row(what, &found, &wanted, value <= limit);
 }
 
-async fn write_to_each(producer: &Producer, topic: &str) -> Result<()> {
+async fn write_to_each(producer: &Producer, topic: &str, partitions: i32) -> Result<()> {
     let mut deliveries = Vec::new();
-    for partition in 0..THOUSAND {
+    for partition in 0..partitions {
         let record = ProducerRecord::new(topic, vec![b'x'; 100]).with_partition(partition);
         deliveries.push(producer.send(record).await?);
     }
