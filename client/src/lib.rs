@@ -20,7 +20,7 @@ pub use config::{
     OffsetReset, ProducerConfig,
 };
 pub use consumer::{Consumer, ConsumerRecord, PositionReset, StartAt, TopicPartition};
-pub use effects::{DedupError, DedupStore, Done, EventId, EventIdError, Source};
+pub use effects::{DedupError, DedupStore, Deduplicated, Done, EventId, EventIdError, Source};
 #[cfg(feature = "postgres")]
 pub use effects::{PostgresStore, PostgresTransaction};
 #[cfg(feature = "sled")]

@@ -11,7 +11,7 @@ use crate::config::{Acks, ConfigError, ConsumerConfig, IsolationLevel, ProducerC
 /// | `AtLeastOnce` | no | yes: what a consumer had done and not committed when it died | after the work |
 /// | `ExactlyOnce` | no | no, if the results are records of the same cluster | with the work, in a transaction |
 ///
-/// For results in a database, choose `AtLeastOnce` and write them through a [`DedupStore`](crate::DedupStore).
+/// For results in a database, choose `AtLeastOnce` [`with_dedup`](Self::with_dedup).
 ///
 /// ```
 /// use kuorum_client::{ConsumerConfig, DeliverySemantics, ProducerConfig};

@@ -3,7 +3,7 @@
 
 use thiserror::Error;
 
-use super::BoxError;
+use super::{BoxError, EventIdError};
 use crate::consumer::TopicPartition;
 
 /// Why an effect did not happen. Nothing of it is kept, unless the store was lost while the transaction ended: then all
@@ -14,6 +14,9 @@ pub enum DedupError {
     /// The effect itself says so.
     #[error("the effect failed: {0}")]
     Effect(#[source] BoxError),
+    /// The record has no valid event id. Trying again does not help.
+    #[error(transparent)]
+    EventId(#[from] EventIdError),
     /// The effect panicked.
     #[error("the effect panicked: {0}")]
     Panicked(String),

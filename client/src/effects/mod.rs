@@ -1,6 +1,7 @@
 //! Effects that happen once, however often their events are delivered.
 //! Law: an effect, the id of its event and the event's offset are written in one transaction, or none of them is.
 
+mod deduplicated;
 mod error;
 mod event_id;
 #[cfg(any(feature = "postgres", feature = "sled", feature = "sqlite"))]
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 
+pub use self::deduplicated::Deduplicated;
 pub use self::error::DedupError;
 pub use self::event_id::{EventId, EventIdError};
 #[cfg(feature = "postgres")]

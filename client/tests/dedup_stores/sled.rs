@@ -2,8 +2,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use kuorum_client::{
-    ConsumerRecord, DedupError, DedupStore, EventId, OrderedProcessor, SledStore, SledTransaction,
-    Source,
+    ConsumerRecord, DedupError, DedupStore, DeliverySemantics, EventId, OrderedProcessor,
+    SledStore, SledTransaction, Source,
 };
 use kuorum_transport::Clock;
 
@@ -84,4 +84,18 @@ async fn what_would_not_be_synced_is_refused() {
         outcome,
         Err(DedupError::TooLarge { size: 40_000, .. })
     ));
+}
+
+#[tokio::test]
+async fn dedup_needs_redelivery_and_event_ids() {
+    let place = tempfile::tempdir().unwrap();
+    let store = SledStore::open(place.path(), Duration::MAX).await.unwrap();
+    let refused = DeliverySemantics::AtMostOnce.with_dedup(store.clone());
+    assert!(refused.unwrap_err().to_string().contains("AtLeastOnce"));
+
+    let dedup = DeliverySemantics::AtLeastOnce.with_dedup(store).unwrap();
+    let record = ConsumerRecord::new("payments", 0, 7, "");
+    let outcome = dedup.once(&record, async |to| to.insert("a", "b")).await;
+    assert!(matches!(outcome, Err(DedupError::EventId(_))));
+    assert_eq!(dedup.store().get("a").unwrap(), None);
 }
