@@ -24,7 +24,7 @@ use bytes::Bytes;
 use kuorum_protocol::record::batch::BatchMut;
 use kuorum_protocol::record::{BatchBuilder, Codec, DecompressLimit, Header, RecordsReader};
 use kuorum_protocol::{
-    ErrorCode, Monotonic, ProducerEpoch, ProducerId, Sequence, Timestamp, TopicId,
+    ErrorCode, Monotonic, Now, ProducerEpoch, ProducerId, Sequence, Timestamp, TopicId,
 };
 use kuorum_transport::Backoff;
 
@@ -262,6 +262,8 @@ struct Queue<T> {
     added: bool,
     /// Nothing is sent before.
     retry_at: Monotonic,
+    /// Since when records have been waiting for the partition to get a leader.
+    leaderless: Option<Monotonic>,
     topic_id: TopicId,
 }
 
@@ -277,6 +279,7 @@ impl<T> Queue<T> {
             renumber: false,
             added: false,
             retry_at: Monotonic::default(),
+            leaderless: None,
             topic_id: TopicId::ZERO,
         }
     }
@@ -484,9 +487,7 @@ impl<T> Core<T> {
                 attempts: 0,
                 in_doubt: false,
                 unanswered: Vec::new(),
-                last_error:
-                    "it was never sent: its partition has no leader, or the leader does not answer"
-                        .to_owned(),
+                last_error: "it was never sent: the cluster is slow or does not answer".to_owned(),
             });
             self.next_place += SPAN;
         }
@@ -598,6 +599,7 @@ impl<T> Core<T> {
             .enumerate()
             .partition(|(index, _)| *index < start);
         for (_, (key, queue)) in after.into_iter().chain(before) {
+            let leaderless = queue.leaderless.take();
             if queue.is_idle() {
                 continue;
             }
@@ -606,6 +608,7 @@ impl<T> Core<T> {
                 continue;
             }
             let Some(Leader { broker, topic_id }) = leader(key) else {
+                queue.leaderless = leaderless.or(Some(now));
                 drained.needs_metadata |= !queue.waiting.is_empty();
                 continue;
             };
@@ -866,26 +869,28 @@ impl<T> Core<T> {
         queue.put_back(batch);
     }
 
-    /// Fails what has waited too long.
-    pub(crate) fn expire(&mut self, now: Monotonic, done: &mut Done<T>) {
-        for queue in self.queues.values_mut() {
-            while queue
-                .in_flight
-                .front()
-                .is_some_and(|flight| flight.batch.expires <= now)
-            {
-                if let Some(flight) = queue.in_flight.pop_front() {
-                    flight.batch.time_out(Some(flight.broker), done);
-                }
+    /// Fails what has waited too long, the oldest of each partition first.
+    pub(crate) fn expire(&mut self, now: Now, done: &mut Done<T>) {
+        let is_late = |batch: &Batch<T>| batch.expires <= now.monotonic;
+        for (key, queue) in &mut self.queues {
+            let mut late = Vec::new();
+            while let Some(flight) = queue.in_flight.pop_front_if(|one| is_late(&one.batch)) {
+                late.push((flight.batch, Some(flight.broker)));
             }
-            while queue
-                .waiting
-                .front()
-                .is_some_and(|batch| batch.expires <= now)
-            {
-                if let Some(batch) = queue.waiting.pop_front() {
-                    batch.time_out(None, done);
-                }
+            while let Some(batch) = queue.waiting.pop_front_if(|batch| is_late(batch)) {
+                late.push((batch, None));
+            }
+            late.sort_by_key(|(batch, _)| batch.place);
+            for (batch, asked) in late {
+                let Some(since) = queue.leaderless else {
+                    batch.time_out(asked, done);
+                    continue;
+                };
+                let error = ProduceError::Timeout {
+                    possibly_persisted: asked.is_some() || batch.in_doubt,
+                    last: no_leader(key, since, now),
+                };
+                batch.fail(&error, &[], done);
             }
         }
     }
@@ -899,6 +904,16 @@ impl<T> Core<T> {
             }
         }
     }
+}
+
+/// Names an outage with its time of day, so that it can be found in the brokers' logs.
+fn no_leader(key: &Key, since: Monotonic, now: Now) -> String {
+    let Key { topic, partition } = key;
+    let ago = now.monotonic.since(since);
+    let of_day = ((now.wall.0 - ago.as_millis() as i64) / 1000).rem_euclid(24 * 3600);
+    let (hour, minute, second) = (of_day / 3600, of_day / 60 % 60, of_day % 60);
+    let time = format!("{hour:02}:{minute:02}:{second:02} UTC");
+    format!("no leader for {topic}-{partition} since {time}, {ago:.1?} ago")
 }
 
 /// An idempotent producer need not wait for a leader that is none any more: the next one recognises what it has already.

@@ -127,13 +127,14 @@ impl Sender {
             Line::Connecting { .. } => true,
             Line::Broken { until } => *until > Instant::now(),
         });
-        let now = self.shared.clock.now().monotonic;
+        let time = self.shared.clock.now();
+        let now = time.monotonic;
         let flush = self.shared.flush.load(Ordering::Acquire);
         let view = self.shared.cluster.view();
         let mut done = Vec::new();
         let (drained, oldest, step, newest) = {
             let mut state = self.shared.state.lock();
-            state.core.expire(now, &mut done);
+            state.core.expire(time, &mut done);
             state.settle(&mut done);
             let leader = |key: &Key| {
                 let (broker, _) = view.leader(&key.topic, key.partition)?;

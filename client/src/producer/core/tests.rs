@@ -417,7 +417,8 @@ fn a_try_without_an_answer_is_not_called_unsent() {
     desk.wait(150);
     assert_eq!(desk.drain().len(), 1);
     desk.batch(&[2]);
-    desk.core.expire(at(200_000), &mut desk.done);
+    desk.core
+        .expire(Now::default() + ms(200_000), &mut desk.done);
     let said: Vec<String> = desk
         .done
         .drain(..)
@@ -428,8 +429,8 @@ fn a_try_without_an_answer_is_not_called_unsent() {
         [
             "not acknowledged in time (the record may be in the log; last: broker 1 has not answered; before that: \
              NOT_ENOUGH_REPLICAS)",
-            "not acknowledged in time (the record is not in the log; last: it was never sent: its partition has no leader, or the leader \
-             does not answer)",
+            "not acknowledged in time (the record is not in the log; last: it was never sent: \
+             the cluster is slow or does not answer)",
         ]
     );
 }
@@ -463,9 +464,11 @@ fn time_runs_out() {
         if let Some(answer) = answer {
             desk.answer(&sent[0].0, answer);
         }
-        desk.core.expire(at(119_999), &mut desk.done);
+        desk.core
+            .expire(Now::default() + ms(119_999), &mut desk.done);
         assert!(desk.done.is_empty());
-        desk.core.expire(at(120_000), &mut desk.done);
+        desk.core
+            .expire(Now::default() + ms(120_000), &mut desk.done);
         let (_, result) = desk.done.pop().unwrap();
         let error = result.unwrap_err();
         let ProduceError::Timeout { last, .. } = &error else {
@@ -480,6 +483,27 @@ fn time_runs_out() {
         );
         assert!(desk.core.is_resolved(u64::MAX));
     }
+}
+
+#[test]
+fn a_record_that_expires_without_a_leader_names_the_latest_outage() {
+    let mut desk = Desk::new(settings());
+    desk.batch(&[1]);
+    for (now, leader) in [
+        (0, None),
+        (9_000, Some(LEADER)),
+        (61_000, None),
+        (90_000, None),
+    ] {
+        desk.core.drain(at(now), 0, |_| leader, |_| false);
+    }
+    desk.core
+        .expire(Now::default() + ms(120_000), &mut desk.done);
+    let expected = ProduceError::Timeout {
+        possibly_persisted: false,
+        last: "no leader for payments-0 since 00:01:01 UTC, 59.0s ago".to_owned(),
+    };
+    assert_eq!(desk.done, [(1, Err(expected))]);
 }
 
 #[test]
@@ -741,7 +765,8 @@ impl World {
         if calm || self.random.chance(10) {
             self.believed = self.leader;
         }
-        self.core.expire(self.now, &mut self.done);
+        self.core
+            .expire(Now::default() + self.now.0, &mut self.done);
         let leader = Leader {
             broker: self.believed,
             ..LEADER
