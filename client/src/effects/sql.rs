@@ -171,7 +171,10 @@ macro_rules! sql_store {
                 Ok(($transaction(transaction), done))
             }
 
-            async fn commit(&self, transaction: Self::Transaction) -> Result<(), DedupError> {
+            async fn commit(&self, mut transaction: Self::Transaction) -> Result<(), DedupError> {
+                // After a failed statement PostgreSQL answers COMMIT with a rollback and no error.
+                // An effect that ignored the failure would pass for done.
+                sqlx::query("SELECT 1").execute(&mut *transaction).await?;
                 Ok(transaction.0.commit().await?)
             }
 

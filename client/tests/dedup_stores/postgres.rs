@@ -169,3 +169,19 @@ pub async fn a_lost_connection_says_so(place: &Path) {
     }
     assert_eq!(bed.count(&store, "a").await, 1);
 }
+
+pub async fn an_ignored_failure_does_not_pass_for_done(place: &Path) {
+    let bed = PostgresBed::new(place, "ignored").await;
+    let store = bed.open(Clock::seeded(1), Duration::MAX).await.unwrap();
+    let effect = async |transaction: &mut PostgresTransaction| {
+        PostgresBed::write(transaction, "a").await?;
+        let failed = sqlx::query("SELECT 1 / 0")
+            .execute(&mut **transaction)
+            .await;
+        assert!(failed.is_err());
+        Ok::<_, DedupError>(())
+    };
+    let outcome = store.once(&EventId::random(), Source::Group, effect).await;
+    assert_eq!(bed.count(&store, "a").await, 0);
+    assert!(matches!(outcome, Err(DedupError::Store(_))), "{outcome:?}");
+}
