@@ -256,15 +256,20 @@ async fn blocking<T: Send + 'static>(
     outcome.unwrap_or_else(|panic| Err(DedupError::Store(panic.into())))
 }
 
-fn open(path: &Path) -> Result<(sled::Db, File), DedupError> {
+/// sled would take a snapshot that a killed process left half-written for the newest.
+pub(crate) fn remove_unfinished_snapshots(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)?;
-    // One that a process left half-written would be taken for the newest.
     for entry in fs::read_dir(path)? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().ends_with(".generating") {
             fs::remove_file(entry.path())?;
         }
     }
+    Ok(())
+}
+
+fn open(path: &Path) -> Result<(sled::Db, File), DedupError> {
+    remove_unfinished_snapshots(path)?;
     let config = sled::Config::new().path(path).flush_every_ms(None);
     let db = config.open()?;
     let file = File::open(path.join("db"))?;

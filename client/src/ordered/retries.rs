@@ -69,12 +69,30 @@ pub struct SledRetries(sled::Db);
 
 #[cfg(feature = "sled")]
 impl SledRetries {
+    /// No record has this key: a topic's name is never empty.
+    const FORMAT_KEY: &[u8] = b"\0format";
+    const FORMAT: i64 = 1;
+
     /// Opens the store, or makes it.
     ///
     /// # Errors
     /// If the folder cannot be used, or another process has it open.
+    /// [`DedupError::Newer`](crate::DedupError::Newer) if a newer version has written it.
     pub fn open(folder: impl AsRef<std::path::Path>) -> Result<Self, BoxError> {
-        Ok(Self(sled::open(folder)?))
+        crate::effects::remove_unfinished_snapshots(folder.as_ref())?;
+        Self::checked(sled::open(folder)?)
+    }
+
+    fn checked(db: sled::Db) -> Result<Self, BoxError> {
+        let known = Self::FORMAT;
+        if let Some(found) = db.get(Self::FORMAT_KEY)? {
+            let found = i64::from_be_bytes((*found).try_into()?);
+            if found > known {
+                return Err(crate::DedupError::Newer { found, known }.into());
+            }
+        }
+        db.insert(Self::FORMAT_KEY, &known.to_be_bytes())?;
+        Ok(Self(db))
     }
 
     /// Begins with the partition, so that its records stand together.
@@ -199,5 +217,16 @@ mod tests {
     fn a_record_comes_back_from_the_disk() {
         let folder = tempfile::tempdir().unwrap();
         keeps(&SledRetries::open(folder.path()).unwrap());
+    }
+
+    #[cfg(feature = "sled")]
+    #[test]
+    fn a_newer_store_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let SledRetries(db) = SledRetries::open(folder.path()).unwrap();
+        db.insert(SledRetries::FORMAT_KEY, &2_i64.to_be_bytes())
+            .unwrap();
+        let refused = SledRetries::checked(db).unwrap_err().to_string();
+        assert!(refused.contains("update this program"), "{refused}");
     }
 }
