@@ -105,7 +105,10 @@ impl ClientError {
 #[derive(Clone, Debug, PartialEq, Error)]
 pub enum ProduceError {
     /// The record is larger than `max.request.size` or `buffer.memory` allows. Nothing was sent.
-    #[error("the record takes {size} bytes and {limit} are allowed")]
+    #[error(
+        "the record takes {size} bytes and {limit} are allowed: \
+         make it smaller, or raise max.request.size and buffer.memory"
+    )]
     RecordTooLarge {
         /// Its size as a batch of its own.
         size: usize,
@@ -113,7 +116,10 @@ pub enum ProduceError {
         limit: usize,
     },
     /// `max.block.ms` went by while `buffer.memory` was full. Nothing was sent.
-    #[error("the buffer has been full for {0:.1?}")]
+    #[error(
+        "the buffer has been full for {0:.1?}: \
+         send more slowly, or raise buffer.memory or max.block.ms"
+    )]
     BufferFull(Duration),
     /// `max.block.ms` went by before the topic's partitions were known. Nothing was sent.
     #[error("the partitions of {topic} are not known after {waited:.1?}: {reason}")]

@@ -21,7 +21,7 @@ pub enum DedupError {
     #[error("the effect panicked: {0}")]
     Panicked(String),
     /// The disk, or what the store may take of it, is full.
-    #[error("the store is full: {0}")]
+    #[error("the store is full: {0}; free some space, then handle the event again")]
     Full(#[source] BoxError),
     /// The connection to the store broke, or there is none.
     #[error("the store cannot be reached: {0}")]

@@ -291,7 +291,12 @@ impl Producer {
                     error => ProduceError::NoMetadata {
                         topic: record.topic.clone(),
                         waited: begin.elapsed(),
-                        reason: error.to_string(),
+                        reason: match error {
+                            ClientError::UnknownTopic(_) => {
+                                format!("{error}; check its name, or create it")
+                            }
+                            _ => error.to_string(),
+                        },
                     },
                 })?,
         };
@@ -422,7 +427,13 @@ impl Shared {
         size: usize,
     ) -> Result<i32, ProduceError> {
         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        if let Some(partition) = record.partition {
+        let by_key = || {
+            Some(
+                self.partitioner
+                    .partition(name, record.key.as_ref()?, count),
+            )
+        };
+        if let Some(partition) = record.partition.or_else(by_key) {
             return match (0..count).contains(&partition) {
                 true => Ok(partition),
                 false => Err(ProduceError::UnknownPartition {
@@ -430,9 +441,6 @@ impl Shared {
                     partition,
                 }),
             };
-        }
-        if let Some(key) = &record.key {
-            return Ok(self.partitioner.partition(name, key, count));
         }
         let sticky = state
             .topics
