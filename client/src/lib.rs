@@ -12,6 +12,8 @@ mod group;
 pub mod ordered;
 pub mod partitioner;
 pub mod producer;
+#[cfg(test)]
+mod seeds;
 mod semantics;
 
 pub use cluster::{Cluster, Link};

@@ -350,8 +350,9 @@ fn run(rules: Rules, mistake: Option<Mistake>, seed: u64) -> Checked {
 #[test]
 fn each_key_keeps_its_order_and_nothing_is_skipped() {
     for rules in policies() {
-        for seed in 0..300 {
-            assert_eq!(run(rules, None, seed), Ok(()), "seed {seed} of {rules:?}");
+        for seed in crate::seeds::up_to(300) {
+            let replay = crate::seeds::replay(seed);
+            assert_eq!(run(rules, None, seed), Ok(()), "{rules:?}; {replay}");
         }
     }
 }
