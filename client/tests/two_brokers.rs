@@ -37,6 +37,8 @@ use kuorum_transport::tcp::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
+#[path = "two_brokers/outages.rs"]
+mod outages;
 #[allow(dead_code, reason = "it has a main of its own")]
 #[path = "../examples/restarted_producer.rs"]
 mod restarted_producer;

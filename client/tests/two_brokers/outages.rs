@@ -1,0 +1,183 @@
+//! A producer with its real timeouts against brokers that fail. The brokers are reached through
+//! memory, so the clock can be paused and minutes take no time.
+
+use kuorum_client::{DefaultPartitioner, Partitioner};
+use kuorum_transport::framed::write_all;
+use kuorum_transport::tcp::Dialed;
+use kuorum_transport::{Clock, Connection, Dialing, FrameReader, Instant};
+use tokio::io::{AsyncWriteExt, DuplexStream};
+use tokio::time::sleep;
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// What a broker sends in place of an answer, after it has carried out the request.
+#[derive(Clone, Copy, Debug)]
+enum Nonsense {
+    Silence,
+    Http,
+    NegativeLength,
+    GarbageBody,
+    Endless,
+}
+
+#[derive(Clone, Debug)]
+struct Memory {
+    cluster: Arc<Mutex<Cluster>>,
+    nonsense: Option<(ApiKey, Nonsense)>,
+}
+
+impl Memory {
+    fn new(nonsense: Option<(ApiKey, Nonsense)>) -> Self {
+        let cluster = Cluster {
+            ports: vec![1],
+            leader: 1,
+            ..Cluster::default()
+        };
+        let cluster = Arc::new(Mutex::new(cluster));
+        Self { cluster, nonsense }
+    }
+
+    fn producer(&self, settings: &[(&str, &str)], by: impl Partitioner + 'static) -> Producer {
+        let mut config = ProducerConfig::new("memory:1").unwrap();
+        for (name, value) in settings {
+            config.set(name, value).unwrap();
+        }
+        Producer::over(
+            Arc::new(self.clone()),
+            Clock::seeded(1),
+            config,
+            Box::new(by),
+        )
+        .unwrap()
+    }
+
+    async fn serve(self, mut client: DuplexStream) -> std::io::Result<()> {
+        let broker = Broker {
+            id: 1,
+            cluster: self.cluster,
+        };
+        let mut frames = FrameReader::new(4, 1 << 20);
+        while let Ok(Some(frame)) = frames.next(&mut client).await {
+            let header = decode_request_header(&mut frame.clone()).unwrap();
+            let Outcome::Reply(answer) = broker.handle(&mut (), frame).await else {
+                break;
+            };
+            let nonsense = self.nonsense.filter(|(api, _)| *api == header.api_key);
+            match nonsense.map(|(_, nonsense)| nonsense) {
+                None => write_all(&mut client, answer.parts).await?,
+                Some(Nonsense::Silence) => {}
+                Some(Nonsense::Http) => client.write_all(b"HTTP/1.1 400 Bad Request\r\n").await?,
+                Some(Nonsense::NegativeLength) => client.write_i32(-7).await?,
+                Some(Nonsense::GarbageBody) => {
+                    client.write_i32(4 + 60).await?;
+                    client.write_i32(header.correlation_id).await?;
+                    client.write_all(&[0xff; 60]).await?;
+                }
+                Some(Nonsense::Endless) => loop {
+                    client.write_all(&[1; 8]).await?;
+                    sleep(SECOND).await;
+                },
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Dialing for Memory {
+    fn dial<'a>(&'a self, _: &'a str, client_id: Option<&'a str>, _: Instant) -> Dialed<'a> {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        tokio::spawn(self.clone().serve(far));
+        let (from, to) = tokio::io::split(near);
+        Box::pin(async move { Ok(Connection::over(from, to, client_id)) })
+    }
+}
+
+/// A record every 10 s during 145 s without a leader: three are older than two minutes by then.
+#[tokio::test(start_paused = true)]
+async fn records_outlast_an_outage_or_fail_in_order() {
+    for (settings, expired) in [(&[("delivery.timeout.ms", "600000")][..], 0), (&[], 3)] {
+        let memory = Memory::new(None);
+        let producer = memory.producer(settings, DefaultPartitioner);
+        assert_eq!(send_three(&producer).await, [Ok(0), Ok(1), Ok(2)]);
+        memory.cluster.lock().unwrap().script = [Turn::Elsewhere { leader: -1 }].into();
+        let mut outcomes = tokio::task::JoinSet::new();
+        for number in 0..15_i64 {
+            sleep(5 * SECOND).await;
+            // Each fills a batch, and so has a deadline of its own.
+            let record = ProducerRecord::new(TOPIC, vec![0; 10_000]);
+            let delivery = producer.send(record).await.unwrap();
+            outcomes.spawn(async move { (number, delivery.await) });
+            sleep(5 * SECOND).await;
+        }
+        {
+            let mut cluster = memory.cluster.lock().unwrap();
+            cluster.leader = 1;
+            cluster.epoch += 1;
+        }
+        for (turn, (number, outcome)) in (0..).zip(outcomes.join_all().await) {
+            assert_eq!(number, turn, "outcomes come in the order of the sends");
+            if number < expired {
+                let error = outcome.unwrap_err().to_string();
+                assert!(error.contains("no leader for payments-0 since "), "{error}");
+            } else {
+                assert_eq!(outcome.unwrap().offset, 3 + number - expired);
+            }
+        }
+        assert_eq!(memory.cluster.lock().unwrap().end(), 3 + 15 - expired);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nonsense_from_a_broker_ends_in_a_truthful_error_in_time() {
+    use Nonsense::{Endless, GarbageBody, Http, NegativeLength, Silence};
+    for api in [
+        ApiKey::ApiVersions,
+        ApiKey::Metadata,
+        ApiKey::InitProducerId,
+        ApiKey::Produce,
+    ] {
+        for nonsense in [Silence, Http, NegativeLength, GarbageBody, Endless] {
+            let memory = Memory::new(Some((api, nonsense)));
+            let producer = memory.producer(&[], DefaultPartitioner);
+            let sent = async { producer.send(ProducerRecord::new(TOPIC, "1")).await?.await };
+            let outcome = tokio::time::timeout(121 * SECOND, sent).await;
+            let row = format!("{nonsense:?} for {api:?}: {outcome:?}");
+            let Ok(Err(error @ (ProduceError::Timeout { .. } | ProduceError::NoMetadata { .. }))) =
+                outcome
+            else {
+                panic!("{row}");
+            };
+            let written = memory.cluster.lock().unwrap().end();
+            assert_eq!(written, i64::from(api == ApiKey::Produce), "{row}");
+            assert_eq!(error.possibly_persisted(), written == 1, "{row}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_cannot_be_taken_is_refused_with_the_reason() {
+    #[derive(Debug)]
+    struct OffByOne;
+    impl Partitioner for OffByOne {
+        fn partition(&self, _: &str, _: &[u8], partitions: i32) -> i32 {
+            partitions
+        }
+    }
+    let producer = Memory::new(None).producer(&[], OffByOne);
+    for (record, expected) in [
+        (
+            ProducerRecord::new(TOPIC, vec![0; 2 << 20]),
+            "raise max.request.size",
+        ),
+        (ProducerRecord::new("nowhere", "1"), "or create it"),
+        (
+            ProducerRecord::new(TOPIC, "1").with_key("a"),
+            "has no partition 1",
+        ),
+    ] {
+        let error = producer.send(record).await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
