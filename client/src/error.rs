@@ -14,6 +14,12 @@ use crate::config::ConfigError;
 const TIME_TO_ANSWER: Duration = Duration::from_secs(1);
 
 /// Why the cluster could not be asked.
+///
+/// ```
+/// # use kuorum_client::*;
+/// let error = ClientError::NoLeader { topic: "payments".into(), partition: 0 };
+/// assert!(error.is_retriable());
+/// ```
 #[derive(Clone, Debug, Error)]
 pub enum ClientError {
     /// Nobody answered in time. The display names the last thing that went wrong.
@@ -102,6 +108,17 @@ impl ClientError {
 }
 
 /// Why a record was not acknowledged.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example(delivery: Delivery) -> Result<(), ordered::BoxError> {
+/// match delivery.await {
+///     Ok(stored) => println!("stored at offset {}", stored.offset),
+///     Err(error) if error.possibly_persisted() => println!("resend with the same event id"),
+///     Err(error) => println!("not written: {error}"),
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug, PartialEq, Error)]
 pub enum ProduceError {
     /// The record is larger than `max.request.size` or `buffer.memory` allows. Nothing was sent.
@@ -190,6 +207,18 @@ impl ProduceError {
 }
 
 /// What became of a transaction, or of its producer.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example(mut producer: TransactionalProducer) -> Result<(), ordered::BoxError> {
+/// # let transaction = producer.begin().await?;
+/// match transaction.commit().await {
+///     Err(TransactionError::Abortable(why)) => println!("do the work again: {why}"),
+///     Err(TransactionError::Unknown(_)) => producer.outcome().await?,
+///     outcome => outcome?,
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug, PartialEq, Error)]
 #[non_exhaustive]
 pub enum TransactionError {
@@ -234,6 +263,18 @@ impl From<ProduceError> for TransactionError {
 }
 
 /// Why a consumer cannot go on by itself.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example(mut consumer: Consumer) -> Result<(), ordered::BoxError> {
+/// match consumer.poll(std::time::Duration::from_secs(1)).await {
+///     Err(ConsumeError::LogTruncation { topic, partition, end_offset, .. }) => {
+///         consumer.seek(&TopicPartition::new(topic, partition), StartAt::Offset(end_offset))?;
+///     }
+///     records => println!("{} records", records?.len()),
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug, Error)]
 pub enum ConsumeError {
     /// The position is not in the log and `auto.offset.reset` is `none`.

@@ -41,12 +41,33 @@ pub fn partition_for_key(key: &[u8], partitions: i32) -> i32 {
 
 /// Decides where a record with a key goes. Records without one are spread by the producer, which sticks to a partition
 /// until a batch is full (KIP-794).
+///
+/// ```
+/// # use kuorum_client::*;
+/// /// Keeps the keys of a tenant, `tenant/…`, in one partition.
+/// #[derive(Debug)]
+/// struct ByTenant;
+///
+/// impl Partitioner for ByTenant {
+///     fn partition(&self, topic: &str, key: &[u8], partitions: i32) -> i32 {
+///         let tenant = key.split(|byte| *byte == b'/').next().unwrap_or(key);
+///         DefaultPartitioner.partition(topic, tenant, partitions)
+///     }
+/// }
+/// assert_eq!(ByTenant.partition("t", b"a/1", 6), ByTenant.partition("t", b"a/2", 6));
+/// ```
 pub trait Partitioner: std::fmt::Debug + Send + Sync {
     /// The partition of `key` in a topic that has `partitions` of them (at least one).
     fn partition(&self, topic: &str, key: &[u8], partitions: i32) -> i32;
 }
 
 /// What every Java client does.
+///
+/// ```
+/// # use kuorum_client::*;
+/// assert_eq!(DefaultPartitioner.partition("payments", b"user_10", 3), 2);
+/// assert_eq!(DefaultPartitioner.partition("payments", b"user_10", 6), 5);
+/// ```
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DefaultPartitioner;
 
@@ -58,6 +79,13 @@ impl Partitioner for DefaultPartitioner {
 
 /// Keeps every key where it was when the topic had `buckets` partitions, however many it has now. New partitions then
 /// get only records without a key, or with an explicit partition.
+///
+/// ```
+/// # use kuorum_client::*;
+/// let pinned = PinnedPartitioner { buckets: 3 };
+/// assert_eq!(pinned.partition("payments", b"user_10", 3), 2);
+/// assert_eq!(pinned.partition("payments", b"user_10", 6), 2);
+/// ```
 #[derive(Clone, Copy, Debug)]
 pub struct PinnedPartitioner {
     /// How many partitions the topic had when its order began to matter.

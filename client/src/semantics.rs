@@ -32,6 +32,11 @@ pub enum DeliverySemantics {
 }
 
 /// When a consumer says that an event is done.
+///
+/// ```
+/// # use kuorum_client::*;
+/// assert_eq!(DeliverySemantics::AtLeastOnce.commit_point(), CommitPoint::AfterWork);
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitPoint {
     /// As soon as it has the event: [`commit`](crate::GroupConsumer::commit) comes before the work.

@@ -8,6 +8,13 @@ use crate::consumer::TopicPartition;
 
 /// Why an effect did not happen. Nothing of it is kept, unless the store was lost while the transaction ended: then all
 /// of it may be. Calling again is right in both cases.
+///
+/// ```
+/// # use kuorum_client::*;
+/// fn may_pass_by_itself(error: &DedupError) -> bool {
+///     matches!(error, DedupError::Busy(_) | DedupError::Unreachable(_))
+/// }
+/// ```
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum DedupError {

@@ -37,6 +37,12 @@ const LONGEST: usize = 255;
 pub struct EventId(Arc<str>);
 
 /// Why there is no event id.
+///
+/// ```
+/// # use kuorum_client::*;
+/// let record = ConsumerRecord::new("payments", 0, 7, "50000");
+/// assert!(matches!(EventId::of(&record), Err(EventIdError::Missing { offset: 7, .. })));
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum EventIdError {

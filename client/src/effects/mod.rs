@@ -43,6 +43,15 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// When the effect of an event happened.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example(store: SledStore, id: EventId) -> Result<(), ordered::BoxError> {
+/// let effect = async |transaction: &mut SledTransaction| transaction.insert("order-7", "paid");
+/// assert_eq!(store.once(&id, Source::Group, effect).await?, Done::Now);
+/// assert_eq!(store.once(&id, Source::Group, effect).await?, Done::Before);
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Done {
     /// With this call.

@@ -63,6 +63,16 @@ pub struct SledStore {
 }
 
 /// What an effect reads and writes. Nothing is written before all of it.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example(transaction: &mut SledTransaction) -> Result<(), ordered::BoxError> {
+/// if let Some(order) = transaction.get("open/7")? {
+///     transaction.insert("paid/7", order)?;
+///     transaction.remove("open/7");
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct SledTransaction {
     db: sled::Db,

@@ -5,6 +5,12 @@ use std::sync::Arc;
 use crate::consumer::{ConsumerRecord, TopicPartition};
 
 /// Where an event was read, and who remembers how far its partition is done.
+///
+/// ```
+/// # use kuorum_client::*;
+/// let record = ConsumerRecord::new("payments", 0, 7, "50000");
+/// assert!(matches!(Source::in_order(&record), Source::InOrder { offset: 7, .. }));
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     /// The store does, in the transaction of the effect, and [`positions`](super::DedupStore::positions) says where to

@@ -115,6 +115,16 @@ macro_rules! sql_store {
         }
 
         /// What an effect writes through: sqlx takes `&mut **transaction` as a connection.
+        ///
+        /// ```
+        /// # use kuorum_client::*;
+        #[doc = concat!("async fn pay(transaction: &mut ", stringify!($transaction), ")")]
+        ///     -> sqlx::Result<()>
+        /// {
+        ///     let sql = "UPDATE orders SET paid = true WHERE id = 7";
+        ///     sqlx::query(sql).execute(&mut **transaction).await.map(drop)
+        /// }
+        /// ```
         // A type without a lifetime: with one, the compiler cannot tell that a handler may go to other threads.
         #[derive(Debug)]
         pub struct $transaction(sqlx::Transaction<'static, $database>);

@@ -23,6 +23,14 @@ const LOOK: Duration = Duration::from_millis(100);
 /// A topic for records that could not be handled, each with headers that say where it comes from and why it is there
 /// (`__kuorum.errors.topic`, `.partition`, `.epoch`, `.offset`, `.message`, `.tries`, `.since`). It should have as many
 /// partitions as the topic that is read: the records of a partition go to the one of the same number.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example(producer: Producer) -> Result<(), ordered::BoxError> {
+/// let letters = DeadLetters::new(producer.into(), "addresses.dead").in_order("replay");
+/// let builder = OrderedProcessor::builder().on_failure(FailurePolicy::DeadLetter(letters));
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug)]
 pub struct DeadLetters {
     producer: Arc<Producer>,

@@ -37,12 +37,24 @@ pub use self::retries::{MemoryRetries, RetryStore};
 pub use self::status::{FailingRecord, PartitionStatus};
 
 /// Whatever a handler or a store says that went wrong.
+///
+/// ```
+/// # use kuorum_client::*;
+/// fn amount(value: &[u8]) -> Result<i64, ordered::BoxError> {
+///     Ok(str::from_utf8(value)?.parse()?)
+/// }
+/// ```
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
 /// How often a record is tried before it becomes a dead letter, if nothing else is said.
 const TRIES: u32 = 5;
 
 /// What happens when a record cannot be handled. It is tried again in any case, after a wait that grows.
+///
+/// ```
+/// # use kuorum_client::*;
+/// let builder = OrderedProcessor::builder().on_failure(FailurePolicy::StopAndRetry);
+/// ```
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub enum FailurePolicy {
@@ -60,6 +72,16 @@ pub enum FailurePolicy {
 }
 
 /// Why a processor has ended by itself.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example() -> Result<(), ordered::BoxError> {
+/// let builder = OrderedProcessor::builder().max_tries(2);
+/// let mut processor = builder.process(|_| async { Err("no such account") })?;
+/// let ended = processor.handle_all([ConsumerRecord::new("payments", 0, 7, "50000")]).await;
+/// assert!(matches!(ended, Err(ProcessError::GaveUp { offset: 7, tries: 2, .. })));
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ProcessError {
@@ -81,6 +103,17 @@ pub enum ProcessError {
 }
 
 /// The settings of an [`OrderedProcessor`].
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example() -> Result<(), ordered::BoxError> {
+/// # async fn book(_: ConsumerRecord) -> std::io::Result<()> { Ok(()) }
+/// let processor = OrderedProcessor::builder()
+///     .workers(8)
+///     .handler_timeout(std::time::Duration::from_secs(10))
+///     .process(book)?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug)]
 pub struct OrderedProcessorBuilder {
     rules: Rules,
@@ -312,6 +345,14 @@ impl OrderedProcessor {
 }
 
 /// For stopping an [`OrderedProcessor`], and asking how it stands. Clones are the same.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example(handle: ProcessorHandle) -> Result<(), ordered::BoxError> {
+/// tokio::signal::ctrl_c().await?;
+/// handle.stop();
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct ProcessorHandle {
     shared: Arc<Shared>,

@@ -19,6 +19,14 @@ const UNTIL: &str = "__kuorum.errors.until";
 
 /// Keeps records that failed, for [`FailurePolicy::PausePartition`](super::FailurePolicy::PausePartition). What it
 /// keeps is bytes to it. Its functions may wait for a disk. One store serves one consumer group.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example(store: &dyn ordered::RetryStore) -> Result<(), ordered::BoxError> {
+/// let failed = store.load(&TopicPartition::new("payments", 0))?;
+/// println!("{} records wait for another try", failed.len());
+/// # Ok(()) }
+/// ```
 pub trait RetryStore: fmt::Debug + Send + Sync {
     /// Keeps a record, in place of what it kept at this offset before.
     ///
@@ -40,6 +48,12 @@ pub trait RetryStore: fmt::Debug + Send + Sync {
 }
 
 /// A store that lasts as long as the process.
+///
+/// ```
+/// # use kuorum_client::*;
+/// let store = ordered::MemoryRetries::default();
+/// let policy = FailurePolicy::PausePartition(std::sync::Arc::new(store));
+/// ```
 #[derive(Debug, Default)]
 pub struct MemoryRetries(Mutex<BTreeMap<(TopicPartition, i64), Bytes>>);
 
@@ -63,6 +77,14 @@ impl RetryStore for MemoryRetries {
 }
 
 /// A store on the disk, in a folder of its own.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example() -> Result<(), ordered::BoxError> {
+/// let store = ordered::SledRetries::open("billing-retries")?;
+/// let policy = FailurePolicy::PausePartition(std::sync::Arc::new(store));
+/// # Ok(()) }
+/// ```
 #[cfg(feature = "sled")]
 #[derive(Debug)]
 pub struct SledRetries(sled::Db);

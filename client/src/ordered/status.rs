@@ -7,6 +7,15 @@ use super::workers::Shared;
 use crate::consumer::TopicPartition;
 
 /// How a partition stands.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example(handle: ProcessorHandle) -> Result<(), ordered::BoxError> {
+/// for (partition, status) in handle.status() {
+///     println!("{partition}: done before {:?}, {} wait", status.frontier, status.waiting);
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PartitionStatus {
@@ -25,6 +34,15 @@ pub struct PartitionStatus {
 }
 
 /// A record that is tried again and again.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example(handle: ProcessorHandle) -> Result<(), ordered::BoxError> {
+/// for record in handle.status().into_values().filter_map(|status| status.failing) {
+///     println!("{} failed {} times: {}", record.offset, record.tries, record.last_error);
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FailingRecord {

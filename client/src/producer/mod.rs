@@ -31,6 +31,12 @@ use crate::error::{ClientError, ProduceError};
 use crate::partitioner::{DefaultPartitioner, Partitioner};
 
 /// A record on its way in.
+///
+/// ```
+/// # use kuorum_client::*;
+/// let record = ProducerRecord::new("payments", r#"{"amount": 50000}"#).with_key("user_10");
+/// let tombstone = ProducerRecord { value: None, ..record };
+/// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProducerRecord {
     /// Where to.
@@ -77,6 +83,14 @@ impl ProducerRecord {
 }
 
 /// Where a record is.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example(delivery: Delivery) -> Result<(), ordered::BoxError> {
+/// let RecordMetadata { topic, partition, offset, .. } = delivery.await?;
+/// println!("stored in {topic}-{partition} at offset {offset}");
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordMetadata {
     /// The topic.
@@ -90,6 +104,17 @@ pub struct RecordMetadata {
 }
 
 /// The outcome of one record, to be waited for. Dropping it changes nothing.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example(producer: Producer) -> Result<(), ordered::BoxError> {
+/// // Send first and wait later, so that records share a batch.
+/// let deposit = producer.send(ProducerRecord::new("transactions", "1000000")).await?;
+/// let withdrawal = producer.send(ProducerRecord::new("transactions", "-500000")).await?;
+/// deposit.await?;
+/// withdrawal.await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Delivery(oneshot::Receiver<Result<RecordMetadata, ProduceError>>);
 
@@ -149,6 +174,16 @@ struct Shared {
 /// Writes records. Clones are not needed: every method takes `&self`.
 ///
 /// Dropping it gives up what is not acknowledged; [`close`](Self::close) waits for it.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example() -> Result<(), ordered::BoxError> {
+/// let producer = Producer::new(ProducerConfig::new("localhost:9092")?)?;
+/// let delivery = producer.send(ProducerRecord::new("payments", "50000")).await?;
+/// println!("stored at offset {}", delivery.await?.offset);
+/// producer.close(std::time::Duration::from_secs(30)).await;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Producer {
     shared: Arc<Shared>,

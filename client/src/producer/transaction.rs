@@ -143,6 +143,15 @@ impl TransactionalProducer {
 }
 
 /// What counts all or not at all. Dropping it aborts it.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example(mut producer: TransactionalProducer) -> Result<(), ordered::BoxError> {
+/// let transaction = producer.begin().await?;
+/// transaction.send(ProducerRecord::new("withdrawals", "budi 999")).await?;
+/// transaction.abort().await?; // a read_committed consumer never sees the record
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use = "a transaction that is dropped is aborted"]
 pub struct Transaction<'a> {
