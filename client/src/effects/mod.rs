@@ -104,6 +104,9 @@ pub trait DedupStore: Send + Sync {
 
     /// Has the effect of an event, unless it was had before. `Ok` means that it is durable.
     ///
+    /// In a handler or a spawned task, let the effect return a named error type, such as
+    /// [`DedupError`]. With `Box<dyn Error>` the compiler cannot prove that the future is `Send`.
+    ///
     /// # Errors
     /// If the effect returns one or panics, or the store fails. The event may then be handled again.
     #[allow(
