@@ -87,7 +87,8 @@ async fn story(bootstrap: &str, name: &str, in_order: bool) -> Result<String, Bo
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let bootstrap = std::env::var("KUORUM_BOOTSTRAP")?;
+    let bootstrap = std::env::var("KUORUM_BOOTSTRAP")
+        .map_err(|_| "KUORUM_BOOTSTRAP must say where a broker is, as in localhost:9092")?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
     let alone = story(&bootstrap, &format!("addresses-{now}-alone"), false).await?;
     println!("the dead letter alone: after its replay the user lives at {alone}");

@@ -75,7 +75,8 @@ async fn ordered_processor() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-#[tokio::main]
+// A simulated clock, so that the race ends the same way on a busy machine.
+#[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> Result<(), Box<dyn Error>> {
     pool_that_takes_whatever_comes().await?;
     ordered_processor().await

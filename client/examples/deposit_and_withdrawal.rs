@@ -51,7 +51,8 @@ fn log() -> Vec<ConsumerRecord> {
     ]
 }
 
-#[tokio::main]
+// A simulated clock, so that the race ends the same way on a busy machine.
+#[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> Result<(), Box<dyn Error>> {
     let account = Arc::<Mutex<Account>>::default();
     let tasks = log()

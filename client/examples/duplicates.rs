@@ -18,7 +18,7 @@ fn main() -> io::Result<()> {
 }
 
 /// The broker writes down what arrives, and the producer sends again what is not acknowledged. Both are right.
-pub fn without_numbers(out: &mut impl Write) -> io::Result<()> {
+fn without_numbers(out: &mut impl Write) -> io::Result<()> {
     let mut log = Vec::new();
     for (reading, is_ack_lost) in READINGS {
         log.push(reading);
@@ -33,7 +33,7 @@ pub fn without_numbers(out: &mut impl Write) -> io::Result<()> {
 }
 
 /// What `enable.idempotence` adds: the broker takes only the number that comes next.
-pub fn with_numbers(out: &mut impl Write) -> io::Result<()> {
+fn with_numbers(out: &mut impl Write) -> io::Result<()> {
     let mut log = Vec::new();
     let mut send = |number: usize, reading| match number.cmp(&log.len()) {
         std::cmp::Ordering::Less => "duplicate, not written",

@@ -15,7 +15,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     run(pool.connect("sqlite::memory:").await?, &mut io::stdout()).await
 }
 
-pub async fn run(pool: SqlitePool, out: &mut impl Write) -> Result<(), Box<dyn Error>> {
+async fn run(pool: SqlitePool, out: &mut impl Write) -> Result<(), Box<dyn Error>> {
     sqlx::raw_sql(
         "CREATE TABLE accounts (name TEXT PRIMARY KEY, balance INTEGER NOT NULL CHECK (balance >= 0));
          INSERT INTO accounts VALUES ('user_10', 80000), ('user_20', 0)",

@@ -1,84 +1,149 @@
-//! The same failures under each of the three promises: an acknowledgement is lost, and the consumer dies once at work.
-//! Needs no broker: `cargo run -p kuorum-client --example three_semantics`
+//! The same two failures under each of the three semantics. A proxy loses the acknowledgement of
+//! one reading, and the consumer crashes between that reading's work and its commit.
+//!
+//! Needs a cluster in `KUORUM_BOOTSTRAP`: `cargo run -p kuorum-client --example three_semantics`
 
-use std::error::Error;
-use std::io::{self, Write};
+#![allow(clippy::print_stdout, reason = "an example shows what it does")]
 
-use kuorum_client::{CommitPoint, ConsumerConfig, DeliverySemantics, ProducerConfig};
+mod support;
+
+use kuorum_client::{
+    CommitPoint, ConsumerConfig, DeliverySemantics, GroupConsumer, Producer, ProducerConfig,
+    ProducerRecord, TransactionalProducer,
+};
+
+use crate::support::proxy::{Fault, Proxy};
+use crate::support::{Brokers, PATIENCE, Result, unique};
 
 const READINGS: [&str; 3] = ["reading-0", "reading-1", "reading-2"];
-/// Its acknowledgement is lost, and the consumer dies between this one's work and its commit, whichever comes first.
-const UNLUCKY: &str = "reading-1";
+const UNLUCKY: &str = READINGS[1];
 
-fn main() -> Result<(), Box<dyn Error>> {
-    run(&mut io::stdout())
+enum Writer {
+    Plain(Producer),
+    Transactional(TransactionalProducer),
 }
 
-pub fn run(out: &mut impl Write) -> Result<(), Box<dyn Error>> {
-    let promises = [
+struct Pipeline {
+    semantics: DeliverySemantics,
+    producer: ProducerConfig,
+    consumer: ConsumerConfig,
+    input: String,
+    output: String,
+}
+
+#[tokio::main]
+async fn main() -> Result {
+    let brokers = Brokers::from_env()?;
+    for (name, semantics) in [
         ("at-most-once", DeliverySemantics::AtMostOnce),
         ("at-least-once", DeliverySemantics::AtLeastOnce),
         ("exactly-once", DeliverySemantics::ExactlyOnce),
-    ];
-    for (name, semantics) in promises {
-        let mut producer = ProducerConfig::default();
+    ] {
+        let (input, output) = (unique("readings"), unique("counted"));
+        brokers.create(&input, 1).await?;
+        brokers.create(&output, 1).await?;
+        let mut producer = brokers.producer_config(&[])?;
         if semantics == DeliverySemantics::ExactlyOnce {
-            producer.set("transactional.id", "readings-1")?;
+            producer.set("transactional.id", &input)?;
         }
-        let (producer, _) = semantics.apply(producer, ConsumerConfig::default())?;
-        let log = written(&producer);
-        let results = worked(&log, semantics.commit_point());
-        let meant = READINGS.len();
-        let (there, counted) = (log.len(), results.len());
-        writeln!(
-            out,
-            "{name}: {there} of {meant} in the log, {counted} of {meant} counted"
-        )?;
+        let consumer = brokers
+            .member_config(&input, "counter")?
+            .with("max.poll.records", "1")?;
+        let (producer, consumer) = semantics.apply(producer, consumer)?;
+        let pipeline = Pipeline {
+            semantics,
+            producer,
+            consumer,
+            input,
+            output,
+        };
+
+        let proxy = Proxy::default();
+        pipeline.write(&proxy).await?;
+        for crashes in [true, false] {
+            tokio::time::timeout(PATIENCE, pipeline.count(crashes)).await??;
+        }
+        let written = brokers.read(&pipeline.input).await?.len();
+        let counted = brokers.read(&pipeline.output).await?.len();
+        println!("acknowledgements from {UNLUCKY} on: {}", proxy.answers());
+        println!("{name}: {written} of 3 in the log, {counted} of 3 counted");
     }
     Ok(())
 }
 
-/// What is in the log when the acknowledgement of a reading was lost.
-fn written(producer: &ProducerConfig) -> Vec<&'static str> {
-    let sends_again = producer.own.retries > 0;
-    let is_recognised = producer.own.enable_idempotence != Some(false);
-    let mut log = Vec::new();
-    for reading in READINGS {
-        log.push(reading);
-        if reading == UNLUCKY && sends_again && !is_recognised {
-            log.push(reading);
+impl Pipeline {
+    async fn write(&self, proxy: &Proxy) -> Result {
+        let records = READINGS.into_iter().map(|reading| {
+            if reading == UNLUCKY {
+                proxy.spoil_next(Fault::LoseAck);
+            }
+            ProducerRecord::new(&self.input, reading)
+        });
+        if self.semantics == DeliverySemantics::ExactlyOnce {
+            let mut producer = proxy.transactional(self.producer.clone()).await?;
+            let transaction = producer.begin().await?;
+            for record in records {
+                transaction.send(record).await?.await?;
+            }
+            return Ok(transaction.commit().await?);
         }
+        let producer = proxy.producer(self.producer.clone())?;
+        for record in records {
+            match producer.send(record).await?.await {
+                Err(error) if error.possibly_persisted() => println!("a reading is in doubt"),
+                outcome => drop(outcome?),
+            }
+        }
+        Ok(())
     }
-    log
-}
 
-/// What the consumer has counted, with the one that took over when it died.
-fn worked(log: &[&'static str], commit_point: CommitPoint) -> Vec<&'static str> {
-    let mut results = Vec::new();
-    let mut committed = 0;
-    let mut is_alive = true;
-    while let Some(reading) = log.get(committed) {
-        let dies = *reading == UNLUCKY && std::mem::take(&mut is_alive);
-        match commit_point {
-            CommitPoint::BeforeWork => {
-                committed += 1;
-                if !dies {
-                    results.push(*reading);
-                }
-            }
-            CommitPoint::AfterWork => {
-                results.push(*reading);
-                if !dies {
-                    committed += 1;
-                }
-            }
-            // Both or none.
-            CommitPoint::WithWork if dies => {}
+    /// Copies readings to the output. A crash drops the clients without a commit.
+    async fn count(&self, crashes: bool) -> Result {
+        let mut consumer = GroupConsumer::new(self.consumer.clone())?;
+        consumer.subscribe([&self.input])?;
+        let commit_point = self.semantics.commit_point();
+        let config = self.producer.clone();
+        let mut writer = match commit_point {
             CommitPoint::WithWork => {
-                results.push(*reading);
-                committed += 1;
+                Writer::Transactional(TransactionalProducer::new(config).await?)
+            }
+            _ => Writer::Plain(Producer::new(config)?),
+        };
+        loop {
+            let Some(record) = consumer.poll(PATIENCE).await?.pop() else {
+                continue;
+            };
+            let reading = record.value.unwrap_or_default();
+            let crashes = crashes && reading == UNLUCKY;
+            let result = ProducerRecord::new(&self.output, reading.clone());
+            match &mut writer {
+                Writer::Plain(producer) if commit_point == CommitPoint::BeforeWork => {
+                    consumer.commit(PATIENCE).await?;
+                    if !crashes {
+                        producer.send(result).await?.await?;
+                    }
+                }
+                Writer::Plain(producer) => {
+                    producer.send(result).await?.await?;
+                    if !crashes {
+                        consumer.commit(PATIENCE).await?;
+                    }
+                }
+                Writer::Transactional(producer) => {
+                    let transaction = producer.begin().await?;
+                    transaction.send(result).await?.await?;
+                    let group = consumer.group_metadata();
+                    transaction
+                        .send_offsets(&group, consumer.positions())
+                        .await?;
+                    if !crashes {
+                        transaction.commit().await?;
+                    }
+                }
+            }
+            if crashes || reading == READINGS[2] {
+                return Ok(());
             }
         }
     }
-    results
 }

@@ -6,21 +6,19 @@
     reason = "an example says what it does to whoever runs it"
 )]
 
-use std::error::Error;
-use std::time::Duration;
+mod support;
 
-use kuorum_client::{
-    Consumer, ConsumerConfig, ProducerConfig, ProducerRecord, StartAt, TransactionError,
-    TransactionalProducer,
-};
+use kuorum_client::{ProducerConfig, ProducerRecord, TransactionError, TransactionalProducer};
+
+use crate::support::Brokers;
 
 const TOPICS: [&str; 2] = ["withdrawals", "deposits"];
-const PATIENCE: Duration = Duration::from_secs(30);
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() -> support::Result {
     let bootstrap = std::env::var("KUORUM_BOOTSTRAP").unwrap_or("localhost:9092".to_owned());
-    let before = amounts(&bootstrap).await?;
+    let brokers = Brokers(bootstrap.clone());
+    let before = amounts(&brokers).await?;
 
     let config = ProducerConfig::new(&bootstrap)?.with("transactional.id", "transfers-1")?;
     let mut producer = TransactionalProducer::new(config).await?;
@@ -33,7 +31,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     given_up.abort().await?;
     println!("Rp999 were withdrawn and not deposited: that is aborted");
 
-    let after = amounts(&bootstrap).await?;
+    let after = amounts(&brokers).await?;
     for ((topic, before), after) in TOPICS.iter().zip(before).zip(after) {
         println!("{topic} that count: Rp{}", after - before);
     }
@@ -73,28 +71,13 @@ fn record(topic: &str, who: &'static str, amount: &str) -> ProducerRecord {
 }
 
 /// The sum of what counts in each topic.
-async fn amounts(bootstrap: &str) -> Result<Vec<u64>, Box<dyn Error>> {
+async fn amounts(brokers: &Brokers) -> support::Result<Vec<u64>> {
     let mut sums = Vec::new();
     for topic in TOPICS {
-        let config = ConsumerConfig::new(bootstrap)?
-            .with("isolation.level", "read_committed")?
-            .with("allow.auto.create.topics", "true")?;
-        let mut consumer = Consumer::new(config);
-        consumer
-            .assign_topic(topic, StartAt::Beginning, PATIENCE)
-            .await?;
-        let partitions: Vec<_> = consumer.assignment().cloned().collect();
-        let ends = consumer
-            .offsets(&partitions, StartAt::End, PATIENCE)
-            .await?;
+        brokers.create(topic, 1).await?;
         let mut sum = 0;
-        for (partition, end) in &ends {
-            while consumer.position(partition)?.is_none_or(|at| at < *end) {
-                for record in consumer.poll(Duration::from_millis(100)).await? {
-                    let value = record.value.unwrap_or_default();
-                    sum += std::str::from_utf8(&value)?.parse::<u64>()?;
-                }
-            }
+        for value in brokers.read(topic).await? {
+            sum += value.parse::<u64>()?;
         }
         sums.push(sum);
     }
