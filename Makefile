@@ -70,6 +70,14 @@ test: export PROPTEST_RNG_SEED ?= 1
 test: ## unit, table, property, simulation and multi-process tests
 	cargo test --locked --workspace $(STORES)
 
+.PHONY: client-stories client-outside
+client-stories: ## the client's examples, and applications under kills (part of `test`); ARGS=--ignored: two minutes without a leader
+	cargo test --locked --workspace $(STORES) --no-run
+	cargo test --locked --workspace $(STORES) --test applications -- --nocapture $(ARGS)
+
+client-outside: ## a project outside the checkout adds the client with `cargo add --git`
+	client/tests/outside.sh
+
 sim: build shells-build ## seeded simulation of replication and elections: SEEDS=n, or SEED=s to replay one; a tenth as many of sim-shells
 	$(BIN_DIR)/sim $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))
 	$(if $(SEED),,$(BIN_DIR)/sim-shells --seeds $$(( ($(SEEDS) + 9) / 10 )))
