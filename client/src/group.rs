@@ -3,10 +3,13 @@
 //! the last poll, so that whoever takes over repeats records and skips none.
 
 mod assignor;
+mod classic;
 mod commits;
+mod holdings;
 mod keeper;
 mod membership;
 mod metadata;
+mod offset_fetch;
 mod subscription;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,9 +23,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
+use self::classic::Classic;
 use self::commits::{Position, Positions};
+use self::holdings::News;
 use self::keeper::Shared;
-use self::membership::{Membership, News, Settings};
+use self::membership::Settings;
 pub use self::metadata::GroupMetadata;
 use crate::cluster::Cluster;
 use crate::config::{ConfigError, ConsumerConfig, OffsetReset};
@@ -139,7 +144,7 @@ impl GroupConsumer {
                 .min(settings.session_timeout / 3),
             long_patience: settings.max_poll_interval + config.client.request_timeout,
             look_every: settings.heartbeat_interval,
-            membership: Mutex::new(Membership::new(settings)),
+            membership: Mutex::new(Box::new(Classic::new(settings))),
         });
         let keeper = tokio::spawn(keeper::run(Arc::clone(&shared)));
         Ok(Self {

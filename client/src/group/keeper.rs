@@ -25,7 +25,7 @@ const LOOK: Duration = Duration::from_secs(2);
 pub(super) struct Shared {
     pub(super) cluster: Cluster,
     pub(super) group: String,
-    pub(super) membership: Mutex<Membership>,
+    pub(super) membership: Mutex<Box<dyn Membership>>,
     /// Wakes the task.
     pub(super) wake: Notify,
     /// Tells the application's side that something has changed.

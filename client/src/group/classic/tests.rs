@@ -1,5 +1,6 @@
 use kuorum_protocol::LeaderEpoch;
 use kuorum_protocol::messages::join_group::JoinGroupResponseMember;
+use kuorum_protocol::messages::leave_group::LeaveGroupResponse;
 use kuorum_protocol::messages::offset_commit::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
@@ -7,6 +8,8 @@ use kuorum_protocol::messages::offset_fetch::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
 
+use super::super::commits::{Position, Positions};
+use super::super::holdings::News;
 use super::super::subscription::{Subscription, encode_assignment};
 use super::*;
 
@@ -14,7 +17,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// A member and the questions that are under way. Time stands still unless it is moved.
 struct Story {
-    member: Membership,
+    member: Classic,
     now: Monotonic,
     open: Vec<(Ticket, Question)>,
 }
@@ -35,7 +38,7 @@ fn read_up_to(offset: i64, numbers: &[i32]) -> Positions {
 
 impl Story {
     fn new(strategy: AssignmentStrategy, instance: Option<&str>) -> Self {
-        let mut member = Membership::new(Settings {
+        let mut member = Classic::new(Settings {
             group: "g".to_owned(),
             instance: instance.map(str::to_owned),
             session_timeout: 45 * SECOND,

@@ -3,9 +3,6 @@
 
 use kuorum_protocol::messages::join_group::JoinGroupRequestProtocol;
 use kuorum_protocol::messages::leave_group::MemberIdentity;
-use kuorum_protocol::messages::offset_fetch::{
-    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
-};
 
 use super::super::subscription::Subscription;
 use super::*;
@@ -13,9 +10,9 @@ use super::*;
 /// What the members speak among themselves.
 pub(super) const CONSUMER: &str = "consumer";
 
-impl Membership {
+impl Classic {
     /// What is to be done now.
-    pub(crate) fn step(&mut self, now: Monotonic) -> Step {
+    pub(super) fn ask(&mut self, now: Monotonic) -> Step {
         self.go_on(now);
         let mut questions = Vec::new();
         if let Some(farewell) = self.farewell.take() {
@@ -23,7 +20,7 @@ impl Membership {
         }
         if self.may_commit()
             && now >= self.retry_commit_at
-            && let Some(topics) = self.commits.send()
+            && let Some(topics) = self.holdings.commits.send()
         {
             let request = OffsetCommitRequest {
                 group_id: self.settings.group.clone(),
@@ -64,7 +61,7 @@ impl Membership {
         Ticket {
             turn: self.turn,
             asked_at,
-            commit: self.commits.sent(),
+            commit: self.holdings.commits.sent(),
         }
     }
 
@@ -107,7 +104,7 @@ impl Membership {
     fn is_heard_of(&self) -> bool {
         let needs = match self.phase {
             Phase::Out | Phase::Left | Phase::Refused(_) => false,
-            Phase::Joining => !self.held.is_empty() || !self.commits.is_idle(),
+            Phase::Joining => !self.holdings.held.is_empty() || !self.holdings.commits.is_idle(),
             _ => true,
         };
         needs && self.generation >= 0
@@ -125,7 +122,7 @@ impl Membership {
         let moments = [
             (!self.asked).then_some(self.retry_at),
             look.filter(|_| matches!(self.phase, Phase::Stable) && !self.asked),
-            (!self.commits.is_idle()).then_some(self.commit_until),
+            (!self.holdings.commits.is_idle()).then_some(self.commit_until),
             self.may_commit().then_some(self.retry_commit_at),
             (self.is_heard_of() && !self.heartbeat.under_way).then_some(self.heartbeat.next),
         ];
@@ -137,7 +134,7 @@ impl Membership {
     /// The question of this phase.
     fn question(&mut self, now: Monotonic) -> Option<Question> {
         let commits_first = matches!(self.phase, Phase::Joining | Phase::Leaving { .. });
-        if commits_first && self.generation >= 0 && !self.commits.is_idle() {
+        if commits_first && self.generation >= 0 && !self.holdings.commits.is_idle() {
             if now < self.commit_until {
                 return None;
             }
@@ -145,7 +142,7 @@ impl Membership {
                 group = self.settings.group,
                 "offsets could not be committed in time"
             );
-            self.commits.give_up(ErrorCode::RequestTimedOut);
+            self.holdings.commits.give_up(ErrorCode::RequestTimedOut);
         }
         match &self.phase {
             Phase::Joining => Some(Question::Join(self.join_request())),
@@ -164,7 +161,10 @@ impl Membership {
                 protocol_name: Some(self.strategy.name().to_owned()),
                 assignments: shares.clone(),
             })),
-            Phase::Locating { added } => Some(Question::Locate(self.locate_request(added))),
+            Phase::Locating { added } => Some(Question::Locate(offset_fetch::request(
+                &self.settings.group,
+                added,
+            ))),
             Phase::Stable => {
                 let watched = self
                     .watched
@@ -187,7 +187,7 @@ impl Membership {
         self.joined_with.clone_from(&self.topics);
         let subscription = Subscription {
             topics: self.topics.clone(),
-            held: self.held.clone(),
+            held: self.holdings.held.clone(),
             generation: self.generation,
         };
         let protocols = self.settings.strategies.iter().map(|strategy| {
@@ -215,46 +215,6 @@ impl Membership {
         }
     }
 
-    fn locate_request(&self, added: &BTreeSet<TopicPartition>) -> OffsetFetchRequest {
-        let all: Vec<&TopicPartition> = added.iter().collect();
-        let by_topic = all.chunk_by(|one, two| one.topic == two.topic);
-        let by_topic: Vec<(String, Vec<i32>)> = by_topic
-            .map(|of_topic| {
-                let partitions = of_topic.iter().map(|at| at.partition);
-                (of_topic[0].topic.to_string(), partitions.collect())
-            })
-            .collect();
-        // The first is for versions that know one group, the second for those that know several.
-        let one =
-            by_topic
-                .iter()
-                .cloned()
-                .map(|(name, partition_indexes)| OffsetFetchRequestTopic {
-                    name,
-                    partition_indexes,
-                });
-        let several =
-            by_topic
-                .iter()
-                .cloned()
-                .map(|(name, partition_indexes)| OffsetFetchRequestTopics {
-                    name,
-                    partition_indexes,
-                    ..OffsetFetchRequestTopics::default()
-                });
-        OffsetFetchRequest {
-            group_id: self.settings.group.clone(),
-            topics: Some(one.collect()),
-            groups: vec![OffsetFetchRequestGroup {
-                group_id: self.settings.group.clone(),
-                topics: Some(several.collect()),
-                ..OffsetFetchRequestGroup::default()
-            }],
-            // Else a member would begin before what a transaction has just committed.
-            require_stable: true,
-        }
-    }
-
     /// What a member says that goes. A static one says nothing: it comes back.
     fn goodbye(&self, reason: &str) -> Option<LeaveGroupRequest> {
         let is_known = !self.member_id.is_empty() && self.settings.instance.is_none();
@@ -268,8 +228,4 @@ impl Membership {
             }],
         })
     }
-}
-
-fn millis(duration: Duration) -> i32 {
-    i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }

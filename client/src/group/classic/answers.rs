@@ -1,8 +1,6 @@
 //! What a member makes of the answers.
 //! Law: an answer to a question of before says nothing about now.
 
-use kuorum_protocol::LeaderEpoch;
-
 use super::super::assignor;
 use super::super::commits::code_of;
 use super::super::subscription::{Subscription, decode_assignment, encode_assignment};
@@ -36,9 +34,9 @@ fn meaning(code: ErrorCode) -> Meaning {
     }
 }
 
-impl Membership {
+impl Classic {
     /// Takes an answer, or the reason why there is none. `random` spreads those who ask again.
-    pub(crate) fn answered(&mut self, now: Monotonic, random: u64, ticket: Ticket, answer: Answer) {
+    pub(super) fn hear(&mut self, now: Monotonic, random: u64, ticket: Ticket, answer: Answer) {
         let is_current = ticket.turn == self.turn;
         let failed = match answer {
             Answer::Heartbeat(result) => return self.beaten(now, random, ticket, result),
@@ -207,7 +205,7 @@ impl Membership {
         self.heartbeat.heard = self.heartbeat.heard.max(ticket.asked_at);
         let assigned =
             decode_assignment(&response.assignment).map_err(|error| error.to_string())?;
-        let going: BTreeSet<_> = self.held.difference(&assigned).cloned().collect();
+        let going: BTreeSet<_> = self.holdings.held.difference(&assigned).cloned().collect();
         if !going.is_empty() {
             // What was added comes with the next round, which begins when these are given back.
             self.release(now, going);
@@ -215,7 +213,7 @@ impl Membership {
         }
         let is_wanted = |at: &&TopicPartition| self.topics.contains(&*at.topic);
         let added: BTreeSet<_> = assigned
-            .difference(&self.held)
+            .difference(&self.holdings.held)
             .filter(is_wanted)
             .cloned()
             .collect();
@@ -236,30 +234,14 @@ impl Membership {
         let Phase::Locating { added } = &self.phase else {
             return Ok(());
         };
-        let (code, found) = committed_in(response);
-        let codes = found.values().map(|(_, code)| *code).chain([code]);
-        let worst = codes
-            .filter(|code| *code != ErrorCode::None)
-            .min_by_key(|code| code.is_retriable());
-        match worst {
-            None => {}
-            // A topic that was deleted just now is no reason to read no other.
-            Some(ErrorCode::UnknownTopicOrPartition) => {}
-            Some(code) if meaning(code) == Meaning::Refused => {
-                self.refuse(code);
-                return Ok(());
+        match offset_fetch::starts(response, added) {
+            Ok(starts) => {
+                self.holdings.grant(starts);
+                self.settle();
             }
-            Some(code) => return Err(code.name().to_owned()),
+            Err(code) if meaning(code) == Meaning::Refused => self.refuse(code),
+            Err(code) => return Err(code.name().to_owned()),
         }
-        let granted = added.iter().map(|at| {
-            let found = found.get(&(&*at.topic, at.partition));
-            (at.clone(), found.and_then(|(position, _)| *position))
-        });
-        self.granted = granted.collect();
-        for (partition, position) in &self.granted {
-            self.commits.know(partition, *position);
-        }
-        self.settle();
         Ok(())
     }
 
@@ -308,7 +290,7 @@ impl Membership {
         ticket: Ticket,
         result: Result<OffsetCommitResponse, String>,
     ) {
-        if !self.commits.awaits(ticket.commit) {
+        if !self.holdings.commits.awaits(ticket.commit) {
             return;
         }
         let code = match result {
@@ -322,15 +304,17 @@ impl Membership {
         match meaning(code) {
             Meaning::Fine => {
                 self.commit_backoff.reset();
-                return self.commits.done();
+                return self.holdings.commits.done();
             }
             // Where the topic is gone, nobody needs its offsets.
-            _ if code == ErrorCode::UnknownTopicOrPartition => return self.commits.refuse(code),
+            _ if code == ErrorCode::UnknownTopicOrPartition => {
+                return self.holdings.commits.refuse(code);
+            }
             Meaning::Refused if code != ErrorCode::FencedInstanceId => {
-                return self.commits.refuse(code);
+                return self.holdings.commits.refuse(code);
             }
             Meaning::LeftBehind | Meaning::Forgotten | Meaning::Refused if is_leaving => {
-                return self.commits.refuse(code);
+                return self.holdings.commits.refuse(code);
             }
             Meaning::LeftBehind | Meaning::Forgotten | Meaning::Refused
                 if ticket.turn == self.turn =>
@@ -338,54 +322,8 @@ impl Membership {
                 return self.set_back(now, random, code);
             }
             // The next try says the generation that the member has then.
-            _ => self.commits.again(),
+            _ => self.holdings.commits.again(),
         }
         self.retry_commit_at = now + self.commit_backoff.next_wait(random);
     }
-}
-
-/// What is committed, by topic and partition, each with its own code, and the code of the whole answer.
-type Found<'a> = BTreeMap<(&'a str, i32), (Option<Position>, ErrorCode)>;
-
-/// Reads the form for one group, or that for several.
-fn committed_in(response: &OffsetFetchResponse) -> (ErrorCode, Found<'_>) {
-    let mut found = Found::new();
-    let mut take = |topic, partition, offset, epoch, code: i16| {
-        let epoch = LeaderEpoch(epoch);
-        let position = (offset >= 0).then_some(Position { offset, epoch });
-        found.insert((topic, partition), (position, ErrorCode::from(code)));
-    };
-    let code = match response.groups.first() {
-        Some(group) => {
-            for topic in &group.topics {
-                for at in &topic.partitions {
-                    let (offset, epoch) = (at.committed_offset, at.committed_leader_epoch);
-                    take(
-                        &*topic.name,
-                        at.partition_index,
-                        offset,
-                        epoch,
-                        at.error_code,
-                    );
-                }
-            }
-            group.error_code
-        }
-        None => {
-            for topic in &response.topics {
-                for at in &topic.partitions {
-                    let (offset, epoch) = (at.committed_offset, at.committed_leader_epoch);
-                    take(
-                        &*topic.name,
-                        at.partition_index,
-                        offset,
-                        epoch,
-                        at.error_code,
-                    );
-                }
-            }
-            response.error_code
-        }
-    };
-    (code.into(), found)
 }

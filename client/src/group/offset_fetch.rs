@@ -1,0 +1,118 @@
+//! Asks for a group's committed offsets, in the old and the new form of OffsetFetch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kuorum_protocol::messages::offset_fetch::{
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+    OffsetFetchResponse,
+};
+use kuorum_protocol::{ErrorCode, LeaderEpoch};
+
+use super::commits::Position;
+use super::holdings::Starts;
+use crate::consumer::TopicPartition;
+use crate::coordinator::worst;
+
+pub(super) fn request(group: &str, asked: &BTreeSet<TopicPartition>) -> OffsetFetchRequest {
+    let all: Vec<&TopicPartition> = asked.iter().collect();
+    let by_topic = all.chunk_by(|one, two| one.topic == two.topic);
+    let by_topic: Vec<(String, Vec<i32>)> = by_topic
+        .map(|of_topic| {
+            let partitions = of_topic.iter().map(|at| at.partition);
+            (of_topic[0].topic.to_string(), partitions.collect())
+        })
+        .collect();
+    // The first is for versions that know one group, the second for those that know several.
+    let one = by_topic
+        .iter()
+        .cloned()
+        .map(|(name, partition_indexes)| OffsetFetchRequestTopic {
+            name,
+            partition_indexes,
+        });
+    let several =
+        by_topic
+            .iter()
+            .cloned()
+            .map(|(name, partition_indexes)| OffsetFetchRequestTopics {
+                name,
+                partition_indexes,
+                ..OffsetFetchRequestTopics::default()
+            });
+    OffsetFetchRequest {
+        group_id: group.to_owned(),
+        topics: Some(one.collect()),
+        groups: vec![OffsetFetchRequestGroup {
+            group_id: group.to_owned(),
+            topics: Some(several.collect()),
+            ..OffsetFetchRequestGroup::default()
+        }],
+        // Else a member would begin before what a transaction has just committed.
+        require_stable: true,
+    }
+}
+
+/// The committed position of each partition that was asked for.
+pub(super) fn starts(
+    response: &OffsetFetchResponse,
+    asked: &BTreeSet<TopicPartition>,
+) -> Result<Starts, ErrorCode> {
+    let (code, found) = committed_in(response);
+    let codes = found.values().map(|(_, code)| *code).chain([code]);
+    // A topic that was deleted just now is no reason to read no other.
+    let codes = codes.filter(|code| *code != ErrorCode::UnknownTopicOrPartition);
+    let starts = asked.iter().map(|at| {
+        let found = found.get(&(&*at.topic, at.partition));
+        (at.clone(), found.and_then(|(position, _)| *position))
+    });
+    match worst(codes.map(ErrorCode::code)) {
+        ErrorCode::None => Ok(starts.collect()),
+        code => Err(code),
+    }
+}
+
+/// What is committed, by topic and partition, each with its own code.
+type Found<'a> = BTreeMap<(&'a str, i32), (Option<Position>, ErrorCode)>;
+
+/// Reads the form for one group, or that for several.
+fn committed_in(response: &OffsetFetchResponse) -> (ErrorCode, Found<'_>) {
+    let mut found = Found::new();
+    let mut take = |topic, partition, offset, epoch, code: i16| {
+        let epoch = LeaderEpoch(epoch);
+        let position = (offset >= 0).then_some(Position { offset, epoch });
+        found.insert((topic, partition), (position, ErrorCode::from(code)));
+    };
+    let code = match response.groups.first() {
+        Some(group) => {
+            for topic in &group.topics {
+                for at in &topic.partitions {
+                    let (offset, epoch) = (at.committed_offset, at.committed_leader_epoch);
+                    take(
+                        &*topic.name,
+                        at.partition_index,
+                        offset,
+                        epoch,
+                        at.error_code,
+                    );
+                }
+            }
+            group.error_code
+        }
+        None => {
+            for topic in &response.topics {
+                for at in &topic.partitions {
+                    let (offset, epoch) = (at.committed_offset, at.committed_leader_epoch);
+                    take(
+                        &*topic.name,
+                        at.partition_index,
+                        offset,
+                        epoch,
+                        at.error_code,
+                    );
+                }
+            }
+            response.error_code
+        }
+    };
+    (code.into(), found)
+}
