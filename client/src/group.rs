@@ -493,7 +493,7 @@ impl GroupConsumer {
         let instance = self.config.own.group_instance_id.as_deref();
         let instance = instance.filter(|name| !name.is_empty());
         let membership = self.shared.membership.lock();
-        let (generation, id) = (membership.generation(), membership.member_id());
+        let (generation, id) = (membership.generation_for_offsets(), membership.member_id());
         GroupMetadata::of_member(&self.shared.group, instance, generation, id)
     }
 

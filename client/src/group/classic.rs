@@ -242,6 +242,7 @@ impl Membership for Classic {
 
     fn may_read(&self, now: Monotonic) -> bool {
         now < self.heartbeat.heard + self.settings.session_timeout
+            && !self.holdings.has_untold_loss()
     }
 
     fn refusal(&self) -> Option<ErrorCode> {

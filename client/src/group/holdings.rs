@@ -80,6 +80,11 @@ impl Holdings {
         is_due
     }
 
+    /// Whether the application still believes in partitions that are lost.
+    pub(super) fn has_untold_loss(&self) -> bool {
+        !self.lost.is_empty()
+    }
+
     /// Drops everything. Commits that are not done fail with `code`.
     pub(super) fn lose(&mut self, code: ErrorCode) {
         self.lost.append(&mut self.held);

@@ -125,6 +125,13 @@ pub(super) trait Membership: Debug + Send {
     /// is kept for the goodbye.
     fn leave(&mut self, now: Monotonic, patience: Duration);
 
+    /// The generation for a transaction's offsets. A member may have joined again since the last
+    /// poll; the new generation must not vouch for what was read from partitions lost meanwhile.
+    fn generation_for_offsets(&self) -> Option<i32> {
+        self.generation()
+            .filter(|_| !self.holdings().has_untold_loss())
+    }
+
     /// What the application does not know yet.
     fn news(&mut self) -> Option<News> {
         self.holdings_mut().news()
