@@ -79,6 +79,17 @@ pub enum OffsetReset {
     None,
 }
 
+/// How the members of a consumer group come by their partitions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum GroupProtocol {
+    /// All members join anew for each rebalance, and one of them assigns.
+    #[default]
+    Classic,
+    /// The coordinator assigns, and only partitions that move stop being read (KIP-848).
+    Consumer,
+}
+
 /// How the leader of a consumer group shares partitions out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -224,7 +235,7 @@ macro_rules! word_values {
         impl Value for $type {
             const EXPECTED: &'static str = $expected;
             fn parse(text: &str) -> Option<Self> {
-                $(if text == $word { return Some($value); })+
+                $(if text.eq_ignore_ascii_case($word) { return Some($value); })+
                 None
             }
             fn show(&self) -> String {
@@ -241,6 +252,7 @@ word_values! {
         "read_uncommitted" => Self::ReadUncommitted, "read_committed" => Self::ReadCommitted;
     OffsetReset, "earliest, latest or none":
         "earliest" => Self::Earliest, "latest" => Self::Latest, "none" => Self::None;
+    GroupProtocol, "classic or consumer": "classic" => Self::Classic, "consumer" => Self::Consumer;
     Codec, "none, gzip, snappy, lz4 or zstd": "none" => Self::None, "gzip" => Self::Gzip,
         "snappy" => Self::Snappy, "lz4" => Self::Lz4, "zstd" => Self::Zstd;
 }
@@ -379,6 +391,12 @@ settings! {
         group_id: Option<String> = "group.id", None;
         /// the name of a static member, which finds its partitions again if it is back within `session.timeout.ms`.
         group_instance_id: Option<String> = "group.instance.id", None;
+        /// with `consumer` the brokers decide what `partition.assignment.strategy`,
+        /// `session.timeout.ms` and `heartbeat.interval.ms` do otherwise; changing them is refused.
+        group_protocol: GroupProtocol = "group.protocol", GroupProtocol::Classic;
+        /// the coordinator's assignor with `group.protocol=consumer`, such as `uniform` or `range`.
+        /// `None`: the first of the brokers' `group.consumer.assignors`.
+        group_remote_assignor: Option<String> = "group.remote.assignor", None;
         /// how the group may share its partitions out, best first. Only if all are cooperative do members read on meanwhile.
         partition_assignment_strategy: Vec<AssignmentStrategy> = "partition.assignment.strategy",
             vec![AssignmentStrategy::Range, AssignmentStrategy::CooperativeSticky];
@@ -572,6 +590,7 @@ mod tests {
             (&consumer, "isolation.level", "read_uncommitted"),
             (&consumer, "fetch.max.bytes", "52428800"),
             (&consumer, "max.poll.records", "500"),
+            (&consumer, "group.protocol", "classic"),
             (&consumer, "enable.auto.commit", "true"),
             (&consumer, "auto.commit.interval.ms", "5000"),
             (&consumer, "session.timeout.ms", "45000"),

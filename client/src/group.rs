@@ -1,4 +1,4 @@
-//! A consumer that shares topics with the other members of its group (Kafka's classic protocol).
+//! A consumer that shares topics with the other members of its group, in either group protocol.
 //! Law: a record is handed out only while its partition is this member's. What is committed by itself was handed out before
 //! the last poll, so that whoever takes over repeats records and skips none.
 
@@ -6,6 +6,7 @@ mod assignor;
 mod classic;
 mod commits;
 mod holdings;
+mod incremental;
 mod keeper;
 mod membership;
 mod metadata;
@@ -22,15 +23,17 @@ use kuorum_transport::{Clock, Dialing, Instant, SystemNetwork};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
+use uuid::Uuid;
 
 use self::classic::Classic;
 use self::commits::{Position, Positions};
 use self::holdings::News;
+use self::incremental::Incremental;
 use self::keeper::Shared;
-use self::membership::Settings;
+use self::membership::{Membership, Settings};
 pub use self::metadata::GroupMetadata;
 use crate::cluster::Cluster;
-use crate::config::{ConfigError, ConsumerConfig, OffsetReset};
+use crate::config::{ConfigError, ConsumerConfig, ConsumerSettings, GroupProtocol, OffsetReset};
 use crate::consumer::{Consumer, ConsumerRecord, PositionReset, StartAt, TopicPartition};
 use crate::error::{ClientError, ConsumeError};
 
@@ -130,10 +133,11 @@ impl GroupConsumer {
         config: ConsumerConfig,
     ) -> Result<Self, ConfigError> {
         let settings = settings(&config)?;
+        let membership = Mutex::new(membership(&config, settings.clone(), &clock));
         let reader = Consumer::over(network, clock, config.clone());
         let shared = Arc::new(Shared {
             cluster: reader.cluster().clone(),
-            group: settings.group.clone(),
+            group: settings.group,
             wake: Notify::new(),
             news: Notify::new(),
             coordinator: Mutex::default(),
@@ -144,7 +148,7 @@ impl GroupConsumer {
                 .min(settings.session_timeout / 3),
             long_patience: settings.max_poll_interval + config.client.request_timeout,
             look_every: settings.heartbeat_interval,
-            membership: Mutex::new(Box::new(Classic::new(settings))),
+            membership,
         });
         let keeper = tokio::spawn(keeper::run(Arc::clone(&shared)));
         Ok(Self {
@@ -338,8 +342,17 @@ impl GroupConsumer {
                 }
                 ErrorCode::FencedInstanceId => "another consumer has taken this group.instance.id",
                 ErrorCode::InconsistentGroupProtocol => {
-                    "the other members share partitions out by none of partition.assignment.strategy, or have group.protocol=consumer, which this client does not speak"
+                    "the other members share partitions out by none of \
+                     partition.assignment.strategy, or have group.protocol=consumer"
                 }
+                ErrorCode::GroupIdNotFound => "the group is gone, or has another group.protocol",
+                ErrorCode::UnreleasedInstanceId => {
+                    "another consumer has this group.instance.id until it leaves or times out"
+                }
+                ErrorCode::UnsupportedAssignor => {
+                    "group.remote.assignor must be one of the brokers' group.consumer.assignors"
+                }
+                ErrorCode::UnsupportedVersion => "the brokers do not serve this group.protocol",
                 _ => "",
             }
             .to_owned(),
@@ -452,8 +465,8 @@ impl GroupConsumer {
     }
 
     /// Commits what is done if `enable.auto.commit` says so, and leaves the group at once: the others need not wait for the
-    /// session to end. A static member does not say that it leaves. The records of the last poll count as done only if
-    /// [`commit`](Self::commit) has said so.
+    /// session to end. A static member keeps its place. The records of the last poll count as done
+    /// only if [`commit`](Self::commit) has said so.
     ///
     /// # Errors
     /// If what is done could not be committed before `timeout`. The member has left all the same.
@@ -482,7 +495,7 @@ impl GroupConsumer {
         Ok(outcome.map_err(|code| self.refused("last commit", code))?)
     }
 
-    /// The member's generation; `None` while it is no member.
+    /// The member's generation, or its member epoch (KIP-848); `None` while it is no member.
     pub fn generation(&self) -> Option<i32> {
         self.shared.membership.lock().generation()
     }
@@ -512,7 +525,7 @@ impl GroupConsumer {
         self.shared.membership.lock().is_rebalancing()
     }
 
-    /// The id that the coordinator gave; empty before.
+    /// The member's id. In the classic protocol it is empty until the coordinator has given one.
     pub fn member_id(&self) -> String {
         self.shared.membership.lock().member_id().to_owned()
     }
@@ -613,6 +626,48 @@ fn positions(reader: &Consumer) -> Positions {
         .collect()
 }
 
+/// The state machine for `group.protocol`.
+fn membership(config: &ConsumerConfig, settings: Settings, clock: &Clock) -> Box<dyn Membership> {
+    match config.own.group_protocol {
+        GroupProtocol::Classic => Box::new(Classic::new(settings)),
+        GroupProtocol::Consumer => {
+            let id = Uuid::from_u128(clock.random_u128()).to_string();
+            Box::new(Incremental::new(settings, remote_assignor(&config.own), id))
+        }
+    }
+}
+
+fn remote_assignor(own: &ConsumerSettings) -> Option<String> {
+    own.group_remote_assignor
+        .clone()
+        .filter(|name| !name.is_empty())
+}
+
+/// Names a setting that the chosen protocol would ignore.
+fn misfit(own: &ConsumerSettings) -> Option<&'static str> {
+    let default = ConsumerSettings::default();
+    if own.group_protocol == GroupProtocol::Classic {
+        remote_assignor(own).map(|_| "group.remote.assignor needs group.protocol=consumer")
+    } else if own.partition_assignment_strategy != default.partition_assignment_strategy {
+        Some(
+            "partition.assignment.strategy cannot be set with group.protocol=consumer; \
+             use group.remote.assignor",
+        )
+    } else if own.session_timeout != default.session_timeout {
+        Some(
+            "session.timeout.ms cannot be set with group.protocol=consumer; \
+             the brokers' group.consumer.session.timeout.ms applies",
+        )
+    } else if own.heartbeat_interval != default.heartbeat_interval {
+        Some(
+            "heartbeat.interval.ms cannot be set with group.protocol=consumer; \
+             the brokers' group.consumer.heartbeat.interval.ms applies",
+        )
+    } else {
+        None
+    }
+}
+
 /// The member's settings, weighed against each other.
 fn settings(config: &ConsumerConfig) -> Result<Settings, ConfigError> {
     let own = &config.own;
@@ -620,6 +675,9 @@ fn settings(config: &ConsumerConfig) -> Result<Settings, ConfigError> {
     let Some(group) = own.group_id.clone().filter(|group| !group.is_empty()) else {
         return conflict("group.id must be set for a member of a group");
     };
+    if let Some(why) = misfit(own) {
+        return conflict(why);
+    }
     if own.partition_assignment_strategy.is_empty() {
         return conflict("partition.assignment.strategy must name one");
     }

@@ -18,8 +18,8 @@ mod semantics;
 
 pub use cluster::{Cluster, Link};
 pub use config::{
-    Acks, AssignmentStrategy, ClientConfig, ConfigError, ConsumerConfig, IsolationLevel,
-    OffsetReset, ProducerConfig,
+    Acks, AssignmentStrategy, ClientConfig, ConfigError, ConsumerConfig, GroupProtocol,
+    IsolationLevel, OffsetReset, ProducerConfig,
 };
 pub use consumer::{Consumer, ConsumerRecord, PositionReset, StartAt, TopicPartition};
 pub use effects::{DedupError, DedupStore, Deduplicated, Done, EventId, EventIdError, Source};

@@ -233,7 +233,10 @@ impl Service for Broker {
         let mut story = self.0.lock();
         match request {
             Request::ApiVersions(_) => {
-                let api_keys = ApiKey::ALL.iter().map(|api| ApiVersion::advertise(*api));
+                let api_keys = ApiKey::ALL
+                    .iter()
+                    .filter(|api| **api != ApiKey::ConsumerGroupHeartbeat)
+                    .map(|api| ApiVersion::advertise(*api));
                 let response = ApiVersionsResponse {
                     api_keys: api_keys.collect(),
                     ..Default::default()
@@ -561,6 +564,43 @@ async fn settings_that_make_no_member_are_refused() {
         let error = GroupConsumer::new(config.with(name, value).unwrap()).unwrap_err();
         assert!(error.to_string().contains(said), "{error}");
     }
+}
+
+#[tokio::test]
+async fn settings_of_the_other_protocol_are_refused() {
+    let rows = [
+        ("classic", "group.remote.assignor", "range"),
+        ("consumer", "partition.assignment.strategy", "range"),
+        ("consumer", "session.timeout.ms", "1000"),
+        ("CONSUMER", "heartbeat.interval.ms", "500"),
+    ];
+    for (protocol, name, value) in rows {
+        let config = ConsumerConfig::new("127.0.0.1:0").unwrap();
+        let mut config = config.with("group.id", "g").unwrap();
+        config.set("group.protocol", protocol).unwrap();
+        config.set(name, value).unwrap();
+        let said = GroupConsumer::new(config).unwrap_err().to_string();
+        assert!(
+            said.starts_with(name) && said.contains("group.protocol"),
+            "{said}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_broker_without_the_consumer_protocol_is_an_error() {
+    let stage = Stage::new(&[]).await;
+    let settings = [
+        ("group.protocol", "consumer"),
+        ("heartbeat.interval.ms", "3000"),
+    ];
+    let error = stage.consumer(&settings).poll(PATIENCE).await.unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .contains("do not serve this group.protocol"),
+        "{error}"
+    );
 }
 
 /// Records under way are waited for and committed before the group hears that their partitions are free, and none is handled

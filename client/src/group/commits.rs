@@ -76,6 +76,12 @@ impl Commits {
         self.wanted.is_empty() && self.under_way.is_none()
     }
 
+    /// Whether an offset of this partition is still to be committed.
+    pub(super) fn is_pending(&self, partition: &TopicPartition) -> bool {
+        let mut pending = self.under_way.iter().chain([&self.wanted]);
+        pending.any(|positions| positions.contains_key(partition))
+    }
+
     /// Names the request that was sent last.
     pub(super) fn sent(&self) -> Number {
         self.sent

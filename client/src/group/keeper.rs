@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use kuorum_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatResponse;
 use kuorum_protocol::{ErrorCode, RequestMessage};
 use kuorum_transport::{Clock, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::assignor::Counts;
-use super::membership::{Answer, Membership, Question, Ticket};
-use crate::cluster::{Cluster, Link};
+use super::membership::{Answer, Membership, Question, Ticket, TopicNames};
+use crate::cluster::{Cluster, Link, View};
 use crate::error::ClientError;
 
 /// How long a broker has to say who coordinates now, while another is waited for.
@@ -69,6 +70,18 @@ async fn ask(shared: Arc<Shared>, ticket: Ticket, question: Question) -> (Ticket
     let code = ErrorCode::from;
     let answer = match question {
         Question::Count(topics) => Answer::Count(shared.count(&topics).await),
+        Question::Names(topics) => Answer::Names(shared.names(&topics).await),
+        Question::ConsumerHeartbeat(request) => {
+            let answer = match shared.send(&request).await {
+                // A broker that is too old is not worth asking again.
+                Err(ClientError::UnsupportedApi { .. }) => Ok(ConsumerGroupHeartbeatResponse {
+                    error_code: ErrorCode::UnsupportedVersion.code(),
+                    ..ConsumerGroupHeartbeatResponse::default()
+                }),
+                answer => answer,
+            };
+            Answer::ConsumerHeartbeat(shared.learn(answer, |answer| code(answer.error_code)))
+        }
         Question::Join(request) => {
             let answer = shared.wait_for(&request, |answer| code(answer.error_code));
             Answer::Join(answer.await)
@@ -106,18 +119,19 @@ impl Shared {
         request: &Q,
         code: impl Fn(&Q::Response) -> ErrorCode,
     ) -> Result<Q::Response, String> {
+        self.learn(self.send(request).await, code)
+    }
+
+    async fn send<Q: RequestMessage>(&self, request: &Q) -> Result<Q::Response, ClientError> {
         let deadline = Instant::now() + self.patience;
-        let answer = async {
-            let broker = self.find(deadline).await?;
-            let link = self.cluster.link(broker, deadline).await?;
-            let answer = link.call(request, deadline).await;
-            if answer.is_err() {
-                // It may be stopped: the next call begins anew.
-                link.close();
-            }
-            answer
-        };
-        self.learn(answer.await, code)
+        let broker = self.find(deadline).await?;
+        let link = self.cluster.link(broker, deadline).await?;
+        let answer = link.call(request, deadline).await;
+        if answer.is_err() {
+            // It may be stopped: the next call begins anew.
+            link.close();
+        }
+        answer
     }
 
     /// Asks the coordinator something that may wait for other members, on a connection of its own. Who coordinates is looked
@@ -191,15 +205,28 @@ impl Shared {
         answer.map_err(|error| error.to_string())
     }
 
-    /// How many partitions the topics have, as somebody says who is asked now.
-    async fn count(&self, topics: &BTreeSet<String>) -> Result<Counts, String> {
+    /// Fresh metadata of these topics.
+    async fn metadata(&self, topics: &BTreeSet<String>) -> Result<Arc<View>, String> {
         for topic in topics {
             self.cluster.want(topic);
         }
         let deadline = Instant::now() + self.patience;
         let seen = self.cluster.view().version;
         let view = self.cluster.refresh(seen, deadline).await;
-        let view = view.map_err(|error| error.to_string())?;
+        view.map_err(|error| error.to_string())
+    }
+
+    async fn names(&self, topics: &BTreeSet<String>) -> Result<TopicNames, String> {
+        let view = self.metadata(topics).await?;
+        let known = view.topics.values();
+        Ok(known
+            .map(|topic| (topic.id, topic.name.as_str().into()))
+            .collect())
+    }
+
+    /// How many partitions the topics have, as somebody says who is asked now.
+    async fn count(&self, topics: &BTreeSet<String>) -> Result<Counts, String> {
+        let view = self.metadata(topics).await?;
         let counts = topics.iter().map(|name| {
             let topic = view.topics.get(name);
             let count = topic.map_or(0, |topic| topic.partitions.len());

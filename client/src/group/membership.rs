@@ -6,17 +6,21 @@
 //! - What is read of a partition is committed before its next owner can learn where to begin.
 //! - A member whose session may have ended hands out nothing: others may have its partitions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
+use std::sync::Arc;
 use std::time::Duration;
 
+use kuorum_protocol::messages::consumer_group_heartbeat::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
+};
 use kuorum_protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use kuorum_protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 use kuorum_protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
 use kuorum_protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 use kuorum_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
 use kuorum_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
-use kuorum_protocol::{ErrorCode, Monotonic};
+use kuorum_protocol::{ErrorCode, Monotonic, TopicId};
 
 use super::assignor::Counts;
 use super::commits::{Number, Positions};
@@ -39,7 +43,9 @@ pub(super) struct Settings {
     pub(super) retry_backoff_max: Duration,
 }
 
-/// Something to ask, of the coordinator except for `Count`.
+pub(super) type TopicNames = BTreeMap<TopicId, Arc<str>>;
+
+/// Something to ask, of the coordinator except for `Count` and `Names`.
 #[derive(Debug)]
 pub(super) enum Question {
     Join(JoinGroupRequest),
@@ -51,6 +57,9 @@ pub(super) enum Question {
     Commit(OffsetCommitRequest),
     /// Nobody waits for the answer if the member only goes for a while.
     Leave(LeaveGroupRequest),
+    ConsumerHeartbeat(ConsumerGroupHeartbeatRequest),
+    /// Of anybody: which ids these topics have now.
+    Names(BTreeSet<String>),
 }
 
 /// What came of a question. One that nobody answered says why.
@@ -63,6 +72,8 @@ pub(super) enum Answer {
     Heartbeat(Result<HeartbeatResponse, String>),
     Commit(Result<OffsetCommitResponse, String>),
     Leave(Result<LeaveGroupResponse, String>),
+    ConsumerHeartbeat(Result<ConsumerGroupHeartbeatResponse, String>),
+    Names(Result<TopicNames, String>),
 }
 
 /// Belongs to a question and comes back with its answer.

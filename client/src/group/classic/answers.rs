@@ -43,6 +43,7 @@ impl Classic {
             Answer::Commit(result) => return self.committed(now, random, ticket, result),
             // Who only goes for a while does not wait for an answer.
             Answer::Leave(_) if !matches!(self.phase, Phase::Leaving { .. }) => return,
+            Answer::ConsumerHeartbeat(_) | Answer::Names(_) => return,
             _ if !is_current => return,
             Answer::Join(Ok(response)) => self.joined(now, random, response),
             Answer::Count(Ok(counts)) => self.counted(now, counts),

@@ -213,6 +213,7 @@ fn name(question: &Question) -> &'static str {
         Question::Heartbeat(_) => "heartbeat",
         Question::Commit(_) => "commit",
         Question::Leave(_) => "leave",
+        other => panic!("not of the classic protocol: {other:?}"),
     }
 }
 

@@ -1,0 +1,160 @@
+//! What a member of the consumer protocol makes of the answers.
+//! Law: only a heartbeat's answer gives an epoch or an assignment.
+
+use kuorum_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatResponse;
+use kuorum_protocol::messages::offset_commit::OffsetCommitResponse;
+
+use super::super::commits::code_of;
+use super::super::offset_fetch;
+use super::*;
+
+/// Keeps a coordinator that names no interval from being asked in a tight loop.
+const SHORTEST_INTERVAL: Duration = Duration::from_millis(10);
+
+fn is_transient(code: ErrorCode) -> bool {
+    code.is_retriable() || code == ErrorCode::UnknownServerError
+}
+
+impl Incremental {
+    pub(super) fn hear(&mut self, now: Monotonic, random: u64, ticket: Ticket, answer: Answer) {
+        let (outcome, retry) = match answer {
+            Answer::ConsumerHeartbeat(result) => {
+                (self.beaten(ticket, result), &mut self.beat_retry)
+            }
+            Answer::Commit(result) if self.holdings.commits.awaits(ticket.commit) => {
+                (self.committed(result), &mut self.commit_retry)
+            }
+            Answer::Names(_) | Answer::Locate(_) if ticket.turn == self.turn => {
+                (self.looked_up(answer), &mut self.lookup_retry)
+            }
+            _ => return,
+        };
+        match &outcome {
+            Ok(()) => retry.backoff.reset(),
+            Err(why) => {
+                tracing::debug!(group = self.settings.group, why, "a request failed");
+                retry.failed(now, random);
+            }
+        }
+        self.trouble = outcome.err();
+    }
+
+    fn beaten(
+        &mut self,
+        ticket: Ticket,
+        result: Result<ConsumerGroupHeartbeatResponse, String>,
+    ) -> Result<(), String> {
+        let beat = self.beat.take();
+        let response = result.inspect_err(|_| self.beat_now())?;
+        let code = ErrorCode::from(response.error_code);
+        let is_fenced = matches!(code, ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId)
+            // Kafka's answer to a former member of a group that was deleted.
+            || (code == ErrorCode::GroupIdNotFound && self.epoch > JOIN);
+        match beat {
+            None | Some(Beat::Outdated) => return Ok(()),
+            _ if is_transient(code) => self.beat_now(),
+            Some(Beat::Leave) => {
+                self.is_known = false;
+                return Ok(());
+            }
+            Some(Beat::Stay) if code == ErrorCode::None => return self.accept(ticket, response),
+            // Joining again frees the partitions, so it waits for the next poll.
+            Some(Beat::Stay) if is_fenced => {
+                tracing::warn!(group = self.settings.group, code = code.name(), "fenced");
+                self.lose(ErrorCode::UnknownMemberId, Phase::Out);
+            }
+            Some(Beat::Stay) => self.lose(code, Phase::Refused(code)),
+        }
+        Err(code.name().to_owned())
+    }
+
+    fn accept(
+        &mut self,
+        ticket: Ticket,
+        response: ConsumerGroupHeartbeatResponse,
+    ) -> Result<(), String> {
+        let epoch = response.member_epoch;
+        if epoch <= JOIN {
+            self.beat_now();
+            return Err(format!("the coordinator gave the member epoch {epoch}"));
+        }
+        if self.epoch == JOIN {
+            tracing::info!(group = self.settings.group, epoch, "joined");
+        }
+        self.epoch = epoch;
+        let interval = u64::try_from(response.heartbeat_interval_ms).unwrap_or(0);
+        self.interval = Duration::from_millis(interval).max(SHORTEST_INTERVAL);
+        self.next_beat = self.next_beat.min(ticket.asked_at + self.interval);
+        if let Some(assignment) = response.assignment {
+            let topics = assignment.topic_partitions.iter();
+            let assigned: ById = topics
+                .flat_map(|topic| {
+                    topic
+                        .partitions
+                        .iter()
+                        .map(|at| (TopicId(topic.topic_id), *at))
+                })
+                .collect();
+            if !self.assigned.is_subset(&assigned) {
+                // A partition may come back, with offsets newer than those on their way here.
+                self.lookup = None;
+            }
+            self.assigned = assigned;
+        }
+        self.heard = ticket.asked_at;
+        if self.claimed.is_subset(&self.assigned) {
+            self.reconciled = ticket.asked_at;
+        }
+        Ok(())
+    }
+
+    fn looked_up(&mut self, answer: Answer) -> Result<(), String> {
+        match (self.lookup.take(), answer) {
+            (Some(Lookup::Names), Answer::Names(names)) => {
+                self.names = names?;
+                if self.lacks_names() {
+                    return Err("an assigned topic is not in the metadata yet".to_owned());
+                }
+            }
+            (Some(Lookup::Offsets(added)), Answer::Locate(response)) => {
+                match offset_fetch::starts(&response?, &added.keys().cloned().collect()) {
+                    Ok(starts) => {
+                        self.holdings.grant(starts);
+                        self.taken.extend(added);
+                    }
+                    Err(code) => {
+                        if !is_transient(code) {
+                            self.lose(code, Phase::Refused(code));
+                        }
+                        return Err(code.name().to_owned());
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn committed(&mut self, result: Result<OffsetCommitResponse, String>) -> Result<(), String> {
+        let commits = &mut self.holdings.commits;
+        let code = code_of(&result.inspect_err(|_| commits.again())?);
+        match code {
+            ErrorCode::None => {
+                commits.done();
+                return Ok(());
+            }
+            // A heartbeat brings the new epoch, or says that the partitions are lost.
+            ErrorCode::StaleMemberEpoch
+            | ErrorCode::FencedMemberEpoch
+            | ErrorCode::UnknownMemberId => {
+                commits.again();
+                self.beat_now();
+            }
+            // Where the topic is gone, nobody needs its offsets.
+            ErrorCode::UnknownTopicOrPartition => commits.refuse(code),
+            _ if is_transient(code) => commits.again(),
+            _ => commits.refuse(code),
+        }
+        Err(code.name().to_owned())
+    }
+}

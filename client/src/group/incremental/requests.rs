@@ -1,0 +1,170 @@
+//! What a member of the consumer protocol asks, and when.
+//! Law: at most one heartbeat, one commit and one lookup are waited for.
+
+use std::sync::Arc;
+
+use kuorum_protocol::messages::consumer_group_heartbeat::{
+    ConsumerGroupHeartbeatRequest, TopicPartitions,
+};
+use kuorum_protocol::messages::offset_commit::OffsetCommitRequest;
+
+use super::super::membership::{Question, millis};
+use super::super::offset_fetch;
+use super::*;
+
+impl Incremental {
+    pub(super) fn ask(&mut self, now: Monotonic) -> Step {
+        self.go_on(now);
+        let questions = match self.phase {
+            Phase::Left => [None, None, None],
+            _ => [
+                self.next_commit(now),
+                self.next_heartbeat(now),
+                self.next_lookup(now),
+            ],
+        };
+        let ticket = Ticket {
+            turn: self.turn,
+            asked_at: now,
+            commit: self.holdings.commits.sent(),
+        };
+        let questions = questions.into_iter().flatten();
+        Step {
+            questions: questions.map(|question| (ticket, question)).collect(),
+            wake_at: self.wake_at(now),
+            is_over: self.phase == Phase::Left,
+        }
+    }
+
+    /// What changes without an answer.
+    fn go_on(&mut self, now: Monotonic) {
+        let (group, interval) = (&self.settings.group, self.settings.max_poll_interval);
+        match self.phase {
+            Phase::Active if now >= self.last_poll + interval => {
+                tracing::warn!(group, ?interval, "left: nobody polled");
+                self.owes_goodbye = true;
+                self.lose(ErrorCode::UnknownMemberId, Phase::Out);
+            }
+            Phase::Active => self.reconcile(now),
+            Phase::Leaving { until } if now >= until || !self.is_known => self.phase = Phase::Left,
+            Phase::Leaving { .. }
+                if now >= self.commit_until && !self.holdings.commits.is_idle() =>
+            {
+                self.give_up_commits();
+            }
+            _ => {}
+        }
+    }
+
+    fn wake_at(&self, now: Monotonic) -> Monotonic {
+        let until = match self.phase {
+            Phase::Leaving { until } => until,
+            Phase::Active => self.last_poll + self.settings.max_poll_interval,
+            _ => now + self.settings.max_poll_interval,
+        };
+        let moments = [
+            self.next_beat,
+            self.beat_retry.at,
+            self.lookup_retry.at,
+            self.commit_retry.at,
+            self.commit_until,
+        ];
+        let ahead = moments.into_iter().filter(|moment| *moment > now);
+        ahead.fold(until, Monotonic::min)
+    }
+
+    fn next_commit(&mut self, now: Monotonic) -> Option<Question> {
+        if now < self.commit_retry.at {
+            return None;
+        }
+        Some(Question::Commit(OffsetCommitRequest {
+            generation_id_or_member_epoch: self.generation()?,
+            topics: self.holdings.commits.send()?,
+            group_id: self.settings.group.clone(),
+            member_id: self.member_id.clone(),
+            group_instance_id: self.settings.instance.clone(),
+            ..OffsetCommitRequest::default()
+        }))
+    }
+
+    fn next_heartbeat(&mut self, now: Monotonic) -> Option<Question> {
+        if self.beat.is_some() || now < self.beat_retry.at {
+            return None;
+        }
+        let is_leaving = matches!(self.phase, Phase::Leaving { .. });
+        if std::mem::take(&mut self.owes_goodbye) || (is_leaving && self.holdings.commits.is_idle())
+        {
+            self.beat = Some(Beat::Leave);
+            let epoch = match self.settings.instance {
+                Some(_) => LEAVE_STATIC,
+                None => LEAVE,
+            };
+            return Some(Question::ConsumerHeartbeat(self.heartbeat(epoch)));
+        }
+        // A member that leaves still needs its newest epoch for the last commit.
+        let takes_part = self.phase == Phase::Active || is_leaving;
+        let claimed = &self.assigned | &self.taken_by_id();
+        if !takes_part || (now < self.next_beat && claimed == self.claimed) {
+            return None;
+        }
+        self.claimed = claimed;
+        self.beat = Some(Beat::Stay);
+        self.is_known = true;
+        // A revocation has to be heard of well within the rebalance timeout. The answer brings
+        // this forward to the coordinator's interval.
+        self.next_beat = now + self.settings.max_poll_interval / BEATS_PER_SESSION;
+        Some(Question::ConsumerHeartbeat(ConsumerGroupHeartbeatRequest {
+            rebalance_timeout_ms: millis(self.settings.max_poll_interval),
+            subscribed_topic_names: Some(self.topics.iter().cloned().collect()),
+            server_assignor: self.assignor.clone(),
+            topic_partitions: Some(by_topic(&self.claimed)),
+            ..self.heartbeat(self.epoch)
+        }))
+    }
+
+    fn heartbeat(&self, member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
+        ConsumerGroupHeartbeatRequest {
+            group_id: self.settings.group.clone(),
+            member_id: self.member_id.clone(),
+            member_epoch,
+            instance_id: self.settings.instance.clone(),
+            ..ConsumerGroupHeartbeatRequest::default()
+        }
+    }
+
+    /// Offsets come first: a topic whose name cannot be found must not hold up the others.
+    fn next_lookup(&mut self, now: Monotonic) -> Option<Question> {
+        if self.phase != Phase::Active || self.lookup.is_some() || now < self.lookup_retry.at {
+            return None;
+        }
+        let named = self.assigned.iter().filter_map(|(id, partition)| {
+            let name = Arc::clone(self.names.get(id)?);
+            Some((TopicPartition::new(name, *partition), *id))
+        });
+        let added: BTreeMap<_, _> = named
+            .filter(|(at, _)| self.topics.contains(&*at.topic) && !self.taken.contains_key(at))
+            .collect();
+        let (question, lookup) = if !added.is_empty() {
+            let asked = added.keys().cloned().collect();
+            let request = offset_fetch::request(&self.settings.group, &asked);
+            (Question::Locate(request), Lookup::Offsets(added))
+        } else if self.lacks_names() {
+            (Question::Names(self.topics.clone()), Lookup::Names)
+        } else {
+            return None;
+        };
+        self.turn += 1;
+        self.lookup = Some(lookup);
+        Some(question)
+    }
+}
+
+fn by_topic(partitions: &ById) -> Vec<TopicPartitions> {
+    let all: Vec<_> = partitions.iter().collect();
+    all.chunk_by(|(one, _), (two, _)| one == two)
+        .map(|of_topic| TopicPartitions {
+            topic_id: of_topic[0].0.0,
+            partitions: of_topic.iter().map(|(_, partition)| *partition).collect(),
+        })
+        .collect()
+}
