@@ -4,15 +4,13 @@
 
 mod batches;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::future::{BoxFuture, join_all};
-use futures_util::stream::FuturesUnordered;
+use futures_util::future::join_all;
 use kuorum_protocol::messages::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
 };
@@ -23,8 +21,9 @@ use kuorum_protocol::messages::list_offsets::{
 use kuorum_protocol::record::Header;
 use kuorum_protocol::{ErrorCode, LeaderEpoch, TopicId};
 use kuorum_transport::{Clock, Dialing, Instant, SystemNetwork};
+use tokio::task::{JoinError, JoinSet};
 
-use self::batches::Opened;
+use self::batches::{Fetched, Handout};
 use crate::cluster::{Cluster, Link, View};
 use crate::config::{ConsumerConfig, IsolationLevel, OffsetReset};
 use crate::error::{ClientError, ConsumeError};
@@ -135,7 +134,7 @@ impl ConsumerRecord {
     }
 }
 
-/// Where the next fetch begins.
+/// The position: the next record to hand out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
     /// To be asked of the leader.
@@ -155,32 +154,36 @@ struct Assigned {
     paused: bool,
     /// Not asked before.
     retry_at: Instant,
-    /// The epoch of the last record read, or −1.
+    /// The epoch of the log just before the position, or −1.
     last_epoch: LeaderEpoch,
-    /// The epoch of the last record handed out, or −1.
-    handed_epoch: LeaderEpoch,
     /// The end of what may be read, as last heard.
     readable_end: Option<i64>,
-    buffer: VecDeque<ConsumerRecord>,
+    /// Nothing more is fetched until this is handed out.
+    fetched: Option<Fetched>,
 }
 
 impl Assigned {
     fn position(&self) -> Option<i64> {
-        match (self.buffer.front(), self.place) {
-            (Some(record), _) => Some(record.offset),
-            (None, Place::At(offset)) => Some(offset),
-            (None, Place::Unknown(_)) => None,
+        match self.place {
+            Place::At(offset) => Some(offset),
+            Place::Unknown(_) => None,
         }
     }
 
-    /// The epoch in which the log stood just before the position, or −1. Between the record handed out last and the next one
-    /// there may be others that are hidden: only if both are of one epoch are those of it too.
-    fn epoch_before(&self) -> LeaderEpoch {
-        match self.buffer.front() {
-            None => self.last_epoch,
-            Some(next) if next.leader_epoch == self.handed_epoch => self.handed_epoch,
-            Some(_) => LeaderEpoch::UNKNOWN,
-        }
+    fn has_records(&self) -> bool {
+        self.fetched.is_some() && !self.paused
+    }
+
+    /// After an error the rest is dropped, to be fetched again.
+    fn hand_out(&mut self, at: &TopicPartition, out: &mut Handout) -> Result<(), ConsumeError> {
+        let Some(mut fetched) = self.fetched.take_if(|_| !self.paused) else {
+            return Ok(());
+        };
+        let read = fetched.read(at, out);
+        self.place = Place::At(fetched.next);
+        self.last_epoch = fetched.epoch.unwrap_or(self.last_epoch);
+        self.fetched = (read.is_ok() && !fetched.is_empty()).then_some(fetched);
+        read
     }
 }
 
@@ -202,6 +205,10 @@ enum Event {
 }
 
 /// Reads records. [`poll`](Self::poll) may be dropped half-way without losing any.
+///
+/// It holds one response per broker (`fetch.max.bytes`), the unread share of each paused partition
+/// (`max.partition.fetch.bytes`), and the batch that is being read, decompressed. As in Kafka, a
+/// single batch may exceed these limits.
 pub struct Consumer {
     config: ConsumerConfig,
     cluster: Cluster,
@@ -209,7 +216,8 @@ pub struct Consumer {
     links: HashMap<i32, Link>,
     /// Leaders that a Fetch is under way to.
     busy: BTreeSet<i32>,
-    waits: FuturesUnordered<BoxFuture<'static, Event>>,
+    /// Tasks, so that requests go on between polls and no shared connection waits for the next one.
+    waits: JoinSet<Event>,
     generation: u64,
     metadata_asked: bool,
     next_metadata: Instant,
@@ -258,7 +266,7 @@ impl Consumer {
             assigned: BTreeMap::new(),
             links: HashMap::new(),
             busy: BTreeSet::new(),
-            waits: FuturesUnordered::new(),
+            waits: JoinSet::new(),
             generation: 0,
             metadata_asked: false,
             next_metadata: Instant::now(),
@@ -331,9 +339,8 @@ impl Consumer {
             paused: false,
             retry_at: Instant::now(),
             last_epoch: epoch,
-            handed_epoch: epoch,
             readable_end: None,
-            buffer: VecDeque::new(),
+            fetched: None,
         };
         self.assigned.insert(partition, assigned);
     }
@@ -350,7 +357,7 @@ impl Consumer {
     ) -> impl Iterator<Item = (&TopicPartition, i64, LeaderEpoch)> + '_ {
         let assigned = self.assigned.iter();
         assigned.filter_map(|(partition, assigned)| {
-            Some((partition, assigned.position()?, assigned.epoch_before()))
+            Some((partition, assigned.position()?, assigned.last_epoch))
         })
     }
 
@@ -372,6 +379,9 @@ impl Consumer {
         self.get(partition)?;
         if let Some(assigned) = self.assigned.get_mut(partition) {
             assigned.paused = paused;
+            if paused && let Some(fetched) = &mut assigned.fetched {
+                fetched.shrink();
+            }
         }
         Ok(())
     }
@@ -571,16 +581,37 @@ impl Consumer {
         }
         let deadline = Instant::now() + timeout;
         loop {
-            let wake_at = self.ask();
+            self.collect()?;
             let records = self.take();
+            let wake_at = self.ask();
             if !records.is_empty() {
                 return Ok(records);
             }
             self.take_failure()?;
             if Instant::now() >= deadline {
+                // A caller that never waits must not starve the requests.
+                tokio::task::yield_now().await;
                 return Ok(records);
             }
             self.wait(wake_at.min(deadline)).await;
+        }
+    }
+
+    /// Takes in the answers that have come. A failure goes before records, or busy partitions
+    /// would hide it.
+    pub(crate) fn collect(&mut self) -> Result<(), ConsumeError> {
+        while let Some(joined) = self.waits.try_join_next() {
+            self.on_joined(joined);
+        }
+        self.take_failure()
+    }
+
+    fn on_joined(&mut self, joined: Result<Event, JoinError>) {
+        match joined.map_err(JoinError::try_into_panic) {
+            Ok(event) => self.on_event(event),
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down.
+            Err(Err(_)) => {}
         }
     }
 
@@ -593,34 +624,29 @@ impl Consumer {
     pub(crate) async fn wait(&mut self, until: Instant) {
         tokio::select! {
             biased;
-            Some(event) = self.waits.next(), if !self.waits.is_empty() => self.on_event(event),
+            Some(joined) = self.waits.join_next() => self.on_joined(joined),
             () = tokio::time::sleep_until(until) => {}
         }
     }
 
-    /// Takes records out of the buffers, each partition's in turn.
+    /// Hands out what is fetched, one partition after the other, so that one batch is open.
     pub(crate) fn take(&mut self) -> Vec<ConsumerRecord> {
-        let max = self.config.own.max_poll_records.max(1);
-        let mut records = Vec::new();
-        self.turn = self.turn.wrapping_add(1);
-        let start = self.turn % self.assigned.len().max(1);
-        let (before, after): (Vec<_>, Vec<_>) = self
-            .assigned
-            .values_mut()
-            .enumerate()
-            .partition(|(index, _)| *index < start);
-        for (_, assigned) in after.into_iter().chain(before) {
-            if !assigned.paused {
-                let count = assigned.buffer.len().min(max - records.len());
-                records.extend(assigned.buffer.drain(..count));
-                if count > 0
-                    && let Some(last) = records.last()
-                {
-                    assigned.handed_epoch = last.leader_epoch;
-                }
+        let max_bytes = usize::try_from(self.config.own.fetch_max_bytes).unwrap_or(0);
+        let mut out = Handout::new(self.config.own.max_poll_records, max_bytes);
+        let all = self.assigned.iter_mut().enumerate();
+        let ready = all.filter(|(_, (_, assigned))| assigned.has_records());
+        let (before, after): (Vec<_>, Vec<_>) = ready.partition(|(index, _)| *index < self.turn);
+        for (index, (partition, assigned)) in after.into_iter().chain(before) {
+            if let Err(error) = assigned.hand_out(partition, &mut out) {
+                assigned.retry_at = Instant::now() + self.config.client.retry_backoff;
+                self.failed = Some(error);
+            }
+            if out.is_full() {
+                self.turn = index + usize::from(!assigned.has_records());
+                break;
             }
         }
-        records
+        out.records
     }
 
     /// Asks for all that is worth asking now; returns when to look again.
@@ -632,6 +658,13 @@ impl Consumer {
         let mut fetch: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
         let mut find: BTreeMap<i32, Vec<(TopicPartition, StartAt)>> = BTreeMap::new();
         let patience = self.config.own.fetch_max_wait + STALLED;
+        // A fetch for a broker's idle partitions alone would wait there, and hold up the others.
+        let unread: BTreeSet<i32> = self
+            .assigned
+            .iter()
+            .filter(|(_, assigned)| assigned.has_records())
+            .filter_map(|(at, _)| Some(view.leader(&at.topic, at.partition)?.0))
+            .collect();
         for (partition, assigned) in &mut self.assigned {
             let leader = view.leader(&partition.topic, partition.partition);
             if let Some((broker, since)) = assigned.asking {
@@ -644,8 +677,7 @@ impl Consumer {
                 assigned.generation = self.generation;
                 assigned.asking = None;
             }
-            let enough = assigned.buffer.len() >= self.config.own.max_poll_records.max(1);
-            if assigned.paused || enough {
+            if assigned.paused || assigned.fetched.is_some() {
                 continue;
             }
             if assigned.retry_at > now {
@@ -666,7 +698,7 @@ impl Consumer {
                         .push((partition.clone(), start));
                     assigned.asking = Some((leader, now));
                 }
-                Place::At(_) if !self.busy.contains(&leader) => {
+                Place::At(_) if !self.busy.contains(&leader) && !unread.contains(&leader) => {
                     fetch.entry(leader).or_default().push(partition.clone());
                     assigned.asking = Some((leader, now));
                 }
@@ -706,7 +738,7 @@ impl Consumer {
         let asked = self.asked(partitions.into_iter().map(|(partition, _)| partition));
         let cluster = self.cluster.clone();
         let deadline = Instant::now() + self.config.client.request_timeout;
-        self.waits.push(Box::pin(async move {
+        self.waits.spawn(async move {
             let result = async {
                 cluster
                     .link(leader, deadline)
@@ -718,7 +750,7 @@ impl Consumer {
                 asked,
                 result: result.await,
             }
-        }));
+        });
     }
 
     fn fetch(&mut self, leader: i32, view: &View, partitions: &[TopicPartition]) {
@@ -729,7 +761,7 @@ impl Consumer {
         let timeout = self.config.client.request_timeout + self.config.own.fetch_max_wait;
         let deadline = Instant::now() + timeout;
         self.busy.insert(leader);
-        self.waits.push(Box::pin(async move {
+        self.waits.spawn(async move {
             let link = match link {
                 Some(link) => Ok(link),
                 None => cluster.open_link(leader, deadline).await,
@@ -747,7 +779,7 @@ impl Consumer {
                 link,
                 result,
             }
-        }));
+        });
     }
 
     fn fetch_request(&self, view: &View, partitions: &[TopicPartition]) -> FetchRequest {
@@ -797,9 +829,9 @@ impl Consumer {
         let cluster = self.cluster.clone();
         let seen = cluster.view().version;
         let deadline = now + self.config.client.request_timeout;
-        self.waits.push(Box::pin(async move {
+        self.waits.spawn(async move {
             Event::Metadata(cluster.refresh(seen, deadline).await.map(|_| ()))
-        }));
+        });
     }
 
     fn on_event(&mut self, event: Event) {
@@ -951,7 +983,6 @@ impl Consumer {
                 } else {
                     assigned.place = Place::At(end_offset.min(offset));
                     assigned.last_epoch = LeaderEpoch::UNKNOWN;
-                    assigned.handed_epoch = LeaderEpoch::UNKNOWN;
                     let cut_at = Some(end_offset.min(offset));
                     let reset = PositionReset { offset, cut_at };
                     self.resets.insert(partition.clone(), reset);
@@ -966,20 +997,11 @@ impl Consumer {
                 };
                 assigned.readable_end = Some(end);
                 let check = self.config.own.check_crcs;
-                match batches::open(partition, offset, data, committed, check) {
-                    Ok(Opened {
-                        records,
-                        next,
-                        epoch,
-                    }) => {
-                        assigned.buffer.extend(records);
-                        assigned.place = Place::At(next);
-                        assigned.last_epoch = epoch.unwrap_or(assigned.last_epoch);
-                    }
-                    Err(error) => {
-                        assigned.retry_at = retry_at;
-                        self.failed = Some(error);
-                    }
+                assigned.fetched = Fetched::new(offset, data, committed, check);
+                if assigned.paused
+                    && let Some(fetched) = &mut assigned.fetched
+                {
+                    fetched.shrink();
                 }
                 false
             }
@@ -999,7 +1021,6 @@ impl Consumer {
                     }
                 }
                 assigned.last_epoch = LeaderEpoch::UNKNOWN;
-                assigned.handed_epoch = LeaderEpoch::UNKNOWN;
                 if reset != OffsetReset::None {
                     let reset = PositionReset {
                         offset,
@@ -1165,38 +1186,6 @@ mod tests {
             });
             assert_eq!(told.get(&partition).copied(), expected, "{policy}");
             assert_eq!(consumer.take_resets(), BTreeMap::new());
-        }
-    }
-
-    /// A transaction's end or a record that was compacted away may stand between two records, in an epoch of its own.
-    #[test]
-    fn the_epoch_before_a_position_is_told_only_if_it_is_known() {
-        let partition = TopicPartition::new("t", 0);
-        let mut consumer = Consumer::new(ConsumerConfig::default());
-        consumer.assign([(partition.clone(), StartAt::Offset(12))]);
-        // The epochs of the record handed out last, of the next one, and of the last one fetched.
-        for (handed, next, fetched, expected) in [
-            (3, Some(3), 4, 3),
-            (3, Some(4), 4, -1),
-            (-1, Some(4), 4, -1),
-            (3, None, 4, 4),
-        ] {
-            let assigned = consumer.assigned.get_mut(&partition).expect("assigned");
-            assigned.handed_epoch = LeaderEpoch(handed);
-            assigned.last_epoch = LeaderEpoch(fetched);
-            let record = |epoch| ConsumerRecord {
-                topic: Arc::clone(&partition.topic),
-                partition: 0,
-                offset: 12,
-                timestamp: 0,
-                leader_epoch: LeaderEpoch(epoch),
-                key: None,
-                value: None,
-                headers: Vec::new(),
-            };
-            assigned.buffer = next.map(record).into_iter().collect();
-            let found: Vec<_> = consumer.handed_out().collect();
-            assert_eq!(found, [(&partition, 12, LeaderEpoch(expected))]);
         }
     }
 }

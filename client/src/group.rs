@@ -200,17 +200,23 @@ impl GroupConsumer {
             if self.follow(now)? {
                 return Ok(Vec::new());
             }
+            self.reader.collect()?;
+            let may_read = self.shared.membership.lock().may_read(now);
+            let records = if may_read {
+                self.reader.take()
+            } else {
+                Vec::new()
+            };
             let wake_at = self.reader.ask();
-            if self.shared.membership.lock().may_read(now) {
-                let records = self.reader.take();
-                if !records.is_empty() {
-                    self.note_unfinished(&records);
-                    return Ok(records);
-                }
+            if !records.is_empty() {
+                self.note_unfinished(&records);
+                return Ok(records);
             }
             self.reader.take_failure()?;
             let now = Instant::now();
             if now >= deadline {
+                // A caller that never waits must not starve the requests.
+                tokio::task::yield_now().await;
                 return Ok(Vec::new());
             }
             tokio::select! {

@@ -603,6 +603,14 @@ async fn a_broker_without_the_consumer_protocol_is_an_error() {
     );
 }
 
+#[tokio::test]
+async fn polls_that_never_wait_get_records() {
+    let stage = Stage::new(&[&[0]]).await;
+    let mut consumer = stage.consumer(&[]);
+    let polls = async { while consumer.poll(Duration::ZERO).await.unwrap().is_empty() {} };
+    tokio::time::timeout(PATIENCE, polls).await.unwrap();
+}
+
 /// Records under way are waited for and committed before the group hears that their partitions are free, and none is handled
 /// twice.
 #[tokio::test]

@@ -1,9 +1,13 @@
 //! What a consumer makes of the bytes it has fetched.
 //! Law: pure. Markers and aborted records are passed over, and the position moves past them all the same.
+//! Batches are decompressed one at a time, when their records are wanted.
 
 use std::collections::BTreeSet;
+use std::fmt;
+use std::iter::Peekable;
 use std::sync::Arc;
 
+use bytes::{Buf, Bytes};
 use kuorum_protocol::LeaderEpoch;
 use kuorum_protocol::messages::fetch::{AbortedTransaction, PartitionData};
 use kuorum_protocol::record::{
@@ -13,96 +17,176 @@ use kuorum_protocol::record::{
 use super::{ConsumerRecord, TopicPartition};
 use crate::error::{ConsumeError, corrupt};
 
-/// What came out of a fetch.
-#[derive(Debug)]
-pub(super) struct Opened {
+/// The records of one poll, up to a number and a size. The record that crosses the size is in.
+pub(super) struct Handout {
     pub(super) records: Vec<ConsumerRecord>,
-    /// Where the next fetch begins.
+    max_records: usize,
+    bytes_left: usize,
+}
+
+impl Handout {
+    pub(super) fn new(max_records: usize, max_bytes: usize) -> Self {
+        Self {
+            records: Vec::new(),
+            max_records: max_records.max(1),
+            bytes_left: max_bytes.max(1),
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.records.len() >= self.max_records || self.bytes_left == 0
+    }
+
+    fn push(&mut self, record: ConsumerRecord) {
+        let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+        let headers = record.headers.iter();
+        let headers = headers.map(|header| size_of_val(header) + header.0.len() + len(&header.1));
+        let size = len(&record.key) + len(&record.value) + headers.sum::<usize>();
+        self.bytes_left = self.bytes_left.saturating_sub(size);
+        self.records.push(record);
+    }
+}
+
+/// One partition's share of a fetch, as far as it is not handed out.
+pub(super) struct Fetched {
+    /// From the start of the current batch.
+    bytes: Bytes,
+    /// The rest of the current batch, if it is open.
+    reader: Option<Peekable<RecordsReader>>,
+    aborted: Aborted,
+    check_crcs: bool,
+    is_first: bool,
+    /// `bytes` keeps the whole response alive.
+    is_shared: bool,
+    /// The position.
     pub(super) next: i64,
-    /// The epoch of the last batch, if there was one.
+    /// The epoch just before the position, once that has moved.
     pub(super) epoch: Option<LeaderEpoch>,
 }
 
-/// Opens the batches fetched for `from`. The first may begin before it.
-pub(super) fn open(
-    partition: &TopicPartition,
-    from: i64,
-    data: &PartitionData,
-    committed: bool,
-    check_crcs: bool,
-) -> Result<Opened, ConsumeError> {
-    let mut opened = Opened {
-        records: Vec::new(),
-        next: from,
-        epoch: None,
-    };
-    let Some(bytes) = &data.records else {
-        return Ok(opened);
-    };
-    let aborted = data.aborted_transactions.as_deref().unwrap_or_default();
-    let mut filter = Aborted::new(if committed { aborted } else { &[] });
-    let fail = |at: i64, error: &RecordError| {
-        Err(corrupt(&partition.topic, partition.partition, at, error))
-    };
-    let mut read = 0;
-    while read < bytes.len() {
-        let batch = match BatchView::parse(&bytes[read..]) {
-            Ok(batch) => batch,
-            // A broker may cut the last batch off at the size that was asked for.
-            Err(BatchError::Truncated { .. }) if read > 0 => break,
-            Err(error) => return fail(opened.next, &error.into()),
-        };
-        let own = bytes.slice(read..read + batch.size());
-        read += batch.size();
-        if batch.next_offset().0 <= opened.next {
-            continue;
+impl fmt::Debug for Fetched {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes from offset {}", self.bytes.len(), self.next)
+    }
+}
+
+impl Fetched {
+    /// The batches fetched for `from`, if there are any. The first may begin before it.
+    pub(super) fn new(
+        from: i64,
+        data: &PartitionData,
+        committed: bool,
+        check_crcs: bool,
+    ) -> Option<Self> {
+        let aborted = data.aborted_transactions.as_deref().unwrap_or_default();
+        Some(Self {
+            bytes: data.records.clone().filter(|bytes| !bytes.is_empty())?,
+            reader: None,
+            aborted: Aborted::new(if committed { aborted } else { &[] }),
+            check_crcs,
+            is_first: true,
+            is_shared: true,
+            next: from,
+            epoch: None,
+        })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
+    /// For a pause: keeps only this partition's bytes, compressed as they came.
+    pub(super) fn shrink(&mut self) {
+        self.reader = None;
+        if std::mem::take(&mut self.is_shared) {
+            self.bytes = Bytes::copy_from_slice(&self.bytes);
         }
-        if check_crcs && !batch.crc_is_valid() {
-            let (topic, offset) = (partition.topic.to_string(), opened.next);
-            let reason = "the CRC of a batch does not match".to_owned();
-            let partition = partition.partition;
-            return Err(ConsumeError::Corrupt {
-                topic,
-                partition,
-                offset,
-                reason,
-            });
-        }
-        let reader = || RecordsReader::new(&own, DecompressLimit::CONSUMED);
-        if batch.is_control() {
-            let marker = match reader().and_then(|mut reader| reader.next().transpose()) {
-                Ok(marker) => marker,
-                Err(error) => return fail(opened.next, &error),
+    }
+
+    /// Hands out records until `out` is full. Those before a damaged batch are handed out too.
+    pub(super) fn read(
+        &mut self,
+        at: &TopicPartition,
+        out: &mut Handout,
+    ) -> Result<(), ConsumeError> {
+        let fail = |offset, error: RecordError| corrupt(&at.topic, at.partition, offset, &error);
+        while !self.is_empty() {
+            let bytes = self.bytes.clone();
+            let batch = match BatchView::parse(&bytes) {
+                Ok(batch) => batch,
+                // A broker may cut the last batch off at the size that was asked for.
+                Err(BatchError::Truncated { .. }) if !self.is_first => {
+                    self.bytes.clear();
+                    break;
+                }
+                Err(error) => return Err(fail(self.next, error.into())),
             };
-            filter.on_marker(&batch, marker.as_ref().and_then(ControlType::of_record));
-        } else if !filter.hides(&batch) {
-            let records = match reader() {
-                Ok(records) => records,
-                Err(error) => return fail(opened.next, &error),
-            };
-            for record in records {
-                let record = match record {
-                    Ok(record) => record,
-                    Err(error) => return fail(opened.next, &error),
-                };
-                if record.offset.0 >= opened.next {
-                    opened.records.push(ConsumerRecord {
-                        topic: Arc::clone(&partition.topic),
-                        partition: partition.partition,
-                        offset: record.offset.0,
-                        timestamp: record.timestamp.0,
-                        leader_epoch: batch.leader_epoch(),
-                        key: record.key,
-                        value: record.value,
-                        headers: record.headers,
+            if batch.next_offset().0 > self.next {
+                if self.check_crcs && self.reader.is_none() && !batch.crc_is_valid() {
+                    return Err(ConsumeError::Corrupt {
+                        topic: at.topic.to_string(),
+                        partition: at.partition,
+                        offset: self.next,
+                        reason: "the CRC of a batch does not match".to_owned(),
                     });
                 }
+                let is_read = self.read_batch(at, &batch, out);
+                if !is_read.map_err(|error| fail(self.next, error))? {
+                    break;
+                }
+                self.next = self.next.max(batch.next_offset().0);
+                self.epoch = Some(batch.leader_epoch());
+            }
+            self.bytes.advance(batch.size());
+            self.reader = None;
+            self.is_first = false;
+        }
+        Ok(())
+    }
+
+    /// `true` if nothing of the batch is left.
+    fn read_batch(
+        &mut self,
+        at: &TopicPartition,
+        batch: &BatchView<'_>,
+        out: &mut Handout,
+    ) -> Result<bool, RecordError> {
+        let open = || RecordsReader::new(&self.bytes, DecompressLimit::CONSUMED);
+        if batch.is_control() {
+            let marker = open()?.next().transpose()?;
+            let kind = marker.as_ref().and_then(ControlType::of_record);
+            self.aborted.on_marker(batch, kind);
+            return Ok(true);
+        }
+        if self.aborted.hides(batch) {
+            return Ok(true);
+        }
+        let reader = match &mut self.reader {
+            Some(reader) => reader,
+            None if out.is_full() => return Ok(false),
+            None => self.reader.insert(open()?.peekable()),
+        };
+        let leader_epoch = batch.leader_epoch();
+        while !out.is_full()
+            && let Some(record) = reader.next().transpose()?
+        {
+            if record.offset.0 >= self.next {
+                self.next = record.offset.0.saturating_add(1);
+                self.epoch = Some(leader_epoch);
+                out.push(ConsumerRecord {
+                    topic: Arc::clone(&at.topic),
+                    partition: at.partition,
+                    offset: record.offset.0,
+                    timestamp: record.timestamp.0,
+                    leader_epoch,
+                    key: record.key,
+                    value: record.value,
+                    headers: record.headers,
+                });
             }
         }
-        opened.next = batch.next_offset().0;
-        opened.epoch = Some(batch.leader_epoch());
+        Ok(reader.peek().is_none())
     }
-    Ok(opened)
 }
 
 /// Which producers' records are those of aborted transactions, at the batch that is being read.
@@ -146,7 +230,6 @@ impl Aborted {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use kuorum_protocol::record::{BatchBuilder, BatchMut, Codec, end_marker};
     use kuorum_protocol::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
@@ -186,7 +269,7 @@ mod tests {
         bytes
     }
 
-    fn opened(from: i64, bytes: &[u8], aborted: &[(i64, i64)]) -> Result<Opened, ConsumeError> {
+    fn fetched(from: i64, bytes: &[u8], aborted: &[(i64, i64)]) -> Fetched {
         let aborted = aborted
             .iter()
             .map(|&(producer_id, first_offset)| AbortedTransaction {
@@ -199,7 +282,16 @@ mod tests {
             aborted_transactions: Some(aborted),
             ..PartitionData::default()
         };
-        open(&TopicPartition::new("t", 0), from, &data, true, true)
+        Fetched::new(from, &data, true, true).unwrap()
+    }
+
+    /// The offsets that one poll gets.
+    fn poll(fetched: &mut Fetched, mut out: Handout) -> Result<Vec<i64>, ConsumeError> {
+        fetched.read(&TopicPartition::new("t", 0), &mut out)?;
+        for record in &out.records {
+            assert_eq!(record.value.clone().unwrap(), record.offset.to_string());
+        }
+        Ok(out.records.iter().map(|record| record.offset).collect())
     }
 
     #[test]
@@ -219,7 +311,7 @@ mod tests {
         let cut = &plain[..plain.len() - 1];
         // (from, bytes, aborted, offsets returned, next)
         type Row<'a> = (i64, &'a [u8], &'a [(i64, i64)], &'a [i64], i64);
-        let rows: [Row<'_>; 9] = [
+        let rows: [Row<'_>; 8] = [
             (10, &plain, &[], &[10, 11, 12, 13, 14], 15),
             (11, &plain, &[], &[11, 12, 13, 14], 15),
             (14, &plain, &[], &[14], 15),
@@ -228,21 +320,36 @@ mod tests {
             (0, &mixed, &[], &[0, 1, 2, 4], 7),
             (3, &mixed, &[(7, 0)], &[4], 7),
             (5, &mixed, &[], &[], 7),
-            (5, &[], &[], &[], 5),
         ];
         for (index, (from, bytes, aborted, offsets, next)) in rows.into_iter().enumerate() {
-            let opened = opened(from, bytes, aborted).unwrap();
-            let found: Vec<_> = opened.records.iter().map(|record| record.offset).collect();
-            assert_eq!(
-                (found.as_slice(), opened.next),
-                (offsets, next),
-                "row {index}"
-            );
-            for record in opened.records {
-                assert_eq!(record.value.unwrap(), record.offset.to_string());
+            for (max_records, pauses) in [(1, false), (1, true), (2, true), (500, false)] {
+                let mut fetched = fetched(from, bytes, aborted);
+                let mut found = Vec::new();
+                while !fetched.is_empty() {
+                    found.extend(poll(&mut fetched, Handout::new(max_records, 1000)).unwrap());
+                    assert_eq!(fetched.epoch, Some(LeaderEpoch(3)));
+                    if pauses {
+                        fetched.shrink();
+                    }
+                }
+                assert_eq!((&*found, fetched.next), (offsets, next), "row {index}");
             }
-            assert_eq!(opened.epoch, (!bytes.is_empty()).then_some(LeaderEpoch(3)));
         }
+    }
+
+    #[test]
+    fn no_more_is_opened_than_a_poll_has_room_for() {
+        let mut fetched = fetched(10, &[batch(10, 3, -1), batch(13, 3, -1)].concat(), &[]);
+        // Each value has two bytes.
+        let rows: [(usize, &[i64], bool); 3] =
+            [(3, &[10, 11], true), (0, &[12], false), (2, &[13], true)];
+        for (max_bytes, offsets, is_open) in rows {
+            let found = poll(&mut fetched, Handout::new(500, max_bytes)).unwrap();
+            assert_eq!((&*found, fetched.reader.is_some()), (offsets, is_open));
+        }
+        let response = fetched.bytes.clone();
+        fetched.shrink();
+        assert!(response.is_unique() && fetched.reader.is_none());
     }
 
     #[test]
@@ -256,7 +363,7 @@ mod tests {
             b"nonsense that is no batch",
         ] {
             assert!(matches!(
-                opened(0, bytes, &[]),
+                poll(&mut fetched(0, bytes, &[]), Handout::new(500, 1000)),
                 Err(ConsumeError::Corrupt { .. })
             ));
         }
