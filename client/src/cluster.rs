@@ -23,6 +23,9 @@ const FIRST_TRY: Duration = Duration::from_secs(1);
 /// For so long a broker that failed to answer is asked after the others.
 const ASKED_LAST: Duration = Duration::from_secs(10);
 
+/// Longer timeouts are cut to this: adding `Duration::MAX` to a moment would panic.
+pub(crate) const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
+
 /// The last version of OffsetCommit and OffsetFetch that names topics. Later ones have their ids, which this client does not ask for.
 const OFFSETS_BY_NAME: i16 = 9;
 
@@ -243,6 +246,24 @@ impl View {
         Some((leader, partition.leader_epoch))
     }
 
+    /// Why [`leader`](Self::leader) finds nobody.
+    pub(crate) fn why_no_leader(&self, topic: &str, partition: i32) -> ClientError {
+        let known = self.topics.get(topic);
+        let count = known.map_or(0, |known| known.partitions.len());
+        let is_there = usize::try_from(partition).is_ok_and(|index| index < count);
+        let topic = topic.to_owned();
+        match known.and_then(|known| known.error) {
+            Some(ErrorCode::UnknownTopicOrPartition) => ClientError::UnknownTopic(topic),
+            Some(code) if !code.is_retriable() => ClientError::Refused {
+                doing: format!("metadata of {topic}"),
+                code,
+                message: "the topic cannot be used".to_owned(),
+            },
+            _ if count > 0 && !is_there => ClientError::UnknownPartition { topic, partition },
+            _ => ClientError::NoLeader { topic, partition },
+        }
+    }
+
     /// Takes over what a broker says. What it says of a partition is left aside if it is older than what is known.
     fn merge(&mut self, response: MetadataResponse, now: Monotonic) {
         self.version += 1;
@@ -317,7 +338,7 @@ fn merge_topic(name: String, topic: MetadataResponseTopic, known: Option<&TopicV
     let count = topic
         .partitions
         .iter()
-        .map(|p| p.partition_index + 1)
+        .map(|p| p.partition_index.saturating_add(1))
         .max()
         .unwrap_or(0);
     let count = usize::try_from(count)
@@ -424,7 +445,7 @@ impl Cluster {
 
     /// The moment that lies `timeout` ahead, as calls take it.
     pub fn deadline(&self, timeout: Duration) -> Instant {
-        Instant::now() + timeout
+        Instant::now() + timeout.min(FOREVER)
     }
 
     /// What is known now.

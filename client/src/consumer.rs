@@ -20,7 +20,7 @@ use kuorum_protocol::messages::list_offsets::{
 };
 use kuorum_protocol::record::Header;
 use kuorum_protocol::{ErrorCode, LeaderEpoch, TopicId};
-use kuorum_transport::{Clock, Dialing, Instant, SystemNetwork};
+use kuorum_transport::{CallError, Clock, Dialing, Instant, SystemNetwork};
 use tokio::task::{JoinError, JoinSet};
 
 use self::batches::{Fetched, Handout};
@@ -151,6 +151,8 @@ struct Assigned {
     asking: Option<(i32, Instant)>,
     /// Whether whoever leads it answered the last question.
     answers: bool,
+    /// Since when the metadata says that there is no such partition.
+    missing_since: Option<Instant>,
     paused: bool,
     /// Not asked before.
     retry_at: Instant,
@@ -168,6 +170,18 @@ impl Assigned {
             Place::At(offset) => Some(offset),
             Place::Unknown(_) => None,
         }
+    }
+
+    /// Whether to report a partition that is not there: once per `patience`, and not at first,
+    /// because a new topic takes a moment to reach every broker.
+    fn stays_missing(&mut self, why: &ClientError, now: Instant, patience: Duration) -> bool {
+        let since = self.missing_since.take().unwrap_or(now);
+        if why.is_retriable() {
+            return false;
+        }
+        let is_due = now >= since + patience;
+        self.missing_since = Some(if is_due { now } else { since });
+        is_due
     }
 
     fn has_records(&self) -> bool {
@@ -305,7 +319,10 @@ impl Consumer {
         start: StartAt,
         timeout: Duration,
     ) -> Result<i32, ClientError> {
-        let known = self.cluster.topic(topic, Instant::now() + timeout).await?;
+        let known = self
+            .cluster
+            .topic(topic, self.cluster.deadline(timeout))
+            .await?;
         let name: Arc<str> = topic.into();
         let count = i32::try_from(known.partitions.len()).unwrap_or(i32::MAX);
         for partition in 0..count {
@@ -336,6 +353,7 @@ impl Consumer {
             generation: self.generation,
             asking: None,
             answers: false,
+            missing_since: None,
             paused: false,
             retry_at: Instant::now(),
             last_epoch: epoch,
@@ -468,7 +486,7 @@ impl Consumer {
         timeout: Duration,
         found: &mut BTreeMap<TopicPartition, i64>,
     ) -> Result<(), ClientError> {
-        let deadline = begin + timeout;
+        let deadline = self.cluster.deadline(timeout);
         let mut last = String::new();
         let mut before = None;
         let mut seen = 0;
@@ -541,10 +559,7 @@ impl Consumer {
             }
             if found.len() < partitions.len() {
                 let error = match (leaderless, refused) {
-                    (Some(TopicPartition { topic, partition }), _) => ClientError::NoLeader {
-                        topic: topic.to_string(),
-                        partition: *partition,
-                    },
+                    (Some(partition), _) => why_not_found(&view, partition),
                     (None, Some((partition, code))) => ClientError::Refused {
                         doing: format!("offsets of {partition}"),
                         code,
@@ -575,11 +590,12 @@ impl Consumer {
     ///
     /// # Errors
     /// What the consumer cannot mend by itself. Other partitions are not affected: the next call goes on.
+    /// A topic or partition that does not exist is reported after `request.timeout.ms`.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>, ConsumeError> {
         if self.assigned.is_empty() {
             return Err(ConsumeError::NothingAssigned);
         }
-        let deadline = Instant::now() + timeout;
+        let deadline = self.cluster.deadline(timeout);
         loop {
             self.collect()?;
             let records = self.take();
@@ -689,8 +705,13 @@ impl Consumer {
                 assigned.answers = false;
                 assigned.retry_at = now + self.config.client.retry_backoff;
                 wake_at = wake_at.min(assigned.retry_at);
+                let why = view.why_no_leader(&partition.topic, partition.partition);
+                if assigned.stays_missing(&why, now, self.config.client.request_timeout) {
+                    self.failed = Some(why.into());
+                }
                 continue;
             };
+            assigned.missing_since = None;
             match assigned.place {
                 Place::Unknown(start) => {
                     find.entry(leader)
@@ -835,6 +856,17 @@ impl Consumer {
     }
 
     fn on_event(&mut self, event: Event) {
+        if let Event::Fetched {
+            result: Err(error), ..
+        }
+        | Event::Located {
+            result: Err(error), ..
+        }
+        | Event::Metadata(Err(error)) = &event
+            && is_misunderstanding(error)
+        {
+            self.failed = Some(error.clone().into());
+        }
         match event {
             Event::Metadata(result) => {
                 self.metadata_asked = false;
@@ -1068,6 +1100,25 @@ impl Consumer {
             }
         }
     }
+}
+
+fn why_not_found(view: &View, at: &TopicPartition) -> ClientError {
+    match view.why_no_leader(&at.topic, at.partition) {
+        // It may have been added just now: callers can try again.
+        ClientError::UnknownPartition { topic, partition } => {
+            ClientError::NoLeader { topic, partition }
+        }
+        why => why,
+    }
+}
+
+/// The broker is there, and the two sides do not understand each other.
+fn is_misunderstanding(error: &ClientError) -> bool {
+    matches!(
+        error,
+        ClientError::UnsupportedApi { .. }
+            | ClientError::Call(CallError::Decode(_) | CallError::Encode(_))
+    )
 }
 
 fn isolation(level: IsolationLevel) -> i8 {

@@ -32,7 +32,7 @@ use self::incremental::Incremental;
 use self::keeper::Shared;
 use self::membership::{Membership, Settings};
 pub use self::metadata::GroupMetadata;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, FOREVER};
 use crate::config::{ConfigError, ConsumerConfig, ConsumerSettings, GroupProtocol, OffsetReset};
 use crate::consumer::{Consumer, ConsumerRecord, PositionReset, StartAt, TopicPartition};
 use crate::error::{ClientError, ConsumeError};
@@ -166,6 +166,7 @@ impl GroupConsumer {
     }
 
     /// Reads these topics from now on and no others. One that is not there yet is read when it is.
+    /// To make that an error, ask [`Cluster::topic`] first.
     ///
     /// # Errors
     /// If there can be no topic of that name.
@@ -175,7 +176,7 @@ impl GroupConsumer {
     ) -> Result<(), ClientError> {
         let topics: BTreeSet<String> = topics.into_iter().map(Into::into).collect();
         let mut names = topics.iter();
-        if let Some(name) = names.find(|name| !(1..=LONGEST_NAME).contains(&name.len())) {
+        if let Some(name) = names.find(|name| !is_topic_name(name)) {
             return Err(ClientError::UnknownTopic(name.clone()));
         }
         self.shared.membership.lock().subscribe(topics);
@@ -190,7 +191,7 @@ impl GroupConsumer {
     /// # Errors
     /// What the consumer cannot mend by itself. Other partitions are not affected: the next call goes on.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>, ConsumeError> {
-        let deadline = Instant::now() + timeout;
+        let deadline = self.cluster().deadline(timeout);
         let now = self.now();
         self.unfinished.clear();
         self.commit_by_itself(now);
@@ -200,7 +201,7 @@ impl GroupConsumer {
             if self.follow(now)? {
                 return Ok(Vec::new());
             }
-            self.reader.collect()?;
+            unless_deleted(self.reader.collect())?;
             let may_read = self.shared.membership.lock().may_read(now);
             let records = if may_read {
                 self.reader.take()
@@ -212,7 +213,7 @@ impl GroupConsumer {
                 self.note_unfinished(&records);
                 return Ok(records);
             }
-            self.reader.take_failure()?;
+            unless_deleted(self.reader.take_failure())?;
             let now = Instant::now();
             if now >= deadline {
                 // A caller that never waits must not starve the requests.
@@ -452,12 +453,13 @@ impl GroupConsumer {
         timeout: Duration,
     ) -> Result<(), ConsumeError> {
         let begin = Instant::now();
+        let deadline = self.cluster().deadline(timeout);
         let number = self.ask_to_commit(positions)?;
         loop {
             if let Some(outcome) = self.commit_outcome(number) {
                 return outcome;
             }
-            let news = tokio::time::timeout_at(begin + timeout, self.shared.news.notified());
+            let news = tokio::time::timeout_at(deadline, self.shared.news.notified());
             if news.await.is_err() {
                 return Err(ClientError::Unreachable {
                     waited: begin.elapsed(),
@@ -477,7 +479,7 @@ impl GroupConsumer {
     /// # Errors
     /// If what is done could not be committed before `timeout`. The member has left all the same.
     pub async fn close(mut self, timeout: Duration) -> Result<(), ConsumeError> {
-        let deadline = Instant::now() + timeout;
+        let deadline = self.cluster().deadline(timeout);
         let number = {
             let now = self.now();
             let mut done = positions(&self.reader);
@@ -489,7 +491,7 @@ impl GroupConsumer {
             let mut membership = self.shared.membership.lock();
             let commits = self.config.own.enable_auto_commit;
             let number = commits.then(|| membership.commit_held(done));
-            membership.leave(now, timeout);
+            membership.leave(now, timeout.min(FOREVER));
             number
         };
         self.shared.wake.notify_one();
@@ -613,6 +615,23 @@ impl Drop for GroupConsumer {
         self.shared.membership.lock().leave(now, GOODBYE);
         self.shared.wake.notify_one();
     }
+}
+
+/// A deleted topic is no error for a member: the group takes its partitions away.
+fn unless_deleted(outcome: Result<(), ConsumeError>) -> Result<(), ConsumeError> {
+    match outcome {
+        Err(ConsumeError::Client(
+            ClientError::UnknownTopic(_) | ClientError::UnknownPartition { .. },
+        )) => Ok(()),
+        outcome => outcome,
+    }
+}
+
+fn is_topic_name(name: &str) -> bool {
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    (1..=LONGEST_NAME).contains(&name.len())
+        && name.bytes().all(is_legal)
+        && !matches!(name, "." | "..")
 }
 
 /// As they are committed when the epochs before them are not known.

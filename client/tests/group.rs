@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kuorum_client::{
-    Codec, ConsumeError, ConsumerConfig, ConsumerRecord, GroupConsumer, OrderedProcessor,
-    PartitionChange, StartAt, TopicPartition,
+    ClientError, Codec, ConsumeError, Consumer, ConsumerConfig, ConsumerRecord, GroupConsumer,
+    OrderedProcessor, PartitionChange, StartAt, TopicPartition,
 };
 use kuorum_protocol::frame::{decode_request_header, encode_response};
 use kuorum_protocol::messages::Request;
@@ -40,6 +40,7 @@ use kuorum_protocol::messages::offset_fetch::{
 use kuorum_protocol::messages::sync_group::SyncGroupResponse;
 use kuorum_protocol::record::{BatchBuilder, BatchMut};
 use kuorum_protocol::{ApiKey, Encoder, ErrorCode, LeaderEpoch, Message, Timestamp};
+use kuorum_transport::CallError;
 use kuorum_transport::server::{Outcome, Peer, Server, ServerConfig, Service};
 use kuorum_transport::tcp::TcpListener;
 use parking_lot::Mutex;
@@ -58,6 +59,8 @@ const RECORDS: i64 = 10;
 struct Story {
     port: u16,
     generation: i32,
+    /// Fetches get the answer to another request.
+    is_confused: bool,
     /// The partitions that the member gets with the next generations; the last ones again and again.
     shares: VecDeque<Vec<i32>>,
     /// Answers to heartbeats; then all is well.
@@ -245,6 +248,7 @@ impl Service for Broker {
             }
             Request::Metadata(request) => reply(version, id, &story.metadata(&request)),
             Request::ListOffsets(request) => reply(version, id, &list_offsets(&request)),
+            Request::Fetch(_) if story.is_confused => reply(4, id, &HeartbeatResponse::default()),
             Request::Fetch(request) => reply(version, id, &fetch(&request)),
             Request::FindCoordinator(request) => {
                 let coordinator = Coordinator {
@@ -609,6 +613,35 @@ async fn polls_that_never_wait_get_records() {
     let mut consumer = stage.consumer(&[]);
     let polls = async { while consumer.poll(Duration::ZERO).await.unwrap().is_empty() {} };
     tokio::time::timeout(PATIENCE, polls).await.unwrap();
+}
+
+#[tokio::test]
+async fn garbage_from_a_broker_is_an_error_and_loses_nothing() {
+    let stage = Stage::new(&[&[0]]).await;
+    stage.story.lock().is_confused = true;
+    let mut consumer = stage.consumer(&[("retry.backoff.ms", "100")]);
+    change(&mut consumer).await;
+    let error = consumer.poll(PATIENCE).await.unwrap_err();
+    let ConsumeError::Client(ClientError::Call(CallError::Decode(_))) = error else {
+        panic!("{error}");
+    };
+    stage.story.lock().is_confused = false;
+    assert_eq!(consumer.poll(Duration::MAX).await.unwrap()[0].offset, 0);
+    consumer.commit(Duration::MAX).await.unwrap();
+    consumer.close(Duration::MAX).await.unwrap();
+}
+
+#[tokio::test]
+async fn what_cannot_be_read_is_named() {
+    let stage = Stage::new(&[]).await;
+    for name in ["", "..", "a,b", "payments\r"] {
+        assert!(stage.consumer(&[]).subscribe([name]).is_err(), "{name:?}");
+    }
+    let config = ConsumerConfig::new(&format!("127.0.0.1:{}", stage.story.lock().port)).unwrap();
+    let mut consumer = Consumer::new(config.with("request.timeout.ms", "300").unwrap());
+    consumer.assign([(at(7), StartAt::Beginning)]);
+    let error = consumer.poll(PATIENCE).await.unwrap_err();
+    assert_eq!(error.to_string(), "topic payments has no partition 7");
 }
 
 /// Records under way are waited for and committed before the group hears that their partitions are free, and none is handled
