@@ -430,6 +430,16 @@ impl Consumer {
         Ok(self.get(partition)?.readable_end)
     }
 
+    /// How many offsets lie between the position and the [`readable_end`](Self::readable_end);
+    /// `None` until both are known. Asks no broker.
+    ///
+    /// # Errors
+    /// If the partition is not assigned.
+    pub fn lag(&self, partition: &TopicPartition) -> Result<Option<i64>, ConsumeError> {
+        let both = self.readable_end(partition)?.zip(self.position(partition)?);
+        Ok(both.map(|(end, position)| end.saturating_sub(position).max(0)))
+    }
+
     /// Assigned partitions that cannot be read at the moment: nobody leads them, or the leader did not answer when it was asked last.
     pub fn unreadable(&self) -> impl Iterator<Item = &TopicPartition> {
         let overdue = self.config.own.fetch_max_wait + STALLED;
@@ -449,6 +459,7 @@ impl Consumer {
     }
 
     /// Finds the same place in many partitions, asking until every leader has answered.
+    /// A timestamp later than every record finds −1.
     ///
     /// # Errors
     /// If one has not before `timeout`, or refuses.
@@ -473,15 +484,38 @@ impl Consumer {
     ) -> (BTreeMap<TopicPartition, i64>, Option<ClientError>) {
         let begin = Instant::now();
         let mut found = BTreeMap::new();
-        let asked = self.find_offsets(partitions, place, begin, timeout, &mut found);
+        let places = partitions.iter().map(|at| (at, place)).collect();
+        let asked = self.find_offsets(places, begin, timeout, &mut found);
         let error = asked.await.err();
         (found, error.map(|error| error.after(begin)))
     }
 
+    /// For each partition the first offset whose timestamp is the given one or later, in
+    /// milliseconds since 1970; `None` if there is no such record. They need not be assigned.
+    ///
+    /// # Errors
+    /// As [`offsets`](Self::offsets).
+    pub async fn offsets_for_times(
+        &self,
+        times: &BTreeMap<TopicPartition, i64>,
+        timeout: Duration,
+    ) -> Result<BTreeMap<TopicPartition, Option<i64>>, ClientError> {
+        let begin = Instant::now();
+        let mut found = BTreeMap::new();
+        let places = times
+            .iter()
+            .map(|(at, time)| (at, StartAt::Timestamp(*time)));
+        let asked = self.find_offsets(places.collect(), begin, timeout, &mut found);
+        asked.await.map_err(|error| error.after(begin))?;
+        Ok(found
+            .into_iter()
+            .map(|(at, offset)| (at, (offset >= 0).then_some(offset)))
+            .collect())
+    }
+
     async fn find_offsets(
         &self,
-        partitions: &[TopicPartition],
-        place: StartAt,
+        places: BTreeMap<&TopicPartition, StartAt>,
         begin: Instant,
         timeout: Duration,
         found: &mut BTreeMap<TopicPartition, i64>,
@@ -492,8 +526,9 @@ impl Consumer {
         let mut seen = 0;
         let mut patience = FIRST_ANSWER;
         loop {
-            let missing: Vec<_> = partitions
-                .iter()
+            let missing: Vec<_> = places
+                .keys()
+                .copied()
                 .filter(|partition| !found.contains_key(*partition))
                 .collect();
             if missing.is_empty() {
@@ -512,7 +547,7 @@ impl Consumer {
                     Some((leader, _)) => by_leader
                         .entry(leader)
                         .or_default()
-                        .push((partition.clone(), place)),
+                        .push((partition.clone(), places[partition])),
                     None => leaderless = Some(partition),
                 }
             }
@@ -557,7 +592,7 @@ impl Consumer {
                     }
                 }
             }
-            if found.len() < partitions.len() {
+            if found.len() < places.len() {
                 let error = match (leaderless, refused) {
                     (Some(partition), _) => why_not_found(&view, partition),
                     (None, Some((partition, code))) => ClientError::Refused {

@@ -598,6 +598,57 @@ impl GroupConsumer {
         self.reader.readable_end(partition)
     }
 
+    /// As [`Consumer::lag`].
+    ///
+    /// # Errors
+    /// If the partition is not assigned.
+    pub fn lag(&self, partition: &TopicPartition) -> Result<Option<i64>, ConsumeError> {
+        if self.unplaced.contains(partition) {
+            return Ok(None);
+        }
+        self.reader.lag(partition)
+    }
+
+    /// As [`Consumer::offsets_for_times`].
+    ///
+    /// # Errors
+    /// If a leader does not answer before `timeout`, or refuses.
+    pub async fn offsets_for_times(
+        &self,
+        times: &BTreeMap<TopicPartition, i64>,
+        timeout: Duration,
+    ) -> Result<BTreeMap<TopicPartition, Option<i64>>, ClientError> {
+        self.reader.offsets_for_times(times, timeout).await
+    }
+
+    /// What the group has committed of these partitions, once no open transaction can change it.
+    /// This is where to [`seek`](Self::seek) after a transaction was aborted.
+    ///
+    /// # Errors
+    /// If the coordinator does not answer before `timeout`, or refuses.
+    pub async fn committed(
+        &self,
+        partitions: &[TopicPartition],
+        timeout: Duration,
+    ) -> Result<BTreeMap<TopicPartition, Option<i64>>, ClientError> {
+        let (cluster, group) = (self.cluster(), &self.shared.group);
+        let asked = partitions.iter().cloned().collect();
+        let request = offset_fetch::request(group, &asked);
+        let answer =
+            cluster.ask_coordinator(group, &request, cluster.deadline(timeout), |answer| {
+                offset_fetch::starts(answer, &asked)
+                    .err()
+                    .unwrap_or_default()
+            });
+        let (_, response) = answer.await?;
+        let starts = offset_fetch::starts(&response, &asked);
+        let starts = starts.map_err(|code| self.refused("offsets", code))?;
+        Ok(starts
+            .into_iter()
+            .map(|(at, position)| (at, position.map(|position| position.offset)))
+            .collect())
+    }
+
     /// As [`Consumer::unreadable`].
     pub fn unreadable(&self) -> impl Iterator<Item = &TopicPartition> {
         self.reader.unreadable()
