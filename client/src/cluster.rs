@@ -30,6 +30,19 @@ pub(crate) const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 const OFFSETS_BY_NAME: i16 = 9;
 
 /// A connection whose other side has said which versions it serves. Clones share it.
+///
+/// ```no_run
+/// # async fn example(cluster: kuorum_client::Cluster)
+/// # -> Result<(), Box<dyn std::error::Error>> {
+/// use std::time::Duration;
+///
+/// let deadline = cluster.deadline(Duration::from_secs(10));
+/// let link = cluster.link(1, deadline).await?;
+/// let request = kuorum_protocol::messages::list_groups::ListGroupsRequest::default();
+/// println!("{} groups", link.call(&request, deadline).await?.groups.len());
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 pub struct Link {
     broker: i32,
@@ -194,6 +207,19 @@ impl Link {
 }
 
 /// One partition, as last heard.
+///
+/// ```no_run
+/// # async fn example(cluster: kuorum_client::Cluster)
+/// # -> Result<(), Box<dyn std::error::Error>> {
+/// use std::time::Duration;
+///
+/// let deadline = cluster.deadline(Duration::from_secs(10));
+/// for partition in &cluster.topic("payments", deadline).await?.partitions {
+///     println!("led by {:?}, in sync: {:?}", partition.leader, partition.isr);
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionView {
     /// Who leads it, if anybody.
@@ -207,6 +233,18 @@ pub struct PartitionView {
 }
 
 /// One topic, as last heard.
+///
+/// ```no_run
+/// # async fn example(cluster: kuorum_client::Cluster)
+/// # -> Result<(), Box<dyn std::error::Error>> {
+/// use std::time::Duration;
+///
+/// let deadline = cluster.deadline(Duration::from_secs(10));
+/// let topic = cluster.topic("payments", deadline).await?;
+/// println!("{} has {} partitions", topic.name, topic.partitions.len());
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicView {
     /// Its name.
@@ -220,6 +258,17 @@ pub struct TopicView {
 }
 
 /// What is known of the cluster at one moment.
+///
+/// ```no_run
+/// # async fn example(cluster: kuorum_client::Cluster)
+/// # -> Result<(), Box<dyn std::error::Error>> {
+/// let view = cluster.view();
+/// if let Some((leader, _epoch)) = view.leader("payments", 0) {
+///     println!("payments-0 is at {}", view.brokers[&leader]);
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug, Default)]
 pub struct View {
     /// Rises with every answer.
@@ -379,6 +428,20 @@ fn merge_topic(name: String, topic: MetadataResponseTopic, known: Option<&TopicV
 }
 
 /// A handle to the cluster. Clones share what is known and the connections.
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// use std::time::Duration;
+/// use kuorum_client::{Consumer, ConsumerConfig};
+///
+/// let consumer = Consumer::new(ConsumerConfig::new("localhost:9092")?);
+/// let cluster = consumer.cluster();
+/// let deadline = cluster.deadline(Duration::from_secs(10));
+/// let view = cluster.refresh(cluster.view().version, deadline).await?;
+/// println!("{} brokers", view.brokers.len());
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 pub struct Cluster {
     inner: Arc<Inner>,

@@ -9,6 +9,13 @@ use kuorum_protocol::record::Codec;
 use thiserror::Error;
 
 /// Why settings are refused.
+///
+/// ```
+/// use kuorum_client::{ConfigError, ProducerConfig};
+///
+/// let error = ProducerConfig::default().with("linger.sm", "5").unwrap_err();
+/// assert!(matches!(error, ConfigError::Unknown { suggestion: Some("linger.ms"), .. }));
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ConfigError {
     /// There is no such setting.
@@ -35,6 +42,14 @@ pub enum ConfigError {
 }
 
 /// How many replicas must have a record before it is acknowledged.
+///
+/// ```
+/// use kuorum_client::{Acks, ProducerConfig};
+///
+/// let config = ProducerConfig::default().with("acks", "1")?;
+/// assert_eq!(config.own.acks, Acks::Leader);
+/// # Ok::<(), kuorum_client::ConfigError>(())
+/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Acks {
     /// Nobody; offsets are not known.
@@ -58,6 +73,14 @@ impl Acks {
 }
 
 /// Which records a consumer sees.
+///
+/// ```
+/// use kuorum_client::{ConsumerConfig, IsolationLevel};
+///
+/// let config = ConsumerConfig::default().with("isolation.level", "read_committed")?;
+/// assert_eq!(config.own.isolation_level, IsolationLevel::ReadCommitted);
+/// # Ok::<(), kuorum_client::ConfigError>(())
+/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum IsolationLevel {
     /// All below the high watermark, those of open and aborted transactions too.
@@ -68,6 +91,14 @@ pub enum IsolationLevel {
 }
 
 /// What a consumer does when its position is not in the log.
+///
+/// ```
+/// use kuorum_client::{ConsumerConfig, OffsetReset};
+///
+/// let config = ConsumerConfig::default().with("auto.offset.reset", "earliest")?;
+/// assert_eq!(config.own.auto_offset_reset, OffsetReset::Earliest);
+/// # Ok::<(), kuorum_client::ConfigError>(())
+/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OffsetReset {
     /// Goes to the beginning of the log.
@@ -80,6 +111,16 @@ pub enum OffsetReset {
 }
 
 /// How the members of a consumer group come by their partitions.
+///
+/// ```
+/// use kuorum_client::{ConsumerConfig, GroupProtocol};
+///
+/// let config = ConsumerConfig::default()
+///     .with("group.protocol", "consumer")?
+///     .with("group.remote.assignor", "range")?;
+/// assert_eq!(config.own.group_protocol, GroupProtocol::Consumer);
+/// # Ok::<(), kuorum_client::ConfigError>(())
+/// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GroupProtocol {
@@ -91,6 +132,15 @@ pub enum GroupProtocol {
 }
 
 /// How the leader of a consumer group shares partitions out.
+///
+/// ```
+/// use kuorum_client::{AssignmentStrategy, ConsumerConfig};
+///
+/// let mut config = ConsumerConfig::default();
+/// config.set("partition.assignment.strategy", "cooperative-sticky")?;
+/// assert_eq!(config.own.partition_assignment_strategy, [AssignmentStrategy::CooperativeSticky]);
+/// # Ok::<(), kuorum_client::ConfigError>(())
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AssignmentStrategy {
@@ -310,6 +360,14 @@ const fn ms(milliseconds: u64) -> Duration {
 
 settings! {
     /// What producers and consumers have in common.
+    ///
+    /// ```
+    /// use kuorum_client::{ClientConfig, ProducerConfig};
+    ///
+    /// let client = ClientConfig { client_id: "billing".to_owned(), ..Default::default() };
+    /// let config = ProducerConfig { client, ..Default::default() };
+    /// assert_eq!(config.client.to_properties()["client.id"], "billing");
+    /// ```
     ClientConfig {
         /// where to begin; the rest of the cluster is learned from there.
         bootstrap_servers: Vec<String> = "bootstrap.servers", vec!["localhost:9092".to_owned()];
@@ -336,6 +394,13 @@ settings! {
 
 settings! {
     /// The producer's own settings.
+    ///
+    /// ```
+    /// use kuorum_client::config::ProducerSettings;
+    ///
+    /// let own = ProducerSettings { batch_size: 65_536, ..Default::default() };
+    /// assert_eq!(own.to_properties()["batch.size"], "65536");
+    /// ```
     ProducerSettings {
         /// how many replicas must have a record before it is acknowledged.
         acks: Acks = "acks", Acks::All;
@@ -370,6 +435,13 @@ settings! {
 
 settings! {
     /// The consumer's own settings.
+    ///
+    /// ```
+    /// use kuorum_client::config::ConsumerSettings;
+    ///
+    /// let own = ConsumerSettings { max_poll_records: 50, ..Default::default() };
+    /// assert_eq!(own.to_properties()["max.poll.records"], "50");
+    /// ```
     ConsumerSettings {
         /// bytes worth an answer.
         fetch_min_bytes: i32 = "fetch.min.bytes", 1;
@@ -465,10 +537,26 @@ macro_rules! whole {
 
 whole! {
     /// All settings of a producer.
+    ///
+    /// ```
+    /// use kuorum_client::ProducerConfig;
+    ///
+    /// let config = ProducerConfig::new("localhost:9092")?.with("compression.type", "zstd")?;
+    /// assert!(config.validate()?.enabled);
+    /// # Ok::<(), kuorum_client::ConfigError>(())
+    /// ```
     ProducerConfig(ProducerSettings)
 }
 whole! {
     /// All settings of a consumer.
+    ///
+    /// ```
+    /// use kuorum_client::ConsumerConfig;
+    ///
+    /// let config = ConsumerConfig::new("localhost:9092")?.with("group.id", "billing")?;
+    /// assert_eq!(config.own.group_id.as_deref(), Some("billing"));
+    /// # Ok::<(), kuorum_client::ConfigError>(())
+    /// ```
     ConsumerConfig(ConsumerSettings)
 }
 
@@ -489,6 +577,15 @@ fn distance(one: &str, two: &str) -> usize {
 }
 
 /// Whether a producer is idempotent after all its settings have been weighed.
+///
+/// ```
+/// use kuorum_client::ProducerConfig;
+///
+/// let idempotence = ProducerConfig::default().with("acks", "1")?.validate()?;
+/// assert!(!idempotence.enabled);
+/// assert_eq!(idempotence.ruled_out_by, Some("acks is not all"));
+/// # Ok::<(), kuorum_client::ConfigError>(())
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Idempotence {
     /// Whether it is.

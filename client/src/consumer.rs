@@ -35,6 +35,12 @@ const STALLED: Duration = Duration::from_secs(1);
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
 
 /// A partition by its topic's name.
+///
+/// ```
+/// use kuorum_client::TopicPartition;
+///
+/// assert_eq!(TopicPartition::new("payments", 3).to_string(), "payments-3");
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
     /// The topic.
@@ -60,6 +66,18 @@ impl fmt::Display for TopicPartition {
 }
 
 /// Where to begin.
+///
+/// ```no_run
+/// # async fn example(mut consumer: kuorum_client::Consumer)
+/// # -> Result<(), Box<dyn std::error::Error>> {
+/// use kuorum_client::{StartAt, TopicPartition};
+///
+/// let partition = TopicPartition::new("payments", 0);
+/// consumer.assign([(partition.clone(), StartAt::End)]);
+/// consumer.seek(&partition, StartAt::Timestamp(1_700_000_000_000))?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartAt {
     /// With the first record that is there.
@@ -84,6 +102,13 @@ impl StartAt {
 }
 
 /// A record on its way out.
+///
+/// ```
+/// use kuorum_client::ConsumerRecord;
+///
+/// let record = ConsumerRecord::new("payments", 0, 17, "500000").with_key("budi");
+/// assert_eq!(record.key.unwrap(), "budi");
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerRecord {
     /// The topic.
@@ -223,6 +248,20 @@ enum Event {
 /// It holds one response per broker (`fetch.max.bytes`), the unread share of each paused partition
 /// (`max.partition.fetch.bytes`), and the batch that is being read, decompressed. As in Kafka, a
 /// single batch may exceed these limits.
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// use std::time::Duration;
+/// use kuorum_client::{Consumer, ConsumerConfig, StartAt};
+///
+/// let mut consumer = Consumer::new(ConsumerConfig::new("localhost:9092")?);
+/// consumer.assign_topic("payments", StartAt::Beginning, Duration::from_secs(10)).await?;
+/// for record in consumer.poll(Duration::from_secs(1)).await? {
+///     println!("{}: {:?}", record.offset, record.value);
+/// }
+/// # Ok(())
+/// # }
+/// ```
 pub struct Consumer {
     config: ConsumerConfig,
     cluster: Cluster,
@@ -243,6 +282,18 @@ pub struct Consumer {
 }
 
 /// A position that was not in the log any more, so that reading went on elsewhere, as `auto.offset.reset` says.
+///
+/// ```no_run
+/// # async fn example(mut consumer: kuorum_client::Consumer)
+/// # -> Result<(), Box<dyn std::error::Error>> {
+/// for (partition, reset) in consumer.take_resets() {
+///     if let Some(end) = reset.cut_at {
+///         eprintln!("{partition}: offsets {end}..{} were read and are gone", reset.offset);
+///     }
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PositionReset {
     /// The offset of the record that would have been next.

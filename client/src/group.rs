@@ -47,8 +47,30 @@ const LOOK: Duration = Duration::from_secs(1);
 const LONGEST_NAME: usize = 249;
 
 /// What became of a partition when the group shared its partitions out anew.
+///
+/// This is the rebalance listener. A poll returns at each change, and before the next one the
+/// application may await anything, commit or seek.
+///
+/// ```no_run
+/// # async fn example(mut consumer: kuorum_client::GroupConsumer)
+/// # -> Result<(), Box<dyn std::error::Error>> {
+/// use std::time::Duration;
+/// use kuorum_client::PartitionChange;
+///
+/// let records = consumer.poll(Duration::from_secs(1)).await?;
+/// for (partition, change) in consumer.take_changes() {
+///     match change {
+///         PartitionChange::Assigned => println!("load the state of {partition}"),
+///         PartitionChange::Revoked => consumer.commit(Duration::from_secs(10)).await?,
+///         _ => println!("drop the state of {partition}"),
+///     }
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "ConsumerRebalanceListener")]
 pub enum PartitionChange {
     /// Its records come from now on.
     Assigned,

@@ -2,6 +2,14 @@
 
 /// Says for which group, and as which member of it, offsets are committed in a transaction: see
 /// [`Transaction::send_offsets`](crate::Transaction::send_offsets).
+///
+/// ```
+/// use kuorum_client::GroupMetadata;
+///
+/// // A member asks `GroupConsumer::group_metadata` instead.
+/// let group = GroupMetadata::new("billing");
+/// assert_eq!(group.group_id(), "billing");
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMetadata {
     group: String,
