@@ -11,6 +11,8 @@ mod keeper;
 mod membership;
 mod metadata;
 mod offset_fetch;
+#[cfg(test)]
+mod simulation;
 mod subscription;
 
 use std::collections::{BTreeMap, BTreeSet};

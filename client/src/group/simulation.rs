@@ -1,0 +1,96 @@
+//! The real memberships against the real coordinator, on seeded time and a seeded network.
+//!
+//! Members start, close and change their subscription; topics grow. Unless the seed is a multiple
+//! of four, members also die, stall or are cut off, requests and answers are lost or late, and the
+//! coordinator moves. A request never arrives after its sender has given it up: neither protocol
+//! could tell it from a new one.
+//!
+//! `SEEDS=n` runs more seeds. `SEED=s` replays one and prints its messages.
+
+mod application;
+mod coordinator;
+mod mutation;
+mod properties;
+mod world;
+
+use std::time::Duration;
+
+use self::mutation::Mutation;
+use self::properties::Property;
+use self::world::World;
+
+const GROUP: &str = "g";
+const TOPICS: [&str; 2] = ["a", "b"];
+const TICK: Duration = Duration::from_millis(100);
+const HEARTBEAT: Duration = Duration::from_secs(2);
+const SESSION: Duration = Duration::from_secs(6);
+const MAX_POLL: Duration = Duration::from_secs(15);
+
+/// A static member restarts between the two rounds of a cooperative rebalance.
+const REGRESSIONS: [u64; 1] = [162];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Protocol {
+    Eager,
+    Cooperative,
+    Consumer,
+}
+
+fn variable(name: &str) -> Option<u64> {
+    Some(std::env::var(name).ok()?.parse().expect("a number"))
+}
+
+fn holds(protocol: Protocol) {
+    let replay = variable("SEED");
+    let many = (0..variable("SEEDS").unwrap_or(40)).chain(REGRESSIONS);
+    for seed in replay.map_or_else(|| many.collect(), |seed| vec![seed]) {
+        if let Err((property, how)) = World::new(protocol, None, seed, replay.is_some()).run() {
+            let test = format!("simulation::{protocol:?}").to_lowercase();
+            panic!("{property:?}: {how}\nSEED={seed} cargo test -p kuorum-client --lib {test}");
+        }
+    }
+}
+
+#[test]
+fn eager_members_keep_every_property() {
+    holds(Protocol::Eager);
+}
+
+#[test]
+fn cooperative_members_keep_every_property() {
+    holds(Protocol::Cooperative);
+}
+
+#[test]
+fn consumer_protocol_members_keep_every_property() {
+    holds(Protocol::Consumer);
+}
+
+#[test]
+fn every_mutation_is_caught() {
+    use Property::{CleanHandover, CommitsLast, NoGap, OneReader, Settles, ZombiesFenced};
+    use Protocol::{Consumer, Cooperative, Eager};
+    let all = &[Eager, Cooperative, Consumer][..];
+    let rows = [
+        (Mutation::AcknowledgesEarly, &all[1..], OneReader),
+        (Mutation::ClaimsOnlyWhatIsHeld, &[Consumer], OneReader),
+        (Mutation::NeverAcknowledges, &[Consumer], Settles),
+        (Mutation::ReadsUnheard, all, OneReader),
+        (Mutation::IgnoresFencing, all, OneReader),
+        (Mutation::CommitsAfterRelease, all, CleanHandover),
+        (Mutation::CommitsAhead, all, NoGap),
+        (Mutation::IgnoresCommitErrors, all, CommitsLast),
+        (Mutation::UsesNewestGeneration, &all[..2], ZombiesFenced),
+    ];
+    let mut missed = Vec::new();
+    for (mutation, protocols, property) in rows {
+        for protocol in protocols {
+            let run = |seed| World::new(*protocol, Some(mutation), seed, false).run();
+            match (0..1000).find(|seed| run(*seed).is_err_and(|(broken, _)| broken == property)) {
+                Some(seed) => println!("{mutation:?}, {protocol:?}: caught by seed {seed}"),
+                None => missed.push((mutation, protocol)),
+            }
+        }
+    }
+    assert_eq!(missed, []);
+}

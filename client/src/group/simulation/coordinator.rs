@@ -1,0 +1,383 @@
+//! The real coordinator, with a log in memory and what a broker's handlers do to its messages.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kuorum_coordinator::group::consumer::topics::Topics;
+use kuorum_coordinator::{
+    Answer as Decided, Commit, Committer, Effects, FoundOffsets, Heartbeat, Join, Leaving, Machine,
+    OffsetsWanted, Outcome, Partitions, Protocol, Settings, Shard, Sync, TransactionalProducer,
+    Write,
+};
+use kuorum_protocol::messages::consumer_group_heartbeat::{
+    Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
+};
+use kuorum_protocol::messages::heartbeat::HeartbeatResponse;
+use kuorum_protocol::messages::join_group::{
+    JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember,
+};
+use kuorum_protocol::messages::leave_group::LeaveGroupResponse;
+use kuorum_protocol::messages::offset_commit::{
+    OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use kuorum_protocol::messages::offset_fetch::{
+    OffsetFetchResponse, OffsetFetchResponsePartition, OffsetFetchResponseTopic,
+};
+use kuorum_protocol::messages::sync_group::SyncGroupResponse;
+use kuorum_protocol::{ErrorCode, LeaderEpoch, Now, Offset, ProducerEpoch, ProducerId, TopicId};
+use uuid::Uuid;
+
+use super::{GROUP, HEARTBEAT, MAX_POLL, SESSION, TOPICS};
+use crate::group::membership::{Answer, Question, millis};
+
+pub(super) fn topic_id(name: &str) -> TopicId {
+    TopicId(Uuid::from_u128(name.as_bytes()[0].into()))
+}
+
+/// How many partitions each topic has.
+#[derive(Clone, Debug)]
+pub(super) struct Catalogue(pub(super) BTreeMap<&'static str, i32>);
+
+impl Topics for Catalogue {
+    fn find(&self, name: &str) -> Option<(TopicId, i32)> {
+        Some((topic_id(name), *self.0.get(name)?))
+    }
+
+    fn name(&self, id: TopicId) -> Option<&str> {
+        self.0.keys().copied().find(|name| topic_id(name) == id)
+    }
+
+    fn each(&self, tell: &mut dyn FnMut(&str)) {
+        self.0.keys().for_each(|name| tell(name));
+    }
+}
+
+pub(super) struct Coordinator {
+    pub(super) topics: Catalogue,
+    /// Its tokens are the numbers of calls.
+    shard: Shard<u64>,
+    fx: Effects<u64>,
+    log: Vec<Write>,
+}
+
+impl Coordinator {
+    /// The second topic is not there until it grows.
+    pub(super) fn new(now: Now) -> Self {
+        let topics = Catalogue([(TOPICS[0], 4)].into());
+        Self {
+            shard: shard(&topics, now),
+            topics,
+            fx: Effects::default(),
+            log: Vec::new(),
+        }
+    }
+
+    pub(super) fn grow(&mut self, topic: &'static str) {
+        *self.topics.0.entry(topic).or_default() += 1;
+        self.shard.learn(Arc::new(self.topics.clone()));
+    }
+
+    /// Commits what was written since the last tick, and returns the calls that are decided.
+    pub(super) fn tick(&mut self, now: Now) -> Vec<(u64, Outcome)> {
+        for write in std::mem::take(&mut self.fx.writes) {
+            self.shard.written(write.number, Ok(()), now, &mut self.fx);
+            self.log.push(write);
+        }
+        self.shard.tick(now, &mut self.fx);
+        std::mem::take(&mut self.fx.answers)
+    }
+
+    /// Another broker takes over, with the first `kept` of the writes that were not committed.
+    pub(super) fn fail_over(&mut self, kept: usize, now: Now) {
+        self.log.extend(self.fx.writes.drain(..).take(kept));
+        std::mem::replace(&mut self.shard, shard(&self.topics, now)).resign(&mut self.fx);
+        for (key, value) in self.log.iter().flat_map(|write| &write.records) {
+            self.shard.replay(key, value.as_ref(), now).unwrap();
+        }
+        self.shard.loaded(now, &mut self.fx);
+    }
+
+    /// Whether this member could commit offsets in a transaction.
+    pub(super) fn would_accept(&self, member_id: &str, generation: i32, now: Now) -> bool {
+        let who = committer(member_id, None, generation);
+        let producer = TransactionalProducer {
+            id: ProducerId(1),
+            epoch: ProducerEpoch(0),
+        };
+        let (commits, mut fx) = (vec![commit(TOPICS[0], 0, 0)], Effects::default());
+        self.shard
+            .clone()
+            .commit_in_transaction(GROUP, &who, producer, commits, 0, now, &mut fx);
+        !fx.writes.is_empty()
+    }
+
+    pub(super) fn ask(&mut self, call: u64, question: &Question, now: Now) {
+        let Self { shard, fx, .. } = self;
+        match question {
+            Question::Count(_) | Question::Names(_) => fx.answers.push((call, Ok(Decided::Done))),
+            Question::Join(request) => {
+                shard.join(GROUP, join(request.clone(), call), call, now, fx)
+            }
+            Question::Sync(request) => {
+                let request = request.clone();
+                let shares = request.assignments.into_iter();
+                let sync = Sync {
+                    member_id: request.member_id,
+                    instance_id: request.group_instance_id,
+                    generation: request.generation_id,
+                    protocol_type: request.protocol_type,
+                    protocol: request.protocol_name,
+                    assignments: shares
+                        .map(|share| (share.member_id, share.assignment))
+                        .collect(),
+                };
+                shard.sync(GROUP, sync, call, now, fx);
+            }
+            Question::Heartbeat(request) => {
+                let instance = request.group_instance_id.clone();
+                let who = committer(&request.member_id, instance, request.generation_id);
+                let outcome = shard.heartbeat(GROUP, &who, now);
+                fx.answers.push((call, outcome.map(|()| Decided::Done)));
+            }
+            Question::Leave(request) => {
+                let leaving = Leaving {
+                    member_id: request.member_id.clone(),
+                    instance_id: None,
+                };
+                let outcome = shard.leave(GROUP, &[leaving], now, fx)[0];
+                fx.answers.push((call, outcome.map(|()| Decided::Done)));
+            }
+            Question::ConsumerHeartbeat(request) => {
+                let beat = heartbeat(request.clone());
+                match beat.check() {
+                    Ok(()) => shard.consumer_heartbeat(GROUP, beat, call, now, fx),
+                    Err(_) => fx.answers.push((call, Err(ErrorCode::InvalidRequest))),
+                }
+            }
+            Question::Commit(request) => {
+                let instance = request.group_instance_id.clone();
+                let generation = request.generation_id_or_member_epoch;
+                let who = committer(&request.member_id, instance, generation);
+                let commits = request.topics.iter().flat_map(|topic| {
+                    let parts = topic.partitions.iter();
+                    parts.map(|at| commit(&topic.name, at.partition_index, at.committed_offset))
+                });
+                shard.commit(GROUP, &who, commits.collect(), call, now, fx);
+            }
+            Question::Locate(request) => {
+                let topics = request.topics.iter().flatten().cloned();
+                let topics = topics.map(|topic| (topic.name, topic.partition_indexes));
+                let wanted = OffsetsWanted {
+                    member_id: None,
+                    member_epoch: -1,
+                    topics: Some(topics.collect()),
+                    stable: request.require_stable,
+                };
+                shard.fetch_offsets(GROUP, wanted, call, fx);
+            }
+        }
+    }
+
+    /// What the member hears. Without an outcome the call has timed out.
+    pub(super) fn answer(&self, question: &Question, outcome: Option<Outcome>) -> Answer {
+        let (error_code, decided) = match outcome {
+            Some(Ok(decided)) => (0, Ok(decided)),
+            Some(Err(code)) => (code.code(), Ok(Decided::Done)),
+            None => (0, Err("no answer in time".to_owned())),
+        };
+        match question {
+            Question::Count(topics) => {
+                let count = |name: &str| self.topics.0.get(name).copied().unwrap_or(0);
+                let counts = topics.iter().map(|name| (name.clone(), count(name)));
+                Answer::Count(decided.map(|_| counts.collect()))
+            }
+            Question::Names(topics) => {
+                let names = topics
+                    .iter()
+                    .map(|name| (topic_id(name), name.as_str().into()));
+                Answer::Names(decided.map(|_| names.collect()))
+            }
+            Question::Join(_) => Answer::Join(decided.map(|decided| joined(decided, error_code))),
+            Question::Sync(_) => Answer::Sync(decided.map(|decided| match decided {
+                Decided::Synced(synced) => SyncGroupResponse {
+                    assignment: synced.assignment,
+                    ..Default::default()
+                },
+                _ => SyncGroupResponse {
+                    error_code,
+                    ..Default::default()
+                },
+            })),
+            Question::Heartbeat(_) => Answer::Heartbeat(decided.map(|_| HeartbeatResponse {
+                error_code,
+                ..Default::default()
+            })),
+            Question::Leave(_) => Answer::Leave(decided.map(|_| LeaveGroupResponse {
+                error_code,
+                ..Default::default()
+            })),
+            Question::ConsumerHeartbeat(_) => {
+                Answer::ConsumerHeartbeat(decided.map(|decided| standing(decided, error_code)))
+            }
+            Question::Commit(_) => Answer::Commit(decided.map(|_| OffsetCommitResponse {
+                topics: vec![OffsetCommitResponseTopic {
+                    partitions: vec![OffsetCommitResponsePartition {
+                        error_code,
+                        ..Default::default()
+                    }],
+                    ..Default::default()
+                }],
+                ..Default::default()
+            })),
+            Question::Locate(_) => Answer::Locate(decided.map(|decided| match decided {
+                Decided::Offsets(found) => offsets(found),
+                _ => OffsetFetchResponse {
+                    error_code,
+                    ..Default::default()
+                },
+            })),
+        }
+    }
+}
+
+fn shard(topics: &Catalogue, now: Now) -> Shard<u64> {
+    let mut settings = Settings {
+        initial_rebalance_delay: Duration::ZERO,
+        ..Settings::default()
+    };
+    settings.consumer.session_timeout = SESSION;
+    let mut shard = Shard::new(settings, now);
+    shard.learn(Arc::new(topics.clone()));
+    shard
+}
+
+fn committer(member_id: &str, instance_id: Option<String>, generation: i32) -> Committer {
+    Committer {
+        member_id: member_id.to_owned(),
+        instance_id,
+        generation,
+        connection: 0,
+    }
+}
+
+fn commit(topic: &str, partition: i32, offset: i64) -> Commit {
+    Commit {
+        topic: topic.to_owned(),
+        partition,
+        offset: Offset(offset),
+        leader_epoch: LeaderEpoch::UNKNOWN,
+        metadata: String::new(),
+    }
+}
+
+fn join(request: JoinGroupRequest, call: u64) -> Join {
+    let protocols = request.protocols.into_iter().map(|protocol| Protocol {
+        name: protocol.name,
+        metadata: protocol.metadata,
+    });
+    Join {
+        member_id: request.member_id,
+        instance_id: request.group_instance_id,
+        client_id: String::new(),
+        client_host: String::new(),
+        session_timeout: SESSION,
+        rebalance_timeout: MAX_POLL,
+        protocol_type: request.protocol_type,
+        protocols: protocols.collect(),
+        id_required: true,
+        may_skip_assignment: true,
+        unique: call.to_string(),
+    }
+}
+
+fn joined(decided: Decided, error_code: i16) -> JoinGroupResponse {
+    let member = |(member_id, group_instance_id, metadata)| JoinGroupResponseMember {
+        member_id,
+        group_instance_id,
+        metadata,
+    };
+    match decided {
+        Decided::Joined(joined) => JoinGroupResponse {
+            generation_id: joined.generation,
+            protocol_name: joined.protocol,
+            leader: joined.leader,
+            skip_assignment: joined.skip_assignment,
+            member_id: joined.member_id,
+            members: joined.members.into_iter().map(member).collect(),
+            ..Default::default()
+        },
+        Decided::JoinAs(member_id) => JoinGroupResponse {
+            error_code: ErrorCode::MemberIdRequired.code(),
+            member_id,
+            ..Default::default()
+        },
+        _ => JoinGroupResponse {
+            error_code,
+            ..Default::default()
+        },
+    }
+}
+
+fn heartbeat(request: ConsumerGroupHeartbeatRequest) -> Heartbeat {
+    let owned = request.topic_partitions.map(|topics| {
+        let mut owned = Partitions::new();
+        for topic in topics {
+            owned
+                .entry(TopicId(topic.topic_id))
+                .or_default()
+                .extend(topic.partitions);
+        }
+        owned
+    });
+    Heartbeat {
+        member_id: request.member_id,
+        epoch: request.member_epoch,
+        instance_id: request.instance_id,
+        rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|millis| *millis >= 0),
+        topics: request.subscribed_topic_names,
+        assignor: request.server_assignor,
+        owned,
+        ..Heartbeat::default()
+    }
+}
+
+fn standing(decided: Decided, error_code: i16) -> ConsumerGroupHeartbeatResponse {
+    let mut response = ConsumerGroupHeartbeatResponse {
+        error_code,
+        heartbeat_interval_ms: millis(HEARTBEAT),
+        ..Default::default()
+    };
+    if let Decided::Stands(standing) = decided {
+        response.member_epoch = standing.epoch;
+        response.assignment = standing.assignment.map(|topics| {
+            let topics = topics.into_iter().map(|(id, partitions)| TopicPartitions {
+                topic_id: id.0,
+                partitions: partitions.into_iter().collect(),
+            });
+            Assignment {
+                topic_partitions: topics.collect(),
+            }
+        });
+    }
+    response
+}
+
+fn offsets(found: FoundOffsets) -> OffsetFetchResponse {
+    let topics = found.topics.into_iter().map(|(name, partitions)| {
+        let partitions = partitions.into_iter();
+        let partitions = partitions.map(|(partition_index, found)| OffsetFetchResponsePartition {
+            partition_index,
+            committed_offset: found.map_or(-1, |found| found.offset.0),
+            ..Default::default()
+        });
+        OffsetFetchResponseTopic {
+            name,
+            partitions: partitions.collect(),
+        }
+    });
+    OffsetFetchResponse {
+        topics: topics.collect(),
+        ..Default::default()
+    }
+}

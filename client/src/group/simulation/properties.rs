@@ -1,0 +1,78 @@
+//! What must hold, judged by what applications do and hear.
+
+use std::collections::BTreeMap;
+
+use crate::consumer::TopicPartition;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Property {
+    /// Nobody reads on in a partition that another member has begun to read.
+    OneReader,
+    /// No record is skipped.
+    NoGap,
+    /// Nothing below an acknowledged commit is read again.
+    CommitsLast,
+    /// On a sound network, nothing is read again after a revocation or a close.
+    CleanHandover,
+    /// The coordinator refuses the transaction of a member whose partitions another has read.
+    ZombiesFenced,
+    /// Without faults every partition comes to be read, and stays with its reader.
+    Settles,
+}
+
+pub(super) type Checked = Result<(), (Property, String)>;
+
+/// One member's time with one partition.
+#[derive(Debug)]
+pub(super) struct Tenure {
+    pub(super) next: i64,
+    /// Which of the partition's readers this is, from its first record on.
+    pub(super) number: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct History {
+    pub(super) readers: u64,
+    pub(super) read: i64,
+    pub(super) committed: i64,
+    pub(super) handed_over: i64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Ledger {
+    pub(super) is_network_sound: bool,
+    pub(super) partitions: BTreeMap<TopicPartition, History>,
+}
+
+impl Ledger {
+    pub(super) fn of(&mut self, at: &TopicPartition) -> &mut History {
+        self.partitions.entry(at.clone()).or_default()
+    }
+
+    pub(super) fn is_superseded(&self, at: &TopicPartition, tenure: &Tenure) -> bool {
+        tenure
+            .number
+            .is_some_and(|number| number < self.partitions[at].readers)
+    }
+
+    /// The next record is handed to the application.
+    pub(super) fn read(&mut self, at: &TopicPartition, tenure: &mut Tenure) -> Checked {
+        let is_network_sound = self.is_network_sound;
+        let history = self.of(at);
+        history.readers += u64::from(tenure.number.is_none());
+        let broken = if *tenure.number.get_or_insert(history.readers) < history.readers {
+            Property::OneReader
+        } else if tenure.next > history.read {
+            Property::NoGap
+        } else if tenure.next < history.committed {
+            Property::CommitsLast
+        } else if tenure.next < history.handed_over && is_network_sound {
+            Property::CleanHandover
+        } else {
+            tenure.next += 1;
+            history.read = history.read.max(tenure.next);
+            return Ok(());
+        };
+        Err((broken, format!("{at} read in {tenure:?} after {history:?}")))
+    }
+}

@@ -1,0 +1,308 @@
+//! Time, the network, and what happens to members.
+
+use std::collections::BTreeMap;
+use std::fmt::Arguments;
+use std::time::Duration;
+
+use kuorum_coordinator::Outcome;
+use kuorum_protocol::{ErrorCode, Monotonic, Now, Timestamp};
+use kuorum_transport::Clock;
+
+use super::application::Application;
+use super::coordinator::Coordinator;
+use super::properties::{Checked, Ledger, Property};
+use super::{HEARTBEAT, MAX_POLL, Mutation, Protocol, SESSION, TICK, TOPICS};
+use crate::consumer::TopicPartition;
+use crate::group::membership::{Question, Ticket};
+
+const MEMBERS: u64 = 4;
+const UNREST: Duration = Duration::from_secs(90);
+const TO_SETTLE: Duration = Duration::from_secs(50);
+
+struct Call {
+    member: u64,
+    ticket: Ticket,
+    question: Question,
+    /// When the coordinator gets it, unless it has or never will.
+    arrives: Option<Monotonic>,
+    /// When the member gets the outcome, or gives up.
+    ends: Monotonic,
+    outcome: Option<Outcome>,
+}
+
+pub(super) struct World {
+    protocol: Protocol,
+    mutation: Option<Mutation>,
+    prints: bool,
+    chance: Clock,
+    now: Now,
+    has_faults: bool,
+    coordinator: Coordinator,
+    members: BTreeMap<u64, Application>,
+    calls: BTreeMap<u64, Call>,
+    last_call: u64,
+    ledger: Ledger,
+}
+
+impl World {
+    pub(super) fn new(
+        protocol: Protocol,
+        mutation: Option<Mutation>,
+        seed: u64,
+        prints: bool,
+    ) -> Self {
+        let now = Now {
+            monotonic: Monotonic::default(),
+            wall: Timestamp(0),
+        };
+        let is_network_sound = seed.is_multiple_of(4);
+        Self {
+            protocol,
+            mutation,
+            prints,
+            chance: Clock::seeded(seed),
+            now,
+            has_faults: !is_network_sound,
+            coordinator: Coordinator::new(now),
+            members: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            last_call: 0,
+            ledger: Ledger {
+                is_network_sound,
+                ..Ledger::default()
+            },
+        }
+    }
+
+    pub(super) fn run(mut self) -> Checked {
+        while self.now.monotonic.0 < UNREST {
+            self.disturb();
+            self.pass(self.up_to(HEARTBEAT * 2))?;
+        }
+        self.has_faults = false;
+        // A classic group may need the rebalance: a static leader that restarts cannot see that
+        // partitions were left unassigned meanwhile.
+        if self.protocol != Protocol::Consumer
+            || self.members.values().all(|member| member.is_closing)
+        {
+            self.start(MEMBERS);
+        }
+        self.members
+            .values_mut()
+            .for_each(|member| member.subscribe(&TOPICS));
+        self.pass(TO_SETTLE)?;
+        let before = self.progress();
+        self.pass(SESSION)?;
+        for ((at, before), (_, after)) in before.into_iter().zip(self.progress()) {
+            if !matches!((before, after), (Some(one), Some(two)) if one.0 == two.0 && one.1 < two.1)
+            {
+                return Err((
+                    Property::Settles,
+                    format!("{at}: {before:?}, then {after:?}"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// For every partition, the number of its reader and how far that is.
+    fn progress(&self) -> BTreeMap<TopicPartition, Option<(u64, i64)>> {
+        let topics = self.coordinator.topics.0.iter();
+        let all =
+            topics.flat_map(|(name, count)| (0..*count).map(|at| TopicPartition::new(*name, at)));
+        all.map(|at| {
+            let tenure = self
+                .members
+                .values()
+                .find_map(|member| member.reading.get(&at));
+            (
+                at,
+                tenure.and_then(|tenure| Some((tenure.number?, tenure.next))),
+            )
+        })
+        .collect()
+    }
+
+    fn note(&self, what: Arguments<'_>) {
+        if self.prints {
+            println!("{:?} {what}", self.now.monotonic.0);
+        }
+    }
+
+    fn up_to(&self, most: Duration) -> Duration {
+        Duration::from_millis(self.chance.random_below(most.as_millis() as u64))
+    }
+
+    /// Member 0 is static.
+    fn start(&mut self, id: u64) {
+        let instance = (id == 0).then(|| "static".to_owned());
+        let member = Application::new(self.protocol, instance, self.mutation, &self.chance);
+        self.members.insert(id, member);
+        self.note(format_args!("m{id} starts"));
+    }
+
+    fn end(&mut self, id: u64) {
+        self.members.remove(&id);
+        self.calls.retain(|_, call| call.member != id);
+        self.note(format_args!("m{id} ends"));
+    }
+
+    fn disturb(&mut self) {
+        let now = self.now.monotonic;
+        let id = self.chance.random_below(MEMBERS);
+        let (stall, cut) = (self.up_to(MAX_POLL + SESSION), self.up_to(SESSION * 2));
+        let coin = self.chance.random_below(2) as usize;
+        let Some(member) = self.members.get_mut(&id) else {
+            return self.start(id);
+        };
+        match self.chance.random_below(11) {
+            _ if member.is_closing => {}
+            0 => member.close(now, &mut self.ledger),
+            // A static member's restart causes no rebalance, so its topics stay the same.
+            1 if member.instance.is_none() => member.subscribe(&TOPICS[coin..]),
+            2 => self.coordinator.grow(TOPICS[coin]),
+            _ if !self.has_faults => {}
+            3 => self.end(id),
+            4 | 5 => member.next_poll = now + stall,
+            6 | 7 => member.cut_off_until = now + cut,
+            8 => (member.next_poll, member.cut_off_until) = (now + stall, now + cut),
+            _ => {
+                self.coordinator.fail_over(coin, self.now);
+                self.note(format_args!("the coordinator moves"));
+            }
+        }
+    }
+
+    /// When a message from or to a member arrives, if it does.
+    fn travel(&self, member: u64) -> Option<Monotonic> {
+        let now = self.now.monotonic;
+        match self.chance.random_below(30) {
+            _ if now < self.members[&member].cut_off_until => None,
+            0 if self.has_faults => None,
+            1..=3 if self.has_faults => Some(now + self.up_to(HEARTBEAT)),
+            _ => Some(now + self.up_to(TICK * 2)),
+        }
+    }
+
+    fn pass(&mut self, time: Duration) -> Checked {
+        let until = self.now.monotonic + time;
+        while self.now.monotonic < until {
+            self.now = self.now + TICK;
+            self.deliver();
+            for id in 0..=MEMBERS {
+                self.poll(id)
+                    .map_err(|(broken, how)| (broken, format!("m{id}: {how}")))?;
+                self.step(id);
+            }
+        }
+        Ok(())
+    }
+
+    fn deliver(&mut self) {
+        let now = self.now.monotonic;
+        for (number, outcome) in self.coordinator.tick(self.now) {
+            let Some(call) = self.calls.get(&number) else {
+                continue;
+            };
+            self.note(format_args!(
+                "m{} #{number} is decided: {outcome:?}",
+                call.member
+            ));
+            let back = self.travel(call.member).filter(|back| *back < call.ends);
+            let call = self.calls.get_mut(&number).unwrap();
+            call.ends = back.unwrap_or(call.ends.min(now + HEARTBEAT));
+            call.outcome = back.and(Some(outcome));
+        }
+        let mut over = Vec::new();
+        for (number, call) in &mut self.calls {
+            if now >= call.ends {
+                over.push(*number);
+            } else if call.arrives.take_if(|at| now >= *at).is_some() {
+                self.coordinator.ask(*number, &call.question, self.now);
+            }
+        }
+        for number in over {
+            let call = self.calls.remove(&number).unwrap();
+            let how = if call.outcome.is_some() {
+                "is answered"
+            } else {
+                "fails"
+            };
+            self.note(format_args!("m{} #{number} {how}", call.member));
+            let mut answer = self.coordinator.answer(&call.question, call.outcome);
+            let application = self.members.get_mut(&call.member).unwrap();
+            if let Some(mutation) = self.mutation {
+                mutation.change_answer(&mut answer, &*application.member);
+            }
+            application
+                .member
+                .answered(now, self.chance.random(), call.ticket, answer);
+            application.wake();
+        }
+    }
+
+    fn poll(&mut self, id: u64) -> Checked {
+        let now = self.now.monotonic;
+        let is_due = |member: &&mut Application| now >= member.next_poll && !member.is_closing;
+        let Some(application) = self.members.get_mut(&id).filter(is_due) else {
+            return Ok(());
+        };
+        application.next_poll = now + TICK * self.chance.random_below(10) as u32;
+        let mut reading = application.reading.iter();
+        if let Some((at, _)) = reading.find(|(at, tenure)| self.ledger.is_superseded(at, tenure))
+            && let Some(generation) = application.generation()
+            && self
+                .coordinator
+                .would_accept(application.member.member_id(), generation, self.now)
+        {
+            // Reading it would be the graver fault.
+            let how = format!("could commit {at} in generation {generation}");
+            application.poll(now, &mut self.ledger)?;
+            return Err((Property::ZombiesFenced, how));
+        }
+        match application.member.refusal() {
+            None => {}
+            // The session of the process before this one has not ended yet.
+            Some(ErrorCode::UnreleasedInstanceId) => application.subscribe(&TOPICS),
+            Some(code) => return Err((Property::Settles, format!("refused: {}", code.name()))),
+        }
+        application.poll(now, &mut self.ledger)
+    }
+
+    fn step(&mut self, id: u64) {
+        let now = self.now.monotonic;
+        let Some(application) = self
+            .members
+            .get_mut(&id)
+            .filter(|member| now >= member.wake_at)
+        else {
+            return;
+        };
+        let step = application.member.step(now);
+        application.wake_at = step.wake_at;
+        if step.is_over {
+            return self.end(id);
+        }
+        for (ticket, mut question) in step.questions {
+            if let Some(mutation) = self.mutation {
+                mutation.change_question(&mut question, &*self.members[&id].member);
+            }
+            let arrives = self.travel(id);
+            let patience = match question {
+                Question::Join(_) | Question::Sync(_) if arrives.is_some() => MAX_POLL + SESSION,
+                _ => HEARTBEAT,
+            };
+            self.last_call += 1;
+            self.note(format_args!("m{id} #{} asks {question:?}", self.last_call));
+            let call = Call {
+                member: id,
+                ticket,
+                question,
+                arrives,
+                ends: now + patience,
+                outcome: None,
+            };
+            self.calls.insert(self.last_call, call);
+        }
+    }
+}
