@@ -45,6 +45,7 @@ for client in "$@"; do
         truncation | compaction | mixed-group | consumer-group) venv python python/requirements.txt; jars jars pom.xml ;;
         connect | streams) venv python python/requirements.txt; jars programs-jars programs.xml ;;
         mirror) venv python python/requirements.txt; jars mirror-jars mirror.xml ;;
+        rust) ;; # `make build` makes it
         franz-go) go_program franz-go go.mod ;;
         older-franz-go) go_program older-franz-go older.mod ;;
         kafkajs) modules node package.json ;;

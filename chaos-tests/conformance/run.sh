@@ -3,13 +3,14 @@
 # its own registry, into a folder that is not kept. CLIENTS="librdkafka older-java" chooses some; KUORUM_BOOTSTRAP set beforehand uses that cluster
 # instead. `truncation`, `mixed-group` and `consumer-group` (KIP-848) are stories that several clients share; `admin-api` holds the admin API against its own description.
 # `compaction` reads a topic that is written, compacted and moved meanwhile.
+# `rust` is Kuorum's own client library; it and the two group stories run against Apache Kafka too.
 # `mirror` has MirrorMaker 2 copy a topic to a second cluster; it runs only when it is chosen.
 # What kills a broker, adds one or changes settings is done to a cluster of this script's own only.
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
 work=$(realpath -m "${CONFORMANCE_DIR:-$root/.conformance}")
-clients=${CLIENTS:-librdkafka kafka-python java tools franz-go kafkajs
+clients=${CLIENTS:-librdkafka kafka-python java tools franz-go kafkajs rust
     older-librdkafka older-kafka-python older-java older-franz-go older-kafkajs mixed-group consumer-group connect streams compaction truncation admin-api}
 mkdir -p "$work"
 export CLUSTER_DIR="$work/cluster" PORT_BASE=${CONFORMANCE_PORT_BASE:-19092} BIN_DIR
@@ -44,6 +45,7 @@ for client in $clients; do
         tools) "$here/tools/tools.sh" ;;
         franz-go) "$work/${older}franz-go" ;;
         kafkajs) (cd "$work/${older}node" && node conformance.js) ;;
+        rust) "$BIN_DIR/client-conformance" ;;
         mixed-group) (cd "$here/python" && JAVA_MEMBER="$here/java/GroupMember.java" \
             "$work/python/bin/python" -B mixed_group.py) ;;
         consumer-group) (cd "$here/python" && JAVA_MEMBER="$here/java/GroupMember.java" GROUP_PROTOCOL=consumer \

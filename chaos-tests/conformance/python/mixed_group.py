@@ -113,7 +113,7 @@ class Kuorum:
         self.holds, self.read = set(), queue.SimpleQueue()
         self.process = subprocess.Popen(
             [os.environ["KUORUM"], "consume", "-G", GROUP, TOPIC, "-f", "%p:%o\\n"]
-            + ["-X", "heartbeat.interval.ms=200"],
+            + ["-X", "heartbeat.interval.ms=200" if IS_CLASSIC else "group.protocol=consumer"],
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
@@ -229,7 +229,7 @@ def read_once(count):
 
 admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
 admin.create_topics([NewTopic(TOPIC, PARTITIONS, RF)])[TOPIC].result(PATIENCE)
-clients = (Librdkafka, KafkaPython, Java, Kuorum) if IS_CLASSIC else (Librdkafka, Java)
+clients = (Librdkafka, KafkaPython, Java, Kuorum) if IS_CLASSIC else (Librdkafka, Java, Kuorum)
 members = [Member(client) for client in clients]
 
 
@@ -245,7 +245,7 @@ def _():
     read_once(100)
 
 
-for goes in ("Java", "Kuorum", "Librdkafka") if IS_CLASSIC else ("Java",):
+for goes in ("Java", "Kuorum", "Librdkafka") if IS_CLASSIC else ("Java", "Kuorum"):
 
     @check(f"{goes} leaves, and the others go on where it stopped")
     def _():

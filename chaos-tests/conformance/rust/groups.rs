@@ -1,0 +1,196 @@
+//! Stories of groups. The stage says which protocol they speak.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use anyhow::{Result, bail};
+use kuorum_client::{
+    ConsumeError, ConsumerRecord, GroupConsumer, OrderedProcessor, PartitionChange,
+    TransactionError,
+};
+use tokio::sync::watch;
+
+use crate::stage::{PARTITIONS, PATIENCE, POLL, Settings, Stage, places};
+
+const MANUAL: (&str, &str) = ("enable.auto.commit", "false");
+const STATIC: Settings = &[("group.instance.id", "one")];
+
+/// Polls until the members have equal shares, and have read exactly these offsets between them.
+async fn read(members: &mut [&mut GroupConsumer], offsets: Range<i64>) -> Result<()> {
+    let (expected, mut read) = (places(offsets), Vec::new());
+    let share = PARTITIONS as usize / members.len();
+    let is_settled = |member: &&mut GroupConsumer| {
+        member.assignment().count() == share && !member.is_rebalancing()
+    };
+    while read.len() < expected.len() || !members.iter().all(is_settled) {
+        for member in &mut *members {
+            let records = member.poll(POLL).await?;
+            read.extend(
+                records
+                    .iter()
+                    .map(|record| (record.partition, record.offset)),
+            );
+        }
+    }
+    read.sort_by_key(|(partition, _)| *partition);
+    assert_eq!(read, expected);
+    Ok(())
+}
+
+/// How many partitions last changed in this way.
+fn changed(member: &mut GroupConsumer, how: PartitionChange) -> usize {
+    member
+        .take_changes()
+        .into_values()
+        .filter(|change| *change == how)
+        .count()
+}
+
+async fn assert_committed(stage: &Stage, offset: Option<i64>) -> Result<()> {
+    let committed = stage
+        .member(&[])?
+        .committed(&stage.partitions(), PATIENCE)
+        .await?;
+    assert_eq!(Vec::from_iter(committed.into_values()), [offset; 4]);
+    Ok(())
+}
+
+pub async fn partitions_change_hands_without_repeats(stage: Stage) -> Result<()> {
+    // Only a revocation commits by itself.
+    let settings = &[("auto.commit.interval.ms", "3600000")];
+    let (mut one, mut two) = (stage.member(settings)?, stage.member(settings)?);
+    stage.write(0..10).await?;
+    read(&mut [&mut one], 0..10).await?;
+    assert_eq!(changed(&mut one, PartitionChange::Assigned), 4);
+    read(&mut [&mut one, &mut two], 0..0).await?;
+    assert_eq!(changed(&mut one, PartitionChange::Revoked), 2);
+    stage.write(10..20).await?;
+    read(&mut [&mut one, &mut two], 10..20).await?;
+    one.commit(PATIENCE).await?;
+    one.close(PATIENCE).await?;
+    stage.write(20..30).await?;
+    read(&mut [&mut two], 20..30).await?;
+    two.commit(PATIENCE).await?;
+    assert_committed(&stage, Some(30)).await
+}
+
+pub async fn a_static_member_restarts_without_a_rebalance(stage: Stage) -> Result<()> {
+    let (mut one, mut other) = (stage.member(STATIC)?, stage.member(&[])?);
+    // In a classic group the first member leads.
+    read(&mut [&mut one], 0..0).await?;
+    read(&mut [&mut one, &mut other], 0..0).await?;
+    let generation = other.generation();
+    other.take_changes();
+    one.close(PATIENCE).await?;
+    let mut one = stage.member(STATIC)?;
+    stage.write(0..10).await?;
+    read(&mut [&mut one, &mut other], 0..10).await?;
+    assert_eq!(
+        (one.generation(), other.take_changes().len()),
+        (generation, 0)
+    );
+    Ok(())
+}
+
+pub async fn a_member_that_does_not_poll_loses_its_partitions(stage: Stage) -> Result<()> {
+    let mut producer = stage.transactional().await?;
+    let mut slow = stage.member(&[MANUAL, ("max.poll.interval.ms", "4000")])?;
+    stage.write(0..10).await?;
+    read(&mut [&mut slow], 0..10).await?;
+    let before = slow.group_metadata();
+    let mut other = stage.member(&[])?;
+    read(&mut [&mut other], 0..10).await?;
+
+    assert!(slow.commit(PATIENCE).await.is_err());
+    let transaction = producer.begin().await?;
+    let sent = transaction.send_offsets(&before, slow.positions()).await;
+    assert!(
+        matches!(sent, Err(TransactionError::Abortable(_))),
+        "{sent:?}"
+    );
+    transaction.abort().await?;
+
+    slow.poll(POLL).await?;
+    assert_eq!(changed(&mut slow, PartitionChange::Lost), 4);
+    read(&mut [&mut slow, &mut other], 0..0).await
+}
+
+pub async fn offsets_count_with_their_transaction(stage: Stage) -> Result<()> {
+    let mut producer = stage.transactional().await?;
+    let mut member = stage.member(&[MANUAL])?;
+    stage.write(0..10).await?;
+    read(&mut [&mut member], 0..10).await?;
+    for commits in [false, true] {
+        let transaction = producer.begin().await?;
+        transaction
+            .send_offsets(&member.group_metadata(), member.positions())
+            .await?;
+        match commits {
+            true => transaction.commit().await?,
+            false => transaction.abort().await?,
+        }
+        assert_committed(&stage, commits.then_some(10)).await?;
+    }
+    member.close(PATIENCE).await?;
+    stage.write(10..20).await?;
+    read(&mut [&mut stage.member(&[])?], 10..20).await
+}
+
+pub async fn ordered_processors_keep_key_order_through_a_rebalance(stage: Stage) -> Result<()> {
+    let handled = Arc::new(watch::Sender::new(Vec::new()));
+    let (mut running, mut written) = (Vec::new(), 0);
+    for who in 0..2 {
+        let log = Arc::clone(&handled);
+        let handler = move |record: ConsumerRecord| {
+            let log = Arc::clone(&log);
+            async move {
+                // Work of unequal length, which would let later records overtake.
+                tokio::time::sleep(POLL / (1 + record.offset as u32 % 5)).await;
+                log.send_modify(|log| log.push((who, (record.partition, record.offset))));
+                Ok::<(), ConsumeError>(())
+            }
+        };
+        let mut processor = OrderedProcessor::builder().process(handler)?;
+        let (handle, member) = (processor.handle(), stage.member(&[])?);
+        running.push((
+            handle,
+            tokio::spawn(async move { processor.run(member).await }),
+        ));
+        // Records keep coming until this processor has its share.
+        while !handled.borrow().iter().any(|(by, _)| *by == who) {
+            stage.write(written..written + 30).await?;
+            written += 30;
+            let count = places(0..written).len();
+            handled
+                .subscribe()
+                .wait_for(|log| log.len() >= count)
+                .await?;
+        }
+    }
+    for (handle, task) in running {
+        handle.stop();
+        task.await??;
+    }
+    let by_key = |mut places: Vec<(i32, i64)>| {
+        places.sort_by_key(|(partition, offset)| (*partition, offset % 3));
+        places
+    };
+    let found = handled.borrow().iter().map(|(_, place)| *place).collect();
+    assert_eq!(by_key(found), by_key(places(0..written)));
+    assert_committed(&stage, Some(written)).await
+}
+
+pub async fn refusals_name_the_setting(stage: Stage) -> Result<()> {
+    let mut first = stage.member(&[
+        ("group.instance.id", "one"),
+        ("group.remote.assignor", "range"),
+    ])?;
+    read(&mut [&mut first], 0..0).await?;
+    for settings in [STATIC, &[("group.remote.assignor", "lottery")]] {
+        match stage.member(settings)?.poll(PATIENCE).await {
+            Err(error) if error.to_string().contains(settings[0].0) => {}
+            other => bail!("{settings:?}: {other:?}"),
+        }
+    }
+    Ok(())
+}

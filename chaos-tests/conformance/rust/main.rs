@@ -1,0 +1,85 @@
+//! The Rust client against the cluster that `KUORUM_BOOTSTRAP` names, be it Kuorum or Apache Kafka.
+//! `RF` is the replication factor (3). An argument chooses the stories whose names contain it.
+//! Each story has a topic and a group of its own, and all run at once.
+
+#![allow(clippy::print_stdout, reason = "the report is this program's output")]
+
+mod groups;
+mod records;
+mod stage;
+
+use std::pin::Pin;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, ensure};
+
+use self::stage::{PATIENCE, Settings, Stage};
+
+type Story = fn(Stage) -> Pin<Box<dyn Future<Output = Result<()>> + Send>>;
+
+macro_rules! stories {
+    ($module:ident: $($story:ident),+ $(,)?) => {
+        &[$((stringify!($story), |stage| Box::pin($module::$story(stage)))),+]
+    };
+}
+
+const RECORDS: &[(&str, Story)] = stories!(records:
+    records_come_back_whole_in_every_codec,
+    seek_pause_times_and_lag,
+    read_committed_hides_open_and_aborted_transactions,
+    bad_input_is_a_typed_error,
+);
+
+const GROUPS: &[(&str, Story)] = stories!(groups:
+    partitions_change_hands_without_repeats,
+    a_static_member_restarts_without_a_rebalance,
+    a_member_that_does_not_poll_loses_its_partitions,
+    offsets_count_with_their_transaction,
+    ordered_processors_keep_key_order_through_a_rebalance,
+);
+
+const KIP_848: &[(&str, Story)] = stories!(groups: refusals_name_the_setting);
+
+const QUICK: (&str, &str) = ("heartbeat.interval.ms", "200");
+const STICKY: (&str, &str) = ("partition.assignment.strategy", "cooperative-sticky");
+const CONSUMER: Settings = &[("group.protocol", "consumer")];
+
+#[tokio::main]
+async fn main() -> Result<ExitCode> {
+    let bootstrap = std::env::var("KUORUM_BOOTSTRAP").context("KUORUM_BOOTSTRAP")?;
+    let replicas = std::env::var("RF")
+        .map_or(Ok(3), |text| text.parse())
+        .context("RF")?;
+    let chosen = std::env::args().nth(1).unwrap_or_default();
+    let suites: [(&str, Settings, _); 5] = [
+        ("no group", &[], RECORDS),
+        ("range", &[QUICK], GROUPS),
+        ("cooperative-sticky", &[QUICK, STICKY], GROUPS),
+        ("KIP-848", CONSUMER, GROUPS),
+        ("KIP-848", CONSUMER, KIP_848),
+    ];
+    let mut running = Vec::new();
+    for (suite, settings, stories) in suites {
+        for (name, story) in stories {
+            let name = format!("{suite}: {}", name.replace('_', " "));
+            if name.contains(&chosen) {
+                let stage = Stage::new(&bootstrap, replicas, settings).await?;
+                let story = tokio::time::timeout(PATIENCE * 2, story(stage));
+                running.push((name, tokio::spawn(story)));
+            }
+        }
+    }
+    ensure!(!running.is_empty(), "no story has {chosen:?} in its name");
+    let (all, mut failed) = (running.len(), 0);
+    for (name, task) in running {
+        match async { task.await?? }.await {
+            Ok(()) => println!("  ok    {name}"),
+            Err(error) => {
+                failed += 1;
+                println!("  FAIL  {name}: {error:#}");
+            }
+        }
+    }
+    println!("{} passed, {failed} failed", all - failed);
+    Ok(ExitCode::from(u8::from(failed > 0)))
+}
