@@ -29,6 +29,11 @@ use crate::consumer::TopicPartition;
 /// How often the leader looks for a topic that is subscribed to and not there yet.
 const LOOK_FOR_TOPIC: Duration = Duration::from_secs(5);
 
+/// A static member's new id is recorded only with the next assignment. A coordinator that takes
+/// over before that knows the old id and fences the new one. So many times in a row the member
+/// takes that for the reason, and asks for another id.
+const UNRECORDED_IDS: u32 = 3;
+
 impl Settings {
     /// Whether partitions are kept while the group shares them out anew. As in Java, all strategies must be for it.
     fn is_cooperative(&self) -> bool {
@@ -92,6 +97,8 @@ pub(super) struct Classic {
     /// The topics it joined with.
     joined_with: BTreeSet<String>,
     member_id: String,
+    /// How many ids it was given since its last assignment.
+    unrecorded_ids: u32,
     generation: i32,
     strategy: AssignmentStrategy,
     phase: Phase,
@@ -122,6 +129,7 @@ impl Classic {
             topics: BTreeSet::new(),
             joined_with: BTreeSet::new(),
             member_id: String::new(),
+            unrecorded_ids: 0,
             generation: NO_GENERATION,
             strategy: settings.strategies[0],
             phase: Phase::Out,

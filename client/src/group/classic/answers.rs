@@ -72,6 +72,13 @@ impl Classic {
 
     /// What a code leads to that is neither good nor for asking again.
     fn set_back(&mut self, now: Monotonic, random: u64, code: ErrorCode) {
+        let is_unrecorded = self.settings.instance.is_some()
+            && !self.member_id.is_empty()
+            && (1..=UNRECORDED_IDS).contains(&self.unrecorded_ids);
+        let code = match code {
+            ErrorCode::FencedInstanceId if is_unrecorded => ErrorCode::UnknownMemberId,
+            code => code,
+        };
         match meaning(code) {
             Meaning::Fine | Meaning::AskAgain => {}
             Meaning::NextGeneration => self.begin_anew(now),
@@ -124,6 +131,7 @@ impl Classic {
         self.heartbeat.next = now;
         self.watched = None;
         let is_leader = response.leader == response.member_id;
+        self.unrecorded_ids += u32::from(self.member_id != response.member_id);
         self.member_id = response.member_id;
         tracing::info!(
             group = self.settings.group,
@@ -204,6 +212,7 @@ impl Classic {
             }
         }
         self.heartbeat.heard = self.heartbeat.heard.max(ticket.asked_at);
+        self.unrecorded_ids = 0;
         let assigned =
             decode_assignment(&response.assignment).map_err(|error| error.to_string())?;
         let going: BTreeSet<_> = self.holdings.held.difference(&assigned).cloned().collect();
