@@ -117,6 +117,9 @@ pub(super) struct Classic {
     commit_backoff: Backoff,
     /// Until then joining and leaving wait for commits.
     commit_until: Monotonic,
+    /// It was closed in a rebalance and takes part until its last commit is done, which may need
+    /// the next generation. The deadlines for that commit, and for the goodbye.
+    closing: Option<(Monotonic, Monotonic)>,
     /// Said once, without waiting for the answer.
     farewell: Option<LeaveGroupRequest>,
     /// What went wrong last, until something goes right.
@@ -149,6 +152,7 @@ impl Classic {
             retry_commit_at: Monotonic::default(),
             commit_backoff: Backoff::new(settings.retry_backoff, settings.retry_backoff_max),
             commit_until: Monotonic::default(),
+            closing: None,
             farewell: None,
             trouble: None,
             settings,
@@ -284,9 +288,11 @@ impl Membership for Classic {
         // A static member comes back and finds its partitions, unless its session ends before.
         let says_goodbye = is_known && self.settings.instance.is_none();
         let has_work = self.generation >= 0 && !self.holdings.commits.is_idle();
-        if says_goodbye || has_work {
-            self.commit_until = now + (patience - patience / 4);
-            let until = now + patience;
+        let (commit_until, until) = (now + (patience - patience / 4), now + patience);
+        if has_work && !self.may_commit() {
+            self.closing = Some((commit_until, until));
+        } else if says_goodbye || has_work {
+            self.commit_until = commit_until;
             self.enter(Phase::Leaving { until });
         } else {
             self.enter(Phase::Left);

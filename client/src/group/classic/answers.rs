@@ -323,6 +323,8 @@ impl Classic {
             Meaning::Refused if code != ErrorCode::FencedInstanceId => {
                 return self.holdings.commits.refuse(code);
             }
+            // The answer to its join is on the way, with the new generation.
+            Meaning::LeftBehind if self.closing.is_some() => self.holdings.commits.again(),
             Meaning::LeftBehind | Meaning::Forgotten | Meaning::Refused if is_leaving => {
                 return self.holdings.commits.refuse(code);
             }

@@ -67,6 +67,13 @@ impl Classic {
 
     /// What changes without an answer.
     fn go_on(&mut self, now: Monotonic) {
+        if let Some((commit_until, until)) = self.closing
+            && (now >= commit_until || self.holdings.commits.is_idle())
+        {
+            self.closing = None;
+            self.commit_until = commit_until;
+            self.enter(Phase::Leaving { until });
+        }
         match self.phase {
             Phase::Leaving { until } if now >= until => self.enter(Phase::Left),
             Phase::Out | Phase::Left | Phase::Leaving { .. } | Phase::Refused(_) => {}
@@ -89,12 +96,12 @@ impl Classic {
     }
 
     /// Whether a commit would be taken: by the coordinator, and for the generation that is meant.
-    fn may_commit(&self) -> bool {
+    pub(super) fn may_commit(&self) -> bool {
         let is_settled = match self.phase {
             Phase::Releasing | Phase::Locating { .. } | Phase::Stable | Phase::Leaving { .. } => {
                 true
             }
-            Phase::Joining => !self.asked,
+            Phase::Joining => !self.asked || self.closing.is_some(),
             _ => false,
         };
         is_settled && self.generation >= 0
@@ -120,6 +127,7 @@ impl Classic {
         };
         let look = self.watched.as_ref().map(|watched| watched.next_look);
         let moments = [
+            self.closing.map(|(commit_until, _)| commit_until),
             (!self.asked).then_some(self.retry_at),
             look.filter(|_| matches!(self.phase, Phase::Stable) && !self.asked),
             (!self.holdings.commits.is_idle()).then_some(self.commit_until),
