@@ -88,6 +88,9 @@ struct Heartbeat {
 struct Watched {
     counts: Counts,
     next_look: Monotonic,
+    /// Some partitions wait for a second round. Their old owner begins it, unless that is a static
+    /// member and restarts first: then the leader has to.
+    is_partial: bool,
 }
 
 #[derive(Debug)]

@@ -171,8 +171,11 @@ impl Classic {
         match &self.phase {
             Phase::Counting { members, skip } => {
                 let mut shares = Vec::new();
+                let mut is_partial = false;
                 if !skip {
                     let partitions = assignor::assign(self.strategy, members, &counts);
+                    let all = counts.values().map(|count| (0..*count).len()).sum();
+                    is_partial = partitions.iter().map(BTreeSet::len).sum::<usize>() < all;
                     for (member, partitions) in members.iter().zip(partitions) {
                         shares.push(SyncGroupRequestAssignment {
                             member_id: member.id.clone(),
@@ -181,14 +184,22 @@ impl Classic {
                         });
                     }
                 }
-                self.watched = Some(Watched { counts, next_look });
+                let next_look = match is_partial {
+                    true => now + self.settings.session_timeout,
+                    false => next_look,
+                };
+                self.watched = Some(Watched {
+                    counts,
+                    next_look,
+                    is_partial,
+                });
                 self.enter(Phase::Syncing { shares });
             }
             _ => {
                 self.asked = false;
                 if let Some(watched) = &mut self.watched {
                     // Who leads has the group share out what is new.
-                    self.rejoin |= watched.counts != counts;
+                    self.rejoin |= watched.counts != counts || watched.is_partial;
                     watched.next_look = next_look;
                 }
             }
