@@ -7,6 +7,7 @@ mod requests;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kuorum_protocol::messages::describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
 use kuorum_protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use kuorum_protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 use kuorum_protocol::messages::leave_group::LeaveGroupRequest;
@@ -91,6 +92,8 @@ struct Watched {
     /// Some partitions wait for a second round. Their old owner begins it, unless that is a static
     /// member and restarts first: then the leader has to.
     is_partial: bool,
+    /// A static leader is back without assigning, and has yet to look whether all is assigned.
+    is_inherited: bool,
 }
 
 #[derive(Debug)]

@@ -90,6 +90,12 @@ async fn ask(shared: Arc<Shared>, ticket: Ticket, question: Question) -> (Ticket
             let answer = shared.wait_for(&request, |answer| code(answer.error_code));
             Answer::Sync(answer.await)
         }
+        Question::Describe(request) => {
+            let answer = shared.call(&request, |answer| {
+                code(answer.groups.first().map_or(0, |group| group.error_code))
+            });
+            Answer::Describe(answer.await)
+        }
         Question::Locate(request) => {
             let answer = shared.call(&request, |answer| {
                 let of_group = answer.groups.first().map(|group| group.error_code);

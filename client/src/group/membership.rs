@@ -14,6 +14,7 @@ use std::time::Duration;
 use kuorum_protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
+use kuorum_protocol::messages::describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
 use kuorum_protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use kuorum_protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 use kuorum_protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
@@ -52,6 +53,7 @@ pub(super) enum Question {
     /// Of anybody: how many partitions these topics have now.
     Count(BTreeSet<String>),
     Sync(SyncGroupRequest),
+    Describe(DescribeGroupsRequest),
     Locate(OffsetFetchRequest),
     Heartbeat(HeartbeatRequest),
     Commit(OffsetCommitRequest),
@@ -68,6 +70,7 @@ pub(super) enum Answer {
     Join(Result<JoinGroupResponse, String>),
     Count(Result<Counts, String>),
     Sync(Result<SyncGroupResponse, String>),
+    Describe(Result<DescribeGroupsResponse, String>),
     Locate(Result<OffsetFetchResponse, String>),
     Heartbeat(Result<HeartbeatResponse, String>),
     Commit(Result<OffsetCommitResponse, String>),

@@ -34,6 +34,10 @@ fn meaning(code: ErrorCode) -> Meaning {
     }
 }
 
+fn total(counts: &Counts) -> usize {
+    counts.values().map(|count| (0..*count).len()).sum()
+}
+
 impl Classic {
     /// Takes an answer, or the reason why there is none. `random` spreads those who ask again.
     pub(super) fn hear(&mut self, now: Monotonic, random: u64, ticket: Ticket, answer: Answer) {
@@ -48,6 +52,7 @@ impl Classic {
             Answer::Join(Ok(response)) => self.joined(now, random, response),
             Answer::Count(Ok(counts)) => self.counted(now, counts),
             Answer::Sync(Ok(response)) => self.synced(now, random, ticket, &response),
+            Answer::Describe(Ok(response)) => self.described(&response),
             Answer::Locate(Ok(response)) => self.located(&response),
             Answer::Leave(Ok(response)) => match ErrorCode::from(response.error_code) {
                 code if meaning(code) == Meaning::AskAgain => Err(code.name().to_owned()),
@@ -59,6 +64,7 @@ impl Classic {
             Answer::Join(Err(why))
             | Answer::Count(Err(why))
             | Answer::Sync(Err(why))
+            | Answer::Describe(Err(why))
             | Answer::Locate(Err(why))
             | Answer::Leave(Err(why)) => Err(why),
         };
@@ -174,8 +180,8 @@ impl Classic {
                 let mut is_partial = false;
                 if !skip {
                     let partitions = assignor::assign(self.strategy, members, &counts);
-                    let all = counts.values().map(|count| (0..*count).len()).sum();
-                    is_partial = partitions.iter().map(BTreeSet::len).sum::<usize>() < all;
+                    is_partial =
+                        partitions.iter().map(BTreeSet::len).sum::<usize>() < total(&counts);
                     for (member, partitions) in members.iter().zip(partitions) {
                         shares.push(SyncGroupRequestAssignment {
                             member_id: member.id.clone(),
@@ -192,6 +198,7 @@ impl Classic {
                     counts,
                     next_look,
                     is_partial,
+                    is_inherited: *skip,
                 });
                 self.enter(Phase::Syncing { shares });
             }
@@ -203,6 +210,25 @@ impl Classic {
                     watched.next_look = next_look;
                 }
             }
+        }
+        Ok(())
+    }
+
+    fn described(&mut self, response: &DescribeGroupsResponse) -> Result<(), String> {
+        let group = response.groups.first().ok_or("no group is described")?;
+        let code = ErrorCode::from(group.error_code);
+        if meaning(code) == Meaning::AskAgain {
+            return Err(code.name().to_owned());
+        }
+        let shares = group
+            .members
+            .iter()
+            .filter_map(|member| decode_assignment(&member.member_assignment).ok());
+        let assigned: usize = shares.map(|share| share.len()).sum();
+        self.asked = false;
+        if let Some(watched) = &mut self.watched {
+            watched.is_inherited = false;
+            self.rejoin |= assigned < total(&watched.counts);
         }
         Ok(())
     }

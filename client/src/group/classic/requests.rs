@@ -173,6 +173,17 @@ impl Classic {
                 &self.settings.group,
                 added,
             ))),
+            Phase::Stable
+                if self
+                    .watched
+                    .as_ref()
+                    .is_some_and(|watched| watched.is_inherited) =>
+            {
+                Some(Question::Describe(DescribeGroupsRequest {
+                    groups: vec![self.settings.group.clone()],
+                    ..DescribeGroupsRequest::default()
+                }))
+            }
             Phase::Stable => {
                 let watched = self
                     .watched

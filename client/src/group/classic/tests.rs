@@ -1,4 +1,5 @@
 use kuorum_protocol::LeaderEpoch;
+use kuorum_protocol::messages::describe_groups::{DescribedGroup, DescribedGroupMember};
 use kuorum_protocol::messages::join_group::JoinGroupResponseMember;
 use kuorum_protocol::messages::leave_group::LeaveGroupResponse;
 use kuorum_protocol::messages::offset_commit::{
@@ -212,6 +213,7 @@ fn name(question: &Question) -> &'static str {
         Question::Locate(_) => "locate",
         Question::Heartbeat(_) => "heartbeat",
         Question::Commit(_) => "commit",
+        Question::Describe(_) => "describe",
         Question::Leave(_) => "leave",
         other => panic!("not of the classic protocol: {other:?}"),
     }
@@ -404,6 +406,67 @@ fn who_reads_and_is_left_behind_has_lost_its_partitions() {
             let late = story.member.commit(read_up_to(10, &[0]));
             assert_eq!(late, Err(UnknownMemberId), "somebody else may have read on");
         }
+    }
+}
+
+#[test]
+fn the_leader_leaves_no_partition_unassigned() {
+    // Whether the leader is back without assigning, what the other member has of two partitions,
+    // and what follows.
+    let rows: [(bool, &[i32], &str); 4] = [
+        (false, &[0], ""),
+        (false, &[0, 1], "join"),
+        (true, &[0, 1], ""),
+        (true, &[0], "join"),
+    ];
+    for (skip_assignment, others, next) in rows {
+        let mut story = Story::new(AssignmentStrategy::CooperativeSticky, Some("one"));
+        story.asks();
+        let member = |id: &str, held| {
+            let subscription = Subscription {
+                topics: ["t".to_owned()].into(),
+                held: partitions(held),
+                generation: 1,
+            };
+            JoinGroupResponseMember {
+                member_id: id.to_owned(),
+                metadata: subscription.encode(&[]).unwrap(),
+                ..Default::default()
+            }
+        };
+        let response = JoinGroupResponse {
+            generation_id: 2,
+            protocol_name: Some("cooperative-sticky".to_owned()),
+            leader: "me".to_owned(),
+            member_id: "me".to_owned(),
+            members: vec![member("me", &[]), member("other", others)],
+            skip_assignment,
+            ..Default::default()
+        };
+        let counted = || Answer::Count(Ok([("t".to_owned(), 2)].into()));
+        story.answer("join", Answer::Join(Ok(response)));
+        story.asks();
+        story.answer("count", counted());
+        story.asks();
+        story.give(&[]);
+        story.now = story.now + 45 * SECOND;
+        if story.asks() == "count" {
+            story.answer("count", counted());
+        } else if skip_assignment {
+            let members = vec![DescribedGroupMember {
+                member_assignment: encode_assignment(&partitions(others)).unwrap(),
+                ..Default::default()
+            }];
+            let response = DescribeGroupsResponse {
+                groups: vec![DescribedGroup {
+                    members,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            story.answer("describe", Answer::Describe(Ok(response)));
+        }
+        assert_eq!(story.asks(), next, "{skip_assignment}, {others:?}");
     }
 }
 

@@ -13,6 +13,9 @@ use kuorum_coordinator::{
 use kuorum_protocol::messages::consumer_group_heartbeat::{
     Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
+use kuorum_protocol::messages::describe_groups::{
+    DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
+};
 use kuorum_protocol::messages::heartbeat::HeartbeatResponse;
 use kuorum_protocol::messages::join_group::{
     JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember,
@@ -115,7 +118,9 @@ impl Coordinator {
     pub(super) fn ask(&mut self, call: u64, question: &Question, now: Now) {
         let Self { shard, fx, .. } = self;
         match question {
-            Question::Count(_) | Question::Names(_) => fx.answers.push((call, Ok(Decided::Done))),
+            Question::Count(_) | Question::Describe(_) | Question::Names(_) => {
+                fx.answers.push((call, Ok(Decided::Done)))
+            }
             Question::Join(request) => {
                 shard.join(GROUP, join(request.clone(), call), call, now, fx)
             }
@@ -179,6 +184,25 @@ impl Coordinator {
         }
     }
 
+    fn describe(&self) -> DescribeGroupsResponse {
+        let members = self
+            .shard
+            .describe(GROUP)
+            .into_iter()
+            .flat_map(|group| group.members);
+        let members = members.map(|member| DescribedGroupMember {
+            member_assignment: member.assignment,
+            ..Default::default()
+        });
+        DescribeGroupsResponse {
+            groups: vec![DescribedGroup {
+                members: members.collect(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        }
+    }
+
     /// What the member hears. Without an outcome the call has timed out.
     pub(super) fn answer(&self, question: &Question, outcome: Option<Outcome>) -> Answer {
         let (error_code, decided) = match outcome {
@@ -198,6 +222,7 @@ impl Coordinator {
                     .map(|name| (topic_id(name), name.as_str().into()));
                 Answer::Names(decided.map(|_| names.collect()))
             }
+            Question::Describe(_) => Answer::Describe(decided.map(|_| self.describe())),
             Question::Join(_) => Answer::Join(decided.map(|decided| joined(decided, error_code))),
             Question::Sync(_) => Answer::Sync(decided.map(|decided| match decided {
                 Decided::Synced(synced) => SyncGroupResponse {

@@ -80,11 +80,8 @@ impl World {
             self.pass(self.up_to(HEARTBEAT * 2))?;
         }
         self.has_faults = false;
-        // A classic group may need the rebalance: a static leader that restarts cannot see that
-        // partitions were left unassigned meanwhile.
-        if self.protocol != Protocol::Consumer
-            || self.members.values().all(|member| member.is_closing)
-        {
+        // Only if nobody is left: its rebalance would mend a group that is stuck.
+        if self.members.values().all(|member| member.is_closing) {
             self.start(MEMBERS);
         }
         self.members
