@@ -106,10 +106,13 @@ impl Link {
         network: &dyn Dialing,
         broker: i32,
         address: &str,
-        client_id: &str,
+        config: &ClientConfig,
         deadline: Instant,
     ) -> Result<Self, ClientError> {
-        let connection = network.dial(address, Some(client_id), deadline).await?;
+        let connection = network
+            .dial(address, Some(&config.client_id), deadline)
+            .await?;
+        connection.limit_answers(config.receive_message_max_bytes);
         let request = ApiVersionsRequest {
             client_software_name: "kuorum".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -759,8 +762,8 @@ impl Cluster {
         address: &str,
         deadline: Instant,
     ) -> Result<Link, ClientError> {
-        let client_id = &self.inner.config.client_id;
-        let link = Link::open(&*self.inner.network, broker, address, client_id, deadline).await?;
+        let config = &self.inner.config;
+        let link = Link::open(&*self.inner.network, broker, address, config, deadline).await?;
         let mut agreed = self.inner.agreed.lock();
         if link.agreed.epoch >= agreed.epoch {
             *agreed = link.agreed;

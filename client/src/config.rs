@@ -375,6 +375,9 @@ settings! {
         client_id: String = "client.id", "kuorum".to_owned();
         /// after how long what is known of the cluster is asked anew.
         metadata_max_age: Duration = "metadata.max.age.ms", ms(300_000);
+        /// after how many bytes an answer is given up. Keep it above `fetch.max.bytes` and the
+        /// largest batch.
+        receive_message_max_bytes: usize = "receive.message.max.bytes", 2_147_483_647;
         /// how long to wait for an answer before the request counts as failed.
         request_timeout: Duration = "request.timeout.ms", ms(30_000);
         /// how long to wait after a failure, the first time.

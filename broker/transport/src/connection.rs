@@ -102,6 +102,8 @@ struct Waiting {
     closed: Option<Arc<str>>,
     /// When the last bytes came.
     heard: Option<Instant>,
+    /// The connection ends when more bytes than this have come without completing an answer.
+    answer_limit: Option<usize>,
 }
 
 /// How long a call waits for its answer.
@@ -158,6 +160,11 @@ impl Connection {
                 stop,
             }),
         }
+    }
+
+    /// Gives up on an answer, and on the connection, once more than `bytes` of it have come.
+    pub fn limit_answers(&self, bytes: usize) {
+        lock(&self.shared.waiting).answer_limit = Some(bytes);
     }
 
     /// Whether no further call can succeed.
@@ -396,6 +403,8 @@ async fn write_frames(mut to: impl AsyncWrite + Unpin, mut queue: mpsc::Receiver
 /// Notes when something comes.
 struct Heard<'a, R> {
     from: R,
+    /// Bytes that have come of the next answer.
+    pending: usize,
     waiting: &'a Mutex<Waiting>,
 }
 
@@ -405,7 +414,14 @@ impl<R: AsyncRead + Unpin> AsyncRead for Heard<'_, R> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let limit = lock(self.waiting).answer_limit;
+        if let Some(limit) = limit.filter(|limit| self.pending > *limit) {
+            let why = format!("an answer exceeds receive.message.max.bytes ({limit})");
+            return Poll::Ready(Err(io::Error::other(why)));
+        }
+        let before = buffer.filled().len();
         let read = Pin::new(&mut self.from).poll_read(context, buffer);
+        self.pending += buffer.filled().len() - before;
         if read.is_ready() {
             lock(self.waiting).heard = Some(Instant::now());
         }
@@ -414,11 +430,16 @@ impl<R: AsyncRead + Unpin> AsyncRead for Heard<'_, R> {
 }
 
 async fn read_frames(from: impl AsyncRead + Unpin, waiting: &Mutex<Waiting>) -> String {
-    let mut from = Heard { from, waiting };
+    let mut from = Heard {
+        from,
+        pending: 0,
+        waiting,
+    };
     let mut reader = FrameReader::new(LEAST_RESPONSE, MAX_RESPONSE);
     loop {
         match reader.next(&mut from).await {
             Ok(Some(frame)) => {
+                from.pending = reader.buffered();
                 let correlation_id = frame.clone().get_i32();
                 // Nobody waits for an answer that came after its deadline.
                 if let Some(caller) = lock(waiting).callers.remove(&correlation_id) {
@@ -437,6 +458,21 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
+
+    #[tokio::test]
+    async fn an_endless_answer_ends_the_connection_at_the_limit() {
+        let (near, mut far) = tokio::io::duplex(64);
+        let (from, to) = tokio::io::split(near);
+        let connection = Connection::over(from, to, None);
+        connection.limit_answers(1_000);
+        for _ in 0..5 {
+            far.write_i32(900).await.expect("each is within the limit");
+            far.write_all(&[0; 900]).await.expect("it is taken");
+        }
+        far.write_i32(i32::MAX).await.expect("it is taken");
+        assert!(far.write_all(&[0; 2_000]).await.is_err());
+        assert!(connection.closed_error().to_string().contains("(1000)"));
+    }
 
     #[tokio::test]
     async fn a_watch_sees_what_breaks_and_not_what_is_let_go() {

@@ -30,6 +30,9 @@ use crate::config::{ConfigError, ProducerConfig};
 use crate::error::{ClientError, ProduceError};
 use crate::partitioner::{DefaultPartitioner, Partitioner};
 
+/// What a record takes of `buffer.memory` beyond its bytes: its token, and room for its outcome.
+const RECORD_BOOKKEEPING: usize = 160;
+
 /// A record on its way in.
 ///
 /// ```
@@ -335,7 +338,8 @@ impl Producer {
                     },
                 })?,
         };
-        let permits = u32::try_from(size).unwrap_or(u32::MAX);
+        let held = (size + RECORD_BOOKKEEPING).min(own.buffer_memory);
+        let permits = u32::try_from(held).unwrap_or(u32::MAX);
         let memory = match Arc::clone(&shared.memory).try_acquire_many_owned(permits) {
             Ok(memory) => memory,
             Err(_) => {
