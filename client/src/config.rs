@@ -460,6 +460,8 @@ settings! {
         auto_offset_reset: OffsetReset = "auto.offset.reset", OffsetReset::Latest;
         /// which records to see.
         isolation_level: IsolationLevel = "isolation.level", IsolationLevel::ReadUncommitted;
+        /// the rack that this consumer runs in: it reads from a replica there, if brokers allow it.
+        client_rack: Option<String> = "client.rack", None;
         /// whether to verify the CRC of every batch.
         check_crcs: bool = "check.crcs", true;
         /// the consumer group. This and what follows is for a [`GroupConsumer`](crate::GroupConsumer).

@@ -187,9 +187,30 @@ struct Assigned {
     readable_end: Option<i64>,
     /// Nothing more is fetched until this is handed out.
     fetched: Option<Fetched>,
+    read_replica: Option<ReadReplica>,
+}
+
+/// The follower that a leader has sent this consumer to (KIP-392).
+#[derive(Clone, Copy, Debug)]
+struct ReadReplica {
+    broker: i32,
+    /// It is read from while that leader epoch lasts, and for `metadata.max.age.ms`.
+    leader_epoch: LeaderEpoch,
+    until: Instant,
 }
 
 impl Assigned {
+    /// The broker to ask next: the leader, or the follower that it has named.
+    fn source(&self, at: &TopicPartition, view: &View, now: Instant) -> Option<i32> {
+        let (leader, epoch) = view.leader(&at.topic, at.partition)?;
+        let holds = |it: &ReadReplica| it.leader_epoch == epoch && now < it.until;
+        Some(
+            self.read_replica
+                .filter(holds)
+                .map_or(leader, |it| it.broker),
+        )
+    }
+
     fn position(&self) -> Option<i64> {
         match self.place {
             Place::At(offset) => Some(offset),
@@ -410,6 +431,7 @@ impl Consumer {
             last_epoch: epoch,
             readable_end: None,
             fetched: None,
+            read_replica: None,
         };
         self.assigned.insert(partition, assigned);
     }
@@ -765,16 +787,22 @@ impl Consumer {
             .assigned
             .iter()
             .filter(|(_, assigned)| assigned.has_records())
-            .filter_map(|(at, _)| Some(view.leader(&at.topic, at.partition)?.0))
+            .filter_map(|(at, assigned)| assigned.source(at, &view, now))
             .collect();
         for (partition, assigned) in &mut self.assigned {
-            let leader = view.leader(&partition.topic, partition.partition);
-            if let Some((broker, since)) = assigned.asking {
-                wants_metadata |= now >= since + patience;
-                if leader.is_none_or(|(leader, _)| leader == broker) {
+            if assigned
+                .asking
+                .is_some_and(|(_, since)| now >= since + patience)
+            {
+                wants_metadata = true;
+                assigned.read_replica = None;
+            }
+            let source = assigned.source(partition, &view, now);
+            if let Some((broker, _)) = assigned.asking {
+                if source.is_none_or(|source| source == broker) {
                     continue;
                 }
-                // Somebody else leads now: what the old one may still say does not count.
+                // Another broker is asked now: what the old one may still say does not count.
                 self.generation += 1;
                 assigned.generation = self.generation;
                 assigned.asking = None;
@@ -786,7 +814,7 @@ impl Consumer {
                 wake_at = wake_at.min(assigned.retry_at);
                 continue;
             }
-            let Some((leader, _)) = leader else {
+            let Some(source) = source else {
                 wants_metadata = true;
                 assigned.answers = false;
                 assigned.retry_at = now + self.config.client.retry_backoff;
@@ -800,14 +828,14 @@ impl Consumer {
             assigned.missing_since = None;
             match assigned.place {
                 Place::Unknown(start) => {
-                    find.entry(leader)
+                    find.entry(source)
                         .or_default()
                         .push((partition.clone(), start));
-                    assigned.asking = Some((leader, now));
+                    assigned.asking = Some((source, now));
                 }
-                Place::At(_) if !self.busy.contains(&leader) && !unread.contains(&leader) => {
-                    fetch.entry(leader).or_default().push(partition.clone());
-                    assigned.asking = Some((leader, now));
+                Place::At(_) if !self.busy.contains(&source) && !unread.contains(&source) => {
+                    fetch.entry(source).or_default().push(partition.clone());
+                    assigned.asking = Some((source, now));
                 }
                 Place::At(_) => {}
             }
@@ -925,6 +953,7 @@ impl Consumer {
             min_bytes: own.fetch_min_bytes,
             max_bytes: own.fetch_max_bytes,
             isolation_level: isolation(own.isolation_level),
+            rack_id: own.client_rack.clone().unwrap_or_default(),
             topics,
             ..FetchRequest::default()
         }
@@ -1047,6 +1076,7 @@ impl Consumer {
                 None
             }
         };
+        let lease_ends = self.cluster.deadline(self.config.client.metadata_max_age);
         let mut lost = response.is_none();
         for (partition, generation) in asked {
             let id = topic_id(&view, &partition);
@@ -1057,11 +1087,23 @@ impl Consumer {
                 .as_ref()
                 .and_then(|response| data_of(response, &partition, id));
             assigned.answers = data.is_some_and(|data| data.error_code == 0);
-            let Some(data) = data else {
+            // A follower may lag: only the leader is believed that a position is gone.
+            let is_plain =
+                assigned.answers && data.is_some_and(|it| it.diverging_epoch.end_offset < 0);
+            let back_to_leader = !is_plain && assigned.read_replica.take().is_some();
+            let Some(data) = data.filter(|_| !back_to_leader) else {
                 assigned.retry_at = retry_at;
                 lost = true;
                 continue;
             };
+            if is_plain && data.preferred_read_replica >= 0 {
+                let leader = view.leader(&partition.topic, partition.partition);
+                assigned.read_replica = leader.map(|(_, leader_epoch)| ReadReplica {
+                    broker: data.preferred_read_replica,
+                    leader_epoch,
+                    until: lease_ends,
+                });
+            }
             lost |= self.on_data(&partition, data, retry_at);
         }
         if lost {
