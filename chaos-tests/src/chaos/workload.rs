@@ -334,7 +334,10 @@ pub fn follow(
     partitions: i32,
     history: History,
 ) -> Result<Following> {
-    let config = ConsumerConfig::new(bootstrap)?.with("auto.offset.reset", "none")?;
+    // The rack means nothing unless a scenario gives the brokers theirs.
+    let config = ConsumerConfig::new(bootstrap)?
+        .with("auto.offset.reset", "none")?
+        .with("client.rack", "rack-3")?;
     let (reader, topic): (Arc<str>, Arc<str>) = (name.into(), topic.into());
     let stop = Arc::new(AtomicBool::new(false));
     let stopped = Arc::clone(&stop);

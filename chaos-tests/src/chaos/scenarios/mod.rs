@@ -15,6 +15,7 @@ mod disks;
 mod groups;
 mod leaders;
 mod power_cut;
+mod racks;
 mod transactions;
 mod unclean;
 
@@ -85,6 +86,7 @@ pub const ALL: &[Scenario] = &[
     leaders::PAUSE_A_ZOMBIE,
     leaders::CONTROLLER_AND_BROKER,
     leaders::BACK_TO_BACK,
+    racks::NEAREST_REPLICA,
     unclean::THE_CRISIS,
     unclean::BOTH_SETTINGS,
     unclean::THREE_UNCLEAN_ELECTIONS,
