@@ -1,5 +1,6 @@
 //! Carries what leaders propose about their ISRs to the active controller, many at once.
-//! Law: one request in flight; each proposal gets exactly one reply, and what the reply means is the partition's business.
+//! Law: one request in flight; each proposal gets exactly one reply, and what the reply means is
+//! the partition's business.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -33,8 +34,8 @@ pub struct IsrProposals {
 }
 
 impl IsrProposals {
-    /// Queues a proposal. An older one of the same partition was given up by it, and is forgotten; two threads may
-    /// come here in either order.
+    /// Queues a proposal. An older one of the same partition was given up by it, and is forgotten;
+    /// two threads may come here in either order.
     pub fn push(&self, hosted: &Arc<Hosted>, proposal: IsrProposal) {
         // Asked now, because the answer may come by the metadata before it comes as a reply.
         let grows = hosted.with(|partition, _| {

@@ -1,7 +1,8 @@
 //! Tells the controllers in which log directory each new replica lies (KIP-858).
-//! Law: one request in flight; what was not acknowledged is told again, as it then is. A replica that was told of and is gone counts
-//! as lost, so an empty log is told of only when its being there outlasts a power cut; and one whose directory failed before that is
-//! told of all the same, so that nobody takes it for one that works: as lost, if nothing was in it.
+//! Law: one request in flight; what was not acknowledged is told again, as it then is. A replica
+//! that was told of and is gone counts as lost, so an empty log is told of only when its being
+//! there outlasts a power cut; and one whose directory failed before that is told of all the same,
+//! so that nobody takes it for one that works: as lost, if nothing was in it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,8 +21,9 @@ use crate::replica_manager::ReplicaManager;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 const REST: Duration = Duration::from_millis(500);
-/// Topics are often made many at once, and making their logs last keeps the disk busy: it begins when none has come for so long, or after `SETTLED_AT_LAST`
-/// whatever comes. A replica that was not told of is no worse off: it has nothing to lose that was promised.
+/// Topics are often made many at once, and making their logs last keeps the disk busy: it begins
+/// when none has come for so long, or after `SETTLED_AT_LAST` whatever comes. A replica that was
+/// not told of is no worse off: it has nothing to lose that was promised.
 const SETTLED: Duration = Duration::from_millis(500);
 const SETTLED_AT_LAST: Duration = Duration::from_secs(10);
 /// Assignments in one request: so many logs are made to last before the next are told of.

@@ -1,5 +1,5 @@
-//! Who may do what. Until there are rules, everybody may do everything; every row of the API table already says what it
-//! would ask for.
+//! Who may do what. Until there are rules, everybody may do everything; every row of the API table
+//! already says what it would ask for.
 //! Law: a yes or a no from what it is given; it looks nothing up.
 
 /// What somebody wants to do.
@@ -26,7 +26,8 @@ pub enum Resource<'a> {
     TransactionalId(&'a str),
 }
 
-/// The kind of a resource, as a row of the API table names it: the request names the resources themselves.
+/// The kind of a resource, as a row of the API table names it: the request names the resources
+/// themselves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResourceKind {
     /// Nothing is asked for: a client must be able to find out how to talk.

@@ -1,6 +1,6 @@
 //! One broker process: which rooms it has, in which order they open, and in which order they close.
-//! Law: wiring only. A broker opens its doors when it knows what the cluster agreed on, and closes its logs when nobody
-//! can reach them any more.
+//! Law: wiring only. A broker opens its doors when it knows what the cluster agreed on, and closes
+//! its logs when nobody can reach them any more.
 //!
 //! ```text
 //! up:   directories locked → ports bound → logs opened → metadata followed → registered → caught up → requests served
@@ -69,7 +69,8 @@ const DRAIN: Duration = Duration::from_secs(2);
 /// CLIENT and INTERNAL, which share what connections may take.
 const LISTENERS: usize = 2;
 
-/// How many threads make records durable in each log directory; each waits for a disk, not for a processor.
+/// How many threads make records durable in each log directory; each waits for a disk, not for a
+/// processor.
 const FLUSH_THREADS: usize = 8;
 
 /// Why a broker cannot start. The display is one line that says what to do.
@@ -148,7 +149,8 @@ impl From<LogDirsError> for StartError {
 /// Why a broker that has started must end.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// A task without which a broker is none has ended: what is in memory may not be what was agreed on.
+    /// A task without which a broker is none has ended: what is in memory may not be what was
+    /// agreed on.
     #[error("{0}; start this broker again")]
     Task(String),
     /// It is in order itself, and not wanted.
@@ -180,8 +182,8 @@ struct Sockets<L> {
     http: L,
 }
 
-/// The doors of a broker to everything that is not itself. Production hands in the machine's ([`Outside::machine`]), a simulation its
-/// own (docs/adr/0007-shells-under-turmoil.md).
+/// The doors of a broker to everything that is not itself. Production hands in the machine's
+/// ([`Outside::machine`]), a simulation its own (docs/adr/0007-shells-under-turmoil.md).
 #[derive(Debug)]
 pub struct Outside<N> {
     pub clock: Clock,
@@ -234,8 +236,8 @@ struct Materials {
 }
 
 impl Broker {
-    /// Opens everything. Returns once the ports are bound and the logs are open; the broker then finds its way into the
-    /// cluster by itself, however long that takes.
+    /// Opens everything. Returns once the ports are bound and the logs are open; the broker then
+    /// finds its way into the cluster by itself, however long that takes.
     pub async fn start<N: Network>(
         values: config_def::BrokerConfig,
         outside: Outside<N>,
@@ -331,7 +333,8 @@ impl Broker {
         }
     }
 
-    /// Leaves the cluster in good order: leaderships are handed over first, then the doors are closed, then the logs.
+    /// Leaves the cluster in good order: leaderships are handed over first, then the doors are
+    /// closed, then the logs.
     pub async fn stop(self) {
         self.supervisor.go_down();
         // If one of them has failed, that has been said.
@@ -357,7 +360,8 @@ impl Broker {
     }
 }
 
-/// Gives the directories of a broker their identity, each only once. Returns the ones that were formatted.
+/// Gives the directories of a broker their identity, each only once. Returns the ones that were
+/// formatted.
 pub fn format(
     values: &config_def::BrokerConfig,
     cluster_id: &str,
@@ -774,7 +778,8 @@ async fn live(rooms: Arc<Rooms>, opened: Opened, leave: CancellationToken) {
     tokio::join!(lifecycle.run(leave.clone()), compare);
 }
 
-/// Waits until the broker is registered and knows what the cluster has agreed on, its own registration included.
+/// Waits until the broker is registered and knows what the cluster has agreed on, its own
+/// registration included.
 async fn joined(rooms: &Rooms) {
     let mut phase = rooms.membership.subscribe();
     let registered = phase.wait_for(|phase| phase.epoch.is_some()).await;
@@ -785,7 +790,8 @@ async fn joined(rooms: &Rooms) {
         .await;
 }
 
-/// Where others reach `http.listener`: one that is bound to every address of the machine, at the host that other brokers use.
+/// Where others reach `http.listener`: one that is bound to every address of the machine, at the
+/// host that other brokers use.
 fn http_address(config: &BrokerConfig) -> String {
     let bound = &config.http_listener;
     let mut advertised = config.advertised_listeners.iter();
@@ -797,8 +803,8 @@ fn http_address(config: &BrokerConfig) -> String {
     ListenAddress { host, port }.to_string()
 }
 
-/// Serves a listener once the broker has joined the cluster: before that it would call topics unknown that exist. Whoever
-/// connects earlier waits in the socket's queue.
+/// Serves a listener once the broker has joined the cluster: before that it would call topics
+/// unknown that exist. Whoever connects earlier waits in the socket's queue.
 async fn open_door<L: Accepting>(
     rooms: Arc<Rooms>,
     socket: L,

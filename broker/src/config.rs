@@ -1,5 +1,6 @@
 //! A broker's configuration, ready to use: its file, and what its formatted directories say.
-//! Law: read once, at the start. What belongs to a topic is not here: the metadata image has its one effective value.
+//! Law: read once, at the start. What belongs to a topic is not here: the metadata image has its
+//! one effective value.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;

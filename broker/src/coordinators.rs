@@ -1,6 +1,7 @@
-//! What this broker coordinates, consumer groups for one: a shard for each partition of their topic that it leads.
-//! Law: whoever leads the partition coordinates what belongs to it, in that leader epoch. This room only introduces the pure shard
-//! to its partition; a shard of an older epoch can append nothing.
+//! What this broker coordinates, consumer groups for one: a shard for each partition of their topic
+//! that it leads.
+//! Law: whoever leads the partition coordinates what belongs to it, in that leader epoch. This room
+//! only introduces the pure shard to its partition; a shard of an older epoch can append nothing.
 
 pub mod groups;
 mod led_shard;
@@ -58,7 +59,8 @@ pub trait Coordinated: Debug + Send + Sync + Sized + 'static {
     /// The shard hears how the cluster is, before it acts.
     fn learn(&self, shard: &mut Self::Shard, image: Arc<MetadataImage>);
 
-    /// The shard forgets what it knows of topics that are gone: of `deleted`, and of those that it finds missing.
+    /// The shard forgets what it knows of topics that are gone: of `deleted`, and of those that it
+    /// finds missing.
     fn forget(
         &self,
         shard: &mut Self::Shard,
@@ -151,8 +153,9 @@ impl<C: Coordinated> Coordinators<C> {
         self.shards.read().values().cloned().collect()
     }
 
-    /// Begins to coordinate what this broker leads in a new epoch, and ends what it does not lead any more. Returns whether that was
-    /// all: a log may be made a moment later than it is agreed on.
+    /// Begins to coordinate what this broker leads in a new epoch, and ends what it does not lead
+    /// any more. Returns whether that was all: a log may be made a moment later than it is agreed
+    /// on.
     fn follow(&self, tasks: &mut JoinSet<()>) -> bool {
         let image = self.metadata.image();
         let mut led = HashMap::new();
@@ -192,8 +195,9 @@ impl<C: Coordinated> Coordinators<C> {
         is_all
     }
 
-    /// The shards forget topics that are gone since `known`, or that are others of the same name now. Returns whether every one
-    /// could do so: one that is loading cannot yet. What was deleted before it was loaded it finds out by itself.
+    /// The shards forget topics that are gone since `known`, or that are others of the same name
+    /// now. Returns whether every one could do so: one that is loading cannot yet. What was deleted
+    /// before it was loaded it finds out by itself.
     fn forget_deleted(&self, known: &mut Arc<MetadataImage>) -> bool {
         let image = self.metadata.image();
         let gone = image.topics_gone_since(known);
@@ -248,8 +252,8 @@ impl<C: Coordinated> Coordinators<C> {
         self.shard_of(id)?.act(act)
     }
 
-    /// The same, and waits until the shard answers the token. The shard's timers bound the wait for other members of a group;
-    /// `patience` bounds the one for replicas.
+    /// The same, and waits until the shard answers the token. The shard's timers bound the wait for
+    /// other members of a group; `patience` bounds the one for replicas.
     ///
     /// # Errors
     /// As [`Self::act`], and what the shard answers.

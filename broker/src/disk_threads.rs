@@ -1,6 +1,7 @@
 //! Where a disk may be waited for.
-//! Law: the runtime's workers are never all in one place where that can happen. What is known to wait goes to threads of its own, so many
-//! for each log directory, so that one that hangs keeps none of the others waiting.
+//! Law: the runtime's workers are never all in one place where that can happen. What is known to
+//! wait goes to threads of its own, so many for each log directory, so that one that hangs keeps
+//! none of the others waiting.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -43,8 +44,8 @@ impl DiskThreads {
     }
 }
 
-/// Runs what may take long (cutting a log, and before that setting aside what is cut; opening what is compressed): others must not wait for
-/// this thread meanwhile.
+/// Runs what may take long (cutting a log, and before that setting aside what is cut; opening what
+/// is compressed): others must not wait for this thread meanwhile.
 pub(crate) fn with_patience<R>(work: impl FnOnce() -> R) -> R {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => block_in_place(work),
@@ -58,8 +59,9 @@ static INSIDE: AtomicUsize = AtomicUsize::new(0);
 /// How often [`keep_listening`] looks.
 const LISTENING: Duration = Duration::from_millis(50);
 
-/// One worker at a time listens for the runtime to sockets and timers. If it runs a task that waits for a disk, the others may sleep on
-/// and nobody listens. So a thread of its own wakes one of them as long as somebody is in `spare_a_worker`.
+/// One worker at a time listens for the runtime to sockets and timers. If it runs a task that waits
+/// for a disk, the others may sleep on and nobody listens. So a thread of its own wakes one of them
+/// as long as somebody is in `spare_a_worker`.
 ///
 /// # Errors
 /// If the system gives no thread.
@@ -75,8 +77,9 @@ pub fn keep_listening(runtime: Handle) -> std::io::Result<()> {
     thread.spawn(keep).map(drop)
 }
 
-/// Runs what takes microseconds, and seconds when a disk or a lock makes it wait. All workers but one may be in here; who comes after them
-/// leaves his place to another thread first, so that there is always somebody to send heartbeats and to serve the other directories.
+/// Runs what takes microseconds, and seconds when a disk or a lock makes it wait. All workers but
+/// one may be in here; who comes after them leaves his place to another thread first, so that there
+/// is always somebody to send heartbeats and to serve the other directories.
 pub(crate) fn spare_a_worker<R>(work: impl FnOnce() -> R) -> R {
     struct Inside;
     impl Drop for Inside {

@@ -1,5 +1,6 @@
 //! When a disk has stopped answering, and when it answers again.
-//! Law: pure. Time is the number of looks: a process that stood still for a while does not take its disks for dead.
+//! Law: pure. Time is the number of looks: a process that stood still for a while does not take its
+//! disks for dead.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -7,10 +8,12 @@ use std::time::Duration;
 /// Between two looks.
 pub const EVERY: Duration = Duration::from_millis(250);
 
-/// An operation that is seen so often takes 2.5 s and more, and hangs; a sync of one or two seconds is only slow.
+/// An operation that is seen so often takes 2.5 s and more, and hangs; a sync of one or two seconds
+/// is only slow.
 const LOOKS_OF_ONE: u32 = 11;
 
-/// After so many looks at nothing but that, 5 s, the disk hangs: well before the 9 s after which a silent broker is fenced.
+/// After so many looks at nothing but that, 5 s, the disk hangs: well before the 9 s after which a
+/// silent broker is fenced.
 const LOOKS: u32 = 20;
 
 /// What is known of one log directory's disk.
@@ -25,7 +28,8 @@ pub struct DiskWatch {
 }
 
 impl DiskWatch {
-    /// Looks at the operations that are under way, and at how many the disk has answered so far. Returns whether it hangs.
+    /// Looks at the operations that are under way, and at how many the disk has answered so far.
+    /// Returns whether it hangs.
     pub fn look(&mut self, under_way: &[u64], answered: u64) -> bool {
         let hung = |seen: &u32| *seen >= LOOKS_OF_ONE;
         let ended = |number: &u64| !under_way.contains(number);
@@ -63,7 +67,8 @@ impl DiskWatch {
 mod tests {
     use super::*;
 
-    /// A disk on which one sync follows the other, each as long as that; after how many milliseconds it is taken to hang.
+    /// A disk on which one sync follows the other, each as long as that; after how many
+    /// milliseconds it is taken to hang.
     fn hangs_after(each: Duration, looks: u32) -> Option<u128> {
         let mut watch = DiskWatch::default();
         (1..=looks).find_map(|look| {

@@ -1,5 +1,7 @@
-//! From a frame to a handler and back: the header, the version, the body, what the row needs, the numbers for operators.
-//! Law: what cannot be understood closes the connection, as clients expect of a Kafka broker; nothing is guessed.
+//! From a frame to a handler and back: the header, the version, the body, what the row needs, the
+//! numbers for operators.
+//! Law: what cannot be understood closes the connection, as clients expect of a Kafka broker;
+//! nothing is guessed.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -19,15 +21,17 @@ use crate::handlers::{self, Row};
 use crate::metrics::ErrorCounts;
 use crate::metrics::clients::Counted;
 
-/// How long a client may be silent between adding offsets to its transaction and ending it. librdkafka from 2.10 on may wait for a
-/// group's coordinator that was killed, until any of its connections changes: the end of this one makes it ask for the new one.
+/// How long a client may be silent between adding offsets to its transaction and ending it.
+/// librdkafka from 2.10 on may wait for a group's coordinator that was killed, until any of its
+/// connections changes: the end of this one makes it ask for the new one.
 const PATIENCE_WITH_OFFSETS: Duration = Duration::from_secs(1);
 
 /// What a handler says.
 pub enum Answer<R> {
     /// The answer.
     Now(R),
-    /// What had to happen in order has happened; the rest may overlap what follows on the connection.
+    /// What had to happen in order has happened; the rest may overlap what follows on the
+    /// connection.
     Later(Pin<Box<dyn Future<Output = R> + Send>>),
     /// The client expects no answer.
     Silent,
@@ -169,8 +173,9 @@ impl Dispatch {
     }
 }
 
-/// The correlation id of an ApiVersions request in a version nobody knows here. Such a client does not know yet what this
-/// broker speaks and must be told; of its request only what stands first in every version can be read.
+/// The correlation id of an ApiVersions request in a version nobody knows here. Such a client does
+/// not know yet what this broker speaks and must be told; of its request only what stands first in
+/// every version can be read.
 fn asks_in_a_version_to_come(frame: &[u8]) -> Option<i32> {
     let [k0, k1, v0, v1, c0, c1, c2, c3] = *frame.first_chunk::<8>()?;
     let is_api_versions = i16::from_be_bytes([k0, k1]) == ApiKey::ApiVersions.key();

@@ -1,6 +1,7 @@
-//! Tells the controllers what happened on this broker and is to be remembered as an event: truncations and the like.
-//! Law: one request in flight, in the order of the numbers, sent again until it is acknowledged. What does not fit into the
-//! queue is dropped, counted and said.
+//! Tells the controllers what happened on this broker and is to be remembered as an event:
+//! truncations and the like.
+//! Law: one request in flight, in the order of the numbers, sent again until it is acknowledged.
+//! What does not fit into the queue is dropped, counted and said.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -91,7 +92,8 @@ impl EventReports {
         self.nudge.notify_one();
     }
 
-    /// Retention deleted something here. Never waits. What does not fit into one request is not told: it is in the log.
+    /// Retention deleted something here. Never waits. What does not fit into one request is not
+    /// told: it is in the log.
     pub fn push_deletions(&self, deletions: Vec<DeletedRecords>) {
         let mut queue = self.queue.lock();
         let room = REPORTED_EVENTS_MOST - queue.deletions.len();
@@ -102,7 +104,8 @@ impl EventReports {
         self.nudge.notify_one();
     }
 
-    /// A consumer group began a new generation here. Never waits. What does not fit into one request is not told.
+    /// A consumer group began a new generation here. Never waits. What does not fit into one
+    /// request is not told.
     pub fn push_rebalance(&self, rebalance: GroupRebalance) {
         self.push_unnumbered(rebalance, |queue| &mut queue.rebalances);
     }

@@ -1,9 +1,9 @@
 //! The memory of answers that consumers have not taken yet.
-//! Law: what all of them hold together is bounded, however many are slow. Nobody is refused for it: the less is left, the less one
-//! answer carries, down to a single batch.
+//! Law: what all of them hold together is bounded, however many are slow. Nobody is refused for it:
+//! the less is left, the less one answer carries, down to a single batch.
 //!
-//! Followers are not counted: there are few of them, what they ask for is bounded by `replica.fetch.response.max.bytes`, and they must not
-//! wait for somebody's slow consumer.
+//! Followers are not counted: there are few of them, what they ask for is bounded by
+//! `replica.fetch.response.max.bytes`, and they must not wait for somebody's slow consumer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -68,7 +68,8 @@ impl Share {
         self.bytes
     }
 
-    /// The answer carries `bytes`: mostly less than was taken, and more if there was not even room for its first batch.
+    /// The answer carries `bytes`: mostly less than was taken, and more if there was not even room
+    /// for its first batch.
     pub fn settle(&mut self, bytes: usize) {
         let used = &self.memory.used;
         if bytes > self.bytes {
@@ -79,7 +80,8 @@ impl Share {
         self.bytes = bytes;
     }
 
-    /// The same records; the share lasts until they, and all others that hold it, have been sent or given up.
+    /// The same records; the share lasts until they, and all others that hold it, have been sent or
+    /// given up.
     #[must_use]
     pub fn hold(self: &Arc<Self>, records: Bytes) -> Bytes {
         if records.is_empty() {

@@ -1,6 +1,7 @@
-//! Fetch sessions (KIP-227): a client that fetches the same partitions again and again names them once, and is answered
-//! only about those that changed.
-//! Law: pure bookkeeping. A session remembers what was asked and what was told; nobody here reads a log.
+//! Fetch sessions (KIP-227): a client that fetches the same partitions again and again names them
+//! once, and is answered only about those that changed.
+//! Law: pure bookkeeping. A session remembers what was asked and what was told; nobody here reads a
+//! log.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -19,7 +20,8 @@ const INITIAL_EPOCH: i32 = 0;
 /// The session id of an answer without a session.
 pub(crate) const NO_SESSION: i32 = 0;
 
-/// A session that was not used for this long may be evicted by anyone (`min.incremental.fetch.session.eviction.ms`).
+/// A session that was not used for this long may be evicted by anyone
+/// (`min.incremental.fetch.session.eviction.ms`).
 const EVICTION_AGE: Duration = Duration::from_secs(120);
 
 /// A request for more partitions than this gets no session, so that sessions cannot eat the memory.
@@ -97,7 +99,8 @@ enum Kind {
 }
 
 impl FetchPlan {
-    /// Whether who had its turn goes to the end: one request after the other begins with another partition.
+    /// Whether who had its turn goes to the end: one request after the other begins with another
+    /// partition.
     pub fn is_in_turns(&self) -> bool {
         matches!(self.kind, Kind::Incremental(_))
     }
@@ -195,8 +198,8 @@ impl FetchSessions {
         }
     }
 
-    /// Settles an answer: returns, for each of `findings` (in the order of the plan), whether it is to be told. A partition
-    /// that had its turn goes to the end of the order.
+    /// Settles an answer: returns, for each of `findings` (in the order of the plan), whether it is
+    /// to be told. A partition that had its turn goes to the end of the order.
     pub fn finish(&self, plan: &FetchPlan, findings: &[Finding]) -> Vec<bool> {
         assert_eq!(
             plan.wanted.len(),

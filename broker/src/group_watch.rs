@@ -1,6 +1,8 @@
-//! What an operator sees of the consumer groups here: who is in them, how much they have left to read, and since when that waits.
-//! Law: whoever coordinates a group knows how far it is, whoever leads a partition knows where that ends and how old a record is. Leaders are
-//! asked only when somebody looks, each once for all groups; what is not answered in time is unknown and never nothing.
+//! What an operator sees of the consumer groups here: who is in them, how much they have left to
+//! read, and since when that waits.
+//! Law: whoever coordinates a group knows how far it is, whoever leads a partition knows where that
+//! ends and how old a record is. Leaders are asked only when somebody looks, each once for all
+//! groups; what is not answered in time is unknown and never nothing.
 
 mod change;
 pub mod http;
@@ -32,7 +34,8 @@ use report::{Detail, Report};
 
 /// So old may be what is shown in lists and metrics.
 const FRESH: Duration = Duration::from_secs(5);
-/// How long somebody waits for fresh numbers: longer than leaders have to answer, shorter than controllers wait.
+/// How long somebody waits for fresh numbers: longer than leaders have to answer, shorter than
+/// controllers wait.
 const PATIENCE: Duration = Duration::from_millis(800);
 /// Partitions of groups that are asked about at once. Beyond that the lag is unknown.
 const MOST_QUESTIONS: usize = 20_000;
@@ -41,7 +44,8 @@ const MOST_QUESTIONS: usize = 20_000;
 #[derive(Debug)]
 pub struct Survey {
     at: Monotonic,
-    /// The partitions of `__consumer_offsets` whose groups these are. One that is being loaded is missing.
+    /// The partitions of `__consumer_offsets` whose groups these are. One that is being loaded is
+    /// missing.
     pub partitions: Vec<PartitionIndex>,
     pub groups: BTreeMap<String, Report>,
     /// Leaders that did not answer.

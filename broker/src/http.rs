@@ -1,5 +1,7 @@
-//! The broker's HTTP listener: whether it lives, whether it serves, its numbers, and what controllers ask about partitions.
-//! Law: reads only, but for what [`crate::salvage::http`], [`crate::group_watch::http`] and [`crate::transaction_watch`] may change; a scrape is cheap; there are no secrets here.
+//! The broker's HTTP listener: whether it lives, whether it serves, its numbers, and what
+//! controllers ask about partitions.
+//! Law: reads only, but for what [`crate::salvage::http`], [`crate::group_watch::http`] and
+//! [`crate::transaction_watch`] may change; a scrape is cheap; there are no secrets here.
 
 use std::sync::Weak;
 
@@ -21,7 +23,8 @@ use crate::transaction_watch::producers::SilentTransaction;
 /// As Prometheus asks for it.
 const METRICS_CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// So many connections are open at once; the next wait. Controllers, Prometheus and people need few.
+/// So many connections are open at once; the next wait. Controllers, Prometheus and people need
+/// few.
 const MOST: usize = 256;
 
 /// The rooms, as long as they stand: a slow reader must not keep the logs from being closed.
@@ -109,7 +112,8 @@ async fn metrics(State(rooms): Visit) -> Response {
     ([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], text).into_response()
 }
 
-/// What would be too many series for every scrape: one set for each replica here, of one topic or of all.
+/// What would be too many series for every scrape: one set for each replica here, of one topic or
+/// of all.
 async fn metrics_of_partitions(
     State(rooms): Visit,
     Query(query): Query<PartitionsQuery>,
@@ -147,7 +151,8 @@ struct PartitionReport {
     silent_transactions: Vec<SilentTransaction>,
     /// Bytes of its log here.
     size_bytes: u64,
-    /// Of a topic that is compacted: bytes that could be and were not yet, and which part they are of all that could be.
+    /// Of a topic that is compacted: bytes that could be and were not yet, and which part they are
+    /// of all that could be.
     dirty_bytes: Option<u64>,
     dirty_ratio: Option<f64>,
     replicas: Vec<ReplicaReport>,

@@ -1,5 +1,6 @@
-//! A Kuorum broker: the bytes of partitions on the wire and on disk. Everything the cluster decides comes from the
-//! controllers; everything a partition decides is in `partition`; the rest of this crate carries it out.
+//! A Kuorum broker: the bytes of partitions on the wire and on disk. Everything the cluster decides
+//! comes from the controllers; everything a partition decides is in `partition`; the rest of this
+//! crate carries it out.
 //! Law: handlers are thin and typed; no lock crosses an await; every task has an owner.
 
 #[cfg(feature = "mutations")]

@@ -1,6 +1,7 @@
-//! Compaction of the logs of topics with `cleanup.policy=compact`: one log at a time, the one with the most news first.
-//! Law: nobody waits for it. It reads and writes on a thread of its own, and has a partition's lock only to choose what to read and to put a
-//! segment in its place.
+//! Compaction of the logs of topics with `cleanup.policy=compact`: one log at a time, the one with
+//! the most news first.
+//! Law: nobody waits for it. It reads and writes on a thread of its own, and has a partition's lock
+//! only to choose what to read and to put a segment in its place.
 
 use std::cmp::Reverse;
 use std::io;

@@ -1,4 +1,5 @@
-//! What partitions need now and then: a look at the clock, checkpoints, and the deletion of what retention gives up.
+//! What partitions need now and then: a look at the clock, checkpoints, and the deletion of what
+//! retention gives up.
 //! Law: timers only. Each partition decides for itself what the time means to it.
 
 use std::sync::Arc;
@@ -21,8 +22,8 @@ const TICK: Duration = Duration::from_millis(100);
 /// How often what is done.
 #[derive(Clone, Copy, Debug)]
 pub struct Intervals {
-    /// `replica.high.watermark.checkpoint.interval.ms`: recovery points and log starts are written with them, so that the
-    /// three never tell different stories.
+    /// `replica.high.watermark.checkpoint.interval.ms`: recovery points and log starts are written
+    /// with them, so that the three never tell different stories.
     pub checkpoints: Duration,
     /// `log.retention.check.interval.ms`.
     pub retention: Duration,
@@ -96,8 +97,8 @@ async fn blocking<T: Default + Send + 'static>(work: impl FnOnce() -> T + Send +
     }
 }
 
-/// Lets retention delete what it no longer keeps, with a line for each partition. Answers with what partitions lost that
-/// are led here.
+/// Lets retention delete what it no longer keeps, with a line for each partition. Answers with what
+/// partitions lost that are led here.
 fn delete_expired(replicas: &ReplicaManager, clock: &Clock) -> Vec<DeletedRecords> {
     let mut told = Vec::new();
     for hosted in replicas.all() {
@@ -159,7 +160,8 @@ fn delete_expired(replicas: &ReplicaManager, clock: &Clock) -> Vec<DeletedRecord
     told
 }
 
-/// How many deletions become events, so that the everyday ones of a large cluster do not drive rare events out of the history.
+/// How many deletions become events, so that the everyday ones of a large cluster do not drive rare
+/// events out of the history.
 #[derive(Debug)]
 struct Allowance(usize);
 

@@ -1,6 +1,7 @@
 //! Which log lines are written, by where they come from, changed while the broker runs
 //! (`kafka-configs --entity-type broker-loggers`).
-//! Law: a level set live is this process's own and ends with it; where none is set, KUORUM_LOG says it.
+//! Law: a level set live is this process's own and ends with it; where none is set, KUORUM_LOG says
+//! it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +13,8 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 /// Kafka's name for what no other logger speaks for.
 pub const ROOT: &str = "root";
 
-/// The loggers that are listed: crates, and the modules in them that write lines. What lies within one can be set too.
+/// The loggers that are listed: crates, and the modules in them that write lines. What lies within
+/// one can be set too.
 const LISTED: &[&str] = &[
     "kuorum_broker",
     "kuorum_broker::alter_partition",
@@ -70,7 +72,8 @@ impl fmt::Debug for Loggers {
 }
 
 impl Loggers {
-    /// Those of a process that was started with the levels of `first`, as in `info,kuorum_broker=debug`.
+    /// Those of a process that was started with the levels of `first`, as in
+    /// `info,kuorum_broker=debug`.
     pub fn new(first: &str, apply: impl Fn(EnvFilter) + Send + Sync + 'static) -> Self {
         Self {
             levels: Mutex::new(Levels {
@@ -91,7 +94,8 @@ impl Loggers {
         self.levels.lock().list()
     }
 
-    /// Sets levels by their names; one without a level goes back to what it was started with. All or none.
+    /// Sets levels by their names; one without a level goes back to what it was started with. All
+    /// or none.
     ///
     /// # Errors
     /// One sentence, if there is no such logger or level.

@@ -1,5 +1,6 @@
 //! `kuorum-broker format` gives log directories their identity, `kuorum-broker run` is a broker.
-//! Law: what is wrong is said in one line that says what to do; SIGTERM and SIGINT are the one way down.
+//! Law: what is wrong is said in one line that says what to do; SIGTERM and SIGINT are the one way
+//! down.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -19,11 +20,13 @@ use tracing_subscriber::EnvFilter;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Threads that may wait, made as they are needed. Each log directory has its share of them (`disk_threads`), and who gives up his place as
-/// a worker needs one, too: if none were left the runtime would stand still.
+/// Threads that may wait, made as they are needed. Each log directory has its share of them
+/// (`disk_threads`), and who gives up his place as a worker needs one, too: if none were left the
+/// runtime would stand still.
 const BLOCKING_THREADS: usize = 512;
 
-/// Workers beside those that the processors keep busy: so many may wait for a disk that hangs before anybody has to make room.
+/// Workers beside those that the processors keep busy: so many may wait for a disk that hangs
+/// before anybody has to make room.
 const SPARE_WORKERS: usize = 2;
 
 /// A broker of a Kuorum cluster.
@@ -105,7 +108,8 @@ fn run(path: &Path) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(processors + SPARE_WORKERS)
         .max_blocking_threads(BLOCKING_THREADS)
-        // Whoever has a thread does not have to ask the system for one, which may have none to give.
+        // Whoever has a thread does not have to ask the system for one, which may have none to
+        // give.
         .thread_keep_alive(Duration::MAX)
         .enable_all()
         .build()
@@ -148,7 +152,8 @@ async fn serve(values: kuorum_metadata::config_def::BrokerConfig, loggers: Logge
     tracing::info!(node_id, "going down");
     tokio::select! {
         () = broker.stop() => {}
-        // A second signal does not wait for anybody; what that leaves undone is checked at the next start.
+        // A second signal does not wait for anybody; what that leaves undone is checked at the next
+        // start.
         _ = terminate.recv() => tracing::warn!(node_id, "told twice: going down at once"),
         _ = interrupt.recv() => tracing::warn!(node_id, "told twice: going down at once"),
     }

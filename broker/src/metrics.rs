@@ -1,6 +1,7 @@
 //! The numbers a broker keeps about itself, under the names that boards made for Kafka look for.
-//! Law: counting costs an atomic addition; what must be looked up is looked up when it is scraped. No histogram carries a
-//! partition or a topic, and what has one set of series for each partition is on a page of its own ([`partitions`]).
+//! Law: counting costs an atomic addition; what must be looked up is looked up when it is scraped.
+//! No histogram carries a partition or a topic, and what has one set of series for each partition
+//! is on a page of its own ([`partitions`]).
 
 pub mod clients;
 mod groups;
@@ -51,7 +52,8 @@ struct ErrorLabel {
 /// One label whose name and value are known.
 type Label = [(&'static str, &'static str); 1];
 
-/// So much longer than the longest timeout a transaction may be open before it counts as late, as in Kafka.
+/// So much longer than the longest timeout a transaction may be open before it counts as late, as
+/// in Kafka.
 const LATE: Duration = Duration::from_secs(5 * 60);
 
 /// An error that no code says: the connection was closed instead of an answer.

@@ -1,5 +1,6 @@
 //! A fetch that waits until there is something to read.
-//! Law: it learns which of its partitions have news, so that looking again costs what has changed, and not what it asked for.
+//! Law: it learns which of its partitions have news, so that looking again costs what has changed,
+//! and not what it asked for.
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;

@@ -1,6 +1,7 @@
 //! One replica of one partition: where replication's decisions meet the log.
-//! Law: synchronous, one lock around it, time handed in, effects handed out. Epochs are checked under the same `&mut`
-//! as the append. A parked produce belongs to the leader epoch that appended it and fails with it.
+//! Law: synchronous, one lock around it, time handed in, effects handed out. Epochs are checked
+//! under the same `&mut` as the append. A parked produce belongs to the leader epoch that appended
+//! it and fails with it.
 
 mod effects;
 mod error;
@@ -69,18 +70,22 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     /// Follower generations and proposal numbers never repeat in the life of a process.
     generation: u64,
     next_proposal: u64,
-    /// The high watermark that the leader last told this follower; `None` before the first time in this role.
+    /// The high watermark that the leader last told this follower; `None` before the first time in
+    /// this role.
     leaders_high_watermark: Option<Offset>,
     /// Since when something is unflushed, for `flush.ms`.
     dirty_since: Option<Monotonic>,
     /// The flushed end that the checkpoint on the disk names, if this process wrote it.
     checkpointed: Option<Offset>,
-    /// Where what an unclean election makes this replica cut off is set aside; `None` to set nothing aside.
+    /// Where what an unclean election makes this replica cut off is set aside; `None` to set
+    /// nothing aside.
     salvager: Option<Salvager<D>>,
     salvage_policy: SalvagePolicy,
-    /// The latest leader epoch in which this process led, or found that its log and the leader's agree.
+    /// The latest leader epoch in which this process led, or found that its log and the leader's
+    /// agree.
     agreed_in: Option<LeaderEpoch>,
-    /// The log as it was before it failed: a log that failed half-way through a cut has nothing sound to say.
+    /// The log as it was before it failed: a log that failed half-way through a cut has nothing
+    /// sound to say.
     last_words: Option<LogView>,
 }
 
@@ -95,8 +100,8 @@ enum Role {
 }
 
 impl<D: Dir, T> Partition<D, T> {
-    /// A replica whose log has been opened. It serves nobody until [`Self::apply`] says what it is. The checkpointed
-    /// high watermark is a floor.
+    /// A replica whose log has been opened. It serves nobody until [`Self::apply`] says what it is.
+    /// The checkpointed high watermark is a floor.
     #[must_use]
     pub fn new(
         identity: Identity,
@@ -153,7 +158,8 @@ impl<D: Dir, T> Partition<D, T> {
         &self.log
     }
 
-    /// Takes the log out, to close or delete it. Parked produces must have been failed by [`Self::go_offline`].
+    /// Takes the log out, to close or delete it. Parked produces must have been failed by
+    /// [`Self::go_offline`].
     #[must_use]
     pub fn into_log(self) -> Log<D> {
         self.log
@@ -206,9 +212,10 @@ impl<D: Dir, T> Partition<D, T> {
 
 /// What the cluster decides about this replica.
 impl<D: Dir, T> Partition<D, T> {
-    /// The metadata image shows the partition, or the brokers of its replicas, like this. News older than what is
-    /// known is ignored. A process that has just started must not call this before its own registration is in the
-    /// image: until then the image may show a leadership of the process before it.
+    /// The metadata image shows the partition, or the brokers of its replicas, like this. News
+    /// older than what is known is ignored. A process that has just started must not call this
+    /// before its own registration is in the image: until then the image may show a leadership of
+    /// the process before it.
     pub fn apply(&mut self, assignment: &Assignment, now: Now, fx: &mut Effects<T>) {
         if matches!(self.role, Role::Failed(_)) {
             self.known = assignment.clone();
@@ -269,8 +276,8 @@ impl<D: Dir, T> Partition<D, T> {
     pub fn become_leader(&mut self, assignment: &Assignment, now: Now, fx: &mut Effects<T>) {
         self.leave_role(assignment, fx);
         if !self.led_by_this_process(assignment.leader_epoch) {
-            // The log already knows this epoch, so a process before this one led it: it must not be resumed. The
-            // registration of this process makes the controllers begin another.
+            // The log already knows this epoch, so a process before this one led it: it must not be
+            // resumed. The registration of this process makes the controllers begin another.
             self.role = Role::Leaderless;
             return;
         }
@@ -351,9 +358,10 @@ impl<D: Dir, T> Partition<D, T> {
         self.log.set_config(config);
     }
 
-    /// A move has taken this replica from the partition, and its log is about to be deleted. If that was never compared with
-    /// a leader's since the partition's last unclean election, nobody can say any more how much of it the others have: all
-    /// of it is set aside. Returns whether the log may be deleted: not if it should have been set aside and is not.
+    /// A move has taken this replica from the partition, and its log is about to be deleted. If
+    /// that was never compared with a leader's since the partition's last unclean election, nobody
+    /// can say any more how much of it the others have: all of it is set aside. Returns whether the
+    /// log may be deleted: not if it should have been set aside and is not.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(
         DeletedWithoutSalvage => !matches!(self.role, Role::Failed(_))

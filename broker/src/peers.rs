@@ -1,6 +1,6 @@
 //! What brokers ask each other, besides fetching.
-//! Law: one request at a time on each connection, so that none waits for another's answer. A broker that does not answer holds up
-//! only those who ask it.
+//! Law: one request at a time on each connection, so that none waits for another's answer. A broker
+//! that does not answer holds up only those who ask it.
 
 use std::collections::HashMap;
 use std::io;

@@ -1,5 +1,7 @@
-//! Producer ids for idempotent producers, handed out from blocks that the controllers allot to this broker.
-//! Law: no id is handed out twice in the life of the cluster; what is left of a block at a restart is never used.
+//! Producer ids for idempotent producers, handed out from blocks that the controllers allot to this
+//! broker.
+//! Law: no id is handed out twice in the life of the cluster; what is left of a block at a restart
+//! is never used.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -16,7 +18,8 @@ use crate::cluster::{ControllerClient, ControllerError, Membership};
 
 /// How long a producer's first request may wait for a block.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// With fewer ids than this in stock the next block is asked for: half a block serves while there are no controllers.
+/// With fewer ids than this in stock the next block is asked for: half a block serves while there
+/// are no controllers.
 const LOW: i64 = BLOCK_SIZE as i64 / 2;
 /// Between two tries to get a block that nobody waits for.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -26,7 +29,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub struct ProducerIds {
     controllers: ControllerClient,
     membership: Arc<Membership>,
-    /// An async lock, because the one who finds it empty fetches the next block while the others wait for it.
+    /// An async lock, because the one who finds it empty fetches the next block while the others
+    /// wait for it.
     stock: Mutex<Stock>,
     low: Notify,
 }
@@ -93,7 +97,8 @@ impl ProducerIds {
         Ok(id)
     }
 
-    /// Keeps ids in stock from the registration on, so that a new producer need not wait for controllers.
+    /// Keeps ids in stock from the registration on, so that a new producer need not wait for
+    /// controllers.
     pub async fn keep_stocked(self: Arc<Self>, stop: CancellationToken) {
         let mut phase = self.membership.subscribe();
         let work = async {

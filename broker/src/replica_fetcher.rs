@@ -1,6 +1,8 @@
-//! The follower's hands: one task per leader, which asks that leader about all partitions that follow it.
-//! Law: what to ask is each partition's decision (`Partition::next_step`), what an answer means too; here requests are
-//! put together and carried. A partition whose disk is still flushing holds the others up for a moment at most.
+//! The follower's hands: one task per leader, which asks that leader about all partitions that
+//! follow it.
+//! Law: what to ask is each partition's decision (`Partition::next_step`), what an answer means
+//! too; here requests are put together and carried. A partition whose disk is still flushing holds
+//! the others up for a moment at most.
 //!
 //! ```text
 //!            ┌── Fetch, parked at the leader until any open question has an answer
@@ -48,15 +50,18 @@ const FETCHER: &str = "fetcher of records from a leader";
 /// The versions brokers speak among themselves.
 const FETCH_VERSION: i16 = 18;
 const EPOCHS_VERSION: i16 = 4;
-/// How long those that are ready wait for those whose flush is under way, so that one request carries them all.
+/// How long those that are ready wait for those whose flush is under way, so that one request
+/// carries them all.
 const HOLD: Duration = Duration::from_millis(4);
 /// How often partitions that wait out an error are looked at again.
 const SECOND_LOOK: Duration = Duration::from_millis(50);
 /// After the first failure in a row; no rest is shorter.
 const FIRST_REST: Duration = Duration::from_millis(20);
-/// Beyond the time a leader may park a request, how long it may be silent. An answer that comes slowly is waited for.
+/// Beyond the time a leader may park a request, how long it may be silent. An answer that comes
+/// slowly is waited for.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(5);
-/// How long an answer should take at most: those who need little of it wait for the others' records.
+/// How long an answer should take at most: those who need little of it wait for the others'
+/// records.
 const GOOD_PACE: Duration = Duration::from_secs(1);
 /// No portion is smaller. A batch that is larger still comes whole.
 const LEAST_PORTION: usize = 64 * 1024;
@@ -82,12 +87,14 @@ pub struct FetchLimits {
     pub response_max_bytes: usize,
     /// `replica.lag.time.max.ms`
     pub lag_time_max: Duration,
-    /// Whether there is more than one log directory: then what came is appended in each by itself, and none waits for another's disk.
+    /// Whether there is more than one log directory: then what came is appended in each by itself,
+    /// and none waits for another's disk.
     pub several_disks: bool,
 }
 
-/// How long clients are told that nobody leads where a leader has just been lost from sight. By then it is fenced, or was found again; a leader
-/// that only this broker cannot reach is named again.
+/// How long clients are told that nobody leads where a leader has just been lost from sight. By
+/// then it is fenced, or was found again; a leader that only this broker cannot reach is named
+/// again.
 const DOUBTED: Duration = Duration::from_secs(1);
 
 /// All fetchers of this broker, one per leader that it follows.
@@ -121,7 +128,8 @@ struct Shared {
     sight: Mutex<Sight>,
 }
 
-/// Whether a leader can be fetched from, as far as connections tell. That an answer is late does not count: it may be a slow disk's.
+/// Whether a leader can be fetched from, as far as connections tell. That an answer is late does
+/// not count: it may be a slow disk's.
 #[derive(Debug, Default)]
 struct Sight {
     /// The connection over which the last answer came.
@@ -143,7 +151,8 @@ impl Sight {
         self.lost.get_or_insert_with(Instant::now);
     }
 
-    /// Since when it is lost, if that was a moment ago. Clients ask within a millisecond, maybe between two fetches.
+    /// Since when it is lost, if that was a moment ago. Clients ask within a millisecond, maybe
+    /// between two fetches.
     fn just_lost(&mut self) -> Option<Instant> {
         if self.last.as_ref().is_some_and(Watch::is_broken) {
             self.broke();
@@ -153,8 +162,8 @@ impl Sight {
 }
 
 impl Fetchers {
-    /// Follows nobody yet. Leaders are reached over `network`; tasks are the supervisor's and run on that runtime, until `stop` is
-    /// cancelled.
+    /// Follows nobody yet. Leaders are reached over `network`; tasks are the supervisor's and run
+    /// on that runtime, until `stop` is cancelled.
     pub fn new(
         clock: Clock,
         membership: Arc<Membership>,
@@ -187,8 +196,8 @@ impl Fetchers {
         }
     }
 
-    /// `hosted` follows `leader` in `epoch` from now on. In a new epoch it begins anew: it is asked for at once, whatever
-    /// request of the epoch before is still under way.
+    /// `hosted` follows `leader` in `epoch` from now on. In a new epoch it begins anew: it is asked
+    /// for at once, whatever request of the epoch before is still under way.
     pub fn follow(&self, hosted: &Arc<Hosted>, leader: BrokerId, epoch: LeaderEpoch) {
         let mut state = self.state.lock();
         let before = state.following.insert(hosted.key(), leader);
@@ -228,8 +237,9 @@ impl Fetchers {
         }
     }
 
-    /// Leaders that could be fetched from until a moment ago, and since when they cannot. Before a controller may call one of them dead a
-    /// client asks who leads, and if it were told the same name again, some would not ask a second time for a second.
+    /// Leaders that could be fetched from until a moment ago, and since when they cannot. Before a
+    /// controller may call one of them dead a client asks who leads, and if it were told the same
+    /// name again, some would not ask a second time for a second.
     pub fn just_lost(&self) -> Vec<(BrokerId, Instant)> {
         let state = self.state.lock();
         let followed = state.leaders.values();
@@ -249,7 +259,8 @@ impl Fetchers {
         heard.is_some_and(|at| at.elapsed() < self.limits.wait_max + ANSWER_PATIENCE)
     }
 
-    /// The task of a leader, begun when it is first followed. There are never more than there are brokers.
+    /// The task of a leader, begun when it is first followed. There are never more than there are
+    /// brokers.
     fn fetcher_of(&self, state: &mut State, leader: BrokerId) -> Arc<Shared> {
         if let Some(shared) = state.leaders.get(&leader) {
             return Arc::clone(shared);
@@ -295,7 +306,8 @@ enum Answer {
 /// The lane of questions about epochs; those before it carry fetches.
 const EPOCHS_LANE: usize = 2;
 
-/// How much a leader is asked for at once: as much as its disk and the link to it carry in [`GOOD_PACE`].
+/// How much a leader is asked for at once: as much as its disk and the link to it carry in
+/// [`GOOD_PACE`].
 #[derive(Clone, Copy, Debug)]
 struct Portion {
     bytes: usize,
@@ -308,7 +320,8 @@ impl Portion {
         Self { bytes: most, most }
     }
 
-    /// So many bytes came within that time, of which the leader may have parked the request for `parked`.
+    /// So many bytes came within that time, of which the leader may have parked the request for
+    /// `parked`.
     fn learn(&mut self, came: usize, took: Duration, parked: Duration) {
         if took > parked + GOOD_PACE {
             self.bytes = (self.bytes / 2).max(LEAST_PORTION).min(self.most);
@@ -849,7 +862,8 @@ enum Request {
     Epochs(OffsetForLeaderEpochRequest),
 }
 
-/// One exchange, on a new connection if there is none. The connection is returned if it can be used again.
+/// One exchange, on a new connection if there is none. The connection is returned if it can be used
+/// again.
 async fn ask(
     connection: Option<Connection>,
     network: &dyn Dialing,
@@ -896,7 +910,8 @@ fn records_in(response: &FetchResponse) -> usize {
     records.map(Bytes::len).sum()
 }
 
-/// A leader that does not know the partition, or that it leads it, mostly has not heard of it yet: it is asked again soon.
+/// A leader that does not know the partition, or that it leads it, mostly has not heard of it yet:
+/// it is asked again soon.
 fn failure(code: i16, leader_log_start: Option<Offset>) -> FetchFailure {
     match ErrorCode::from(code) {
         ErrorCode::NotLeaderOrFollower

@@ -1,6 +1,8 @@
-//! The shell around the replicas that this broker holds: threads that may wait for disks, and whoever waits for a replica.
-//! Law: a shell, not a brain. What becomes of the replicas is decided in `replica_set`, and by each of them under its own lock; what follows
-//! (flush, propose, complete, wake) is done after the lock has ended, and no lock crosses an await.
+//! The shell around the replicas that this broker holds: threads that may wait for disks, and
+//! whoever waits for a replica.
+//! Law: a shell, not a brain. What becomes of the replicas is decided in `replica_set`, and by each
+//! of them under its own lock; what follows (flush, propose, complete, wake) is done after the lock
+//! has ended, and no lock crosses an await.
 
 mod hosted;
 mod hosts;
@@ -151,8 +153,8 @@ impl ReplicaManager {
         self.set.log_dirs()
     }
 
-    /// Closes every log in an orderly way and marks the directories as cleanly shut down. Blocks. Everything that
-    /// uses a partition must have ended.
+    /// Closes every log in an orderly way and marks the directories as cleanly shut down. Blocks.
+    /// Everything that uses a partition must have ended.
     pub fn close(self: Arc<Self>) {
         let Some(Self { mut hosts, set, .. }) = Arc::into_inner(self) else {
             warn!("somebody still uses the logs; they will be checked at the next start");
@@ -164,8 +166,9 @@ impl ReplicaManager {
         set.close(&hosts);
     }
 
-    /// A fetch of follower `broker` begins here. An older one of the same follower that is still parked is to be let go at once, because
-    /// this one asks for its partitions too; when this one's turn comes, what is returned is notified.
+    /// A fetch of follower `broker` begins here. An older one of the same follower that is still
+    /// parked is to be let go at once, because this one asks for its partitions too; when this
+    /// one's turn comes, what is returned is notified.
     pub fn fetch_begins(&self, broker: BrokerId) -> Arc<Notify> {
         let newest = Arc::new(Notify::new());
         let older = self
@@ -178,8 +181,9 @@ impl ReplicaManager {
         newest
     }
 
-    /// Those of these replicas whose place is settled: their logs outlast a power cut, which new ones are made to do, or are offline for good with the
-    /// directory that they were made in. A log that was still empty then is lost, and nothing with it.
+    /// Those of these replicas whose place is settled: their logs outlast a power cut, which new
+    /// ones are made to do, or are offline for good with the directory that they were made in. A
+    /// log that was still empty then is lost, and nothing with it.
     pub async fn settled(self: &Arc<Self>, placements: Vec<Placement>) -> Vec<Placement> {
         let this = Arc::clone(self);
         let made = tokio::task::spawn_blocking(move || {
@@ -203,8 +207,8 @@ impl ReplicaManager {
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
     }
 
-    /// Moves the starts of logs that are led here, several at a time, on threads that may wait for the disk, then waits for the
-    /// other replicas in service until `deadline`. Answers in order.
+    /// Moves the starts of logs that are led here, several at a time, on threads that may wait for
+    /// the disk, then waits for the other replicas in service until `deadline`. Answers in order.
     pub async fn delete_records(
         &self,
         asked: Vec<(Arc<Hosted>, Option<Offset>)>,
@@ -247,8 +251,9 @@ impl ReplicaManager {
         hosted.with(act)
     }
 
-    /// Takes directories whose disk failed offline, all their partitions with them, until `stop` is cancelled. One whose disk does not
-    /// answer is reported like that, too, until it does. The others go on; while none works the broker stays up, fenced.
+    /// Takes directories whose disk failed offline, all their partitions with them, until `stop` is
+    /// cancelled. One whose disk does not answer is reported like that, too, until it does. The
+    /// others go on; while none works the broker stays up, fenced.
     pub async fn watch_disks(self: Arc<Self>, stop: CancellationToken) {
         let Some(mut failed) = self.failures.lock().take() else {
             return;
@@ -338,7 +343,8 @@ impl ReplicaManager {
             if hangs {
                 error!(%directory, path = dir.path(), "a log directory's disk does not answer; others are to lead its partitions until it does");
             } else if self.is_still_counted_on(directory) {
-                // The controllers have not heard of it yet, and would not begin the new leader epochs that its partitions need.
+                // The controllers have not heard of it yet, and would not begin the new leader
+                // epochs that its partitions need.
                 continue;
             } else {
                 info!(%directory, path = dir.path(), "a log directory's disk answers again");
@@ -356,7 +362,8 @@ impl ReplicaManager {
         }
     }
 
-    /// Whether the newest metadata calls a directory of this broker online. While somebody acts on metadata that is not known.
+    /// Whether the newest metadata calls a directory of this broker online. While somebody acts on
+    /// metadata that is not known.
     fn is_still_counted_on(&self, directory: DirectoryId) -> bool {
         let Some(image) = self.acted_on.try_lock() else {
             return true;

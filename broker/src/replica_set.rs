@@ -1,6 +1,7 @@
-//! The replicas of one broker: which of them it holds, and what its disks and the metadata make of each.
-//! Law: synchronous, generic over the disk, given the time. What a replica asks for is carried out by the shell once its lock has ended.
-//! The simulation drives this very type.
+//! The replicas of one broker: which of them it holds, and what its disks and the metadata make of
+//! each.
+//! Law: synchronous, generic over the disk, given the time. What a replica asks for is carried out
+//! by the shell once its lock has ended. The simulation drives this very type.
 
 mod checkpoints;
 mod news;
@@ -26,8 +27,8 @@ use crate::topic_settings::TopicSettings;
 /// A partition's identity on this broker.
 pub type Key = (TopicId, PartitionIndex);
 
-/// Who keeps the replicas, each behind a lock of its own, and carries out what they ask for: with threads in production, with events in the
-/// simulation.
+/// Who keeps the replicas, each behind a lock of its own, and carries out what they ask for: with
+/// threads in production, with events in the simulation.
 pub trait Shell: Debug + Send + Sync {
     type Dir: Dir;
     /// What is parked with a produce.
@@ -38,7 +39,8 @@ pub trait Shell: Debug + Send + Sync {
     /// What time it is.
     fn now(&self) -> Now;
 
-    /// Takes in a replica whose log lies in `directory`; `new` is what the metadata says of one that was just made.
+    /// Takes in a replica whose log lies in `directory`; `new` is what the metadata says of one
+    /// that was just made.
     fn host(
         &self,
         replica: Partition<Self::Dir, Self::Token>,
@@ -180,7 +182,8 @@ impl<S: Shell> ReplicaSet<S> {
         }
     }
 
-    /// Whether a directory's disk has stopped answering: whoever asks a replica in it for anything would wait with it.
+    /// Whether a directory's disk has stopped answering: whoever asks a replica in it for anything
+    /// would wait with it.
     fn hangs(&self, directory: DirectoryId) -> bool {
         let mut roots = self.log_dirs.roots();
         roots.any(|(known, dir)| known == directory && dir.hangs())

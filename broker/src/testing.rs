@@ -139,7 +139,8 @@ impl Desk {
         desk
     }
 
-    /// The process is killed and starts again, and no controller answers it. Before that `harm` comes over the log directory.
+    /// The process is killed and starts again, and no controller answers it. Before that `harm`
+    /// comes over the log directory.
     pub(crate) fn killed(self, harm: impl FnOnce(&Path)) -> Self {
         let dir = Arc::clone(&self.dir);
         drop(self);

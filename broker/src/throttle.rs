@@ -1,6 +1,7 @@
-//! How fast replicas that are not in sync may be fetched and served (`*.replication.throttled.rate` and `.replicas`).
-//! Law: a replica in sync is never held up. What was let through is charged afterwards, so an answer is never cut; a debt
-//! is waited for. Time comes in as an argument.
+//! How fast replicas that are not in sync may be fetched and served (`*.replication.throttled.rate`
+//! and `.replicas`).
+//! Law: a replica in sync is never held up. What was let through is charged afterwards, so an
+//! answer is never cut; a debt is waited for. Time comes in as an argument.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -130,7 +131,8 @@ mod tests {
                 Err(wait) => now += u64::try_from(wait.as_millis()).unwrap_or(1).max(1),
             }
         }
-        // Twenty seconds, the second's worth it began with, and one answer that was let through last.
+        // Twenty seconds, the second's worth it began with, and one answer that was let through
+        // last.
         assert!((19_000..=22_000).contains(&passed), "{passed} bytes");
 
         // A large answer is not cut, and its debt is waited for.

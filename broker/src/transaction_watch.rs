@@ -1,6 +1,7 @@
-//! What an operator sees of transactions here, asked by controllers: those that this broker coordinates, and the producers of the partitions
-//! that it leads.
-//! Law: answers are bounded. What ends a transaction is asked for by a caller that names this cluster.
+//! What an operator sees of transactions here, asked by controllers: those that this broker
+//! coordinates, and the producers of the partitions that it leads.
+//! Law: answers are bounded. What ends a transaction is asked for by a caller that names this
+//! cluster.
 
 pub(crate) mod producers;
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The transactions that this broker coordinates (KIP-98), as what is coordinated, and how producers and leaders ask for them.
+//! The transactions that this broker coordinates (KIP-98), as what is coordinated, and how
+//! producers and leaders ask for them.
 //! Law: what becomes of a transaction is decided in its shard; here its decisions are carried out.
 
 pub mod markers;
@@ -68,7 +69,8 @@ impl Coordinated for Transactions {
                     coordinator: (hosted.index, epoch),
                     markers,
                 };
-                // Nobody listens any more when the broker goes down. The next coordinator tells the partitions.
+                // Nobody listens any more when the broker goes down. The next coordinator tells the
+                // partitions.
                 let _ = self.decided.send(decided);
             }
             Event::Fenced(fenced) => tell(fenced, hosted, now),
@@ -76,7 +78,8 @@ impl Coordinated for Transactions {
     }
 }
 
-/// Has the cluster remember that a producer was cut off, unless it has heard of that id often enough.
+/// Has the cluster remember that a producer was cut off, unless it has heard of that id often
+/// enough.
 fn tell(fenced: Fenced, hosted: &Hosted, now: Now) {
     let timeout_ms = match fenced.why {
         Why::TimedOut(timeout_ms) => Some(timeout_ms),
@@ -110,7 +113,8 @@ fn tell(fenced: Fenced, hosted: &Hosted, now: Now) {
 }
 
 impl Coordinators<Transactions> {
-    /// Asks the coordinator of a transactional id, if that is this broker. What makes no sense is refused anywhere.
+    /// Asks the coordinator of a transactional id, if that is this broker. What makes no sense is
+    /// refused anywhere.
     ///
     /// # Errors
     /// As [`Ask::check`] and [`Coordinators::act`], and what the shard answers.

@@ -218,7 +218,8 @@ fn another_cluster() {
     );
 }
 
-/// Nothing goes on without them. Programs with assertions, as this one is, can be told to let one panic.
+/// Nothing goes on without them. Programs with assertions, as this one is, can be told to let one
+/// panic.
 #[test]
 fn essential_tasks() {
     let rows = [
@@ -245,7 +246,8 @@ fn essential_tasks() {
             .arg("--config")
             .arg(&config)
             .env("KUORUM_PANIC", what)
-            // Several threads that panic at once would write their traces into the line that counts.
+            // Several threads that panic at once would write their traces into the line that
+            // counts.
             .env_remove("RUST_BACKTRACE")
             .output()
             .expect("the program runs");

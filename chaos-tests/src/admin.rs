@@ -146,7 +146,8 @@ impl Admin {
         self.get("/api/v1/cluster/health").await
     }
 
-    /// Waits until every replica of a topic is in sync again, and every broker that has one is active.
+    /// Waits until every replica of a topic is in sync again, and every broker that has one is
+    /// active.
     ///
     /// # Errors
     /// When that takes longer than `limit`.
@@ -205,7 +206,8 @@ impl Admin {
         Ok(serde_json::from_slice(&answer)?)
     }
 
-    /// What is on the move. The active controller may just have been killed: its successor is waited for.
+    /// What is on the move. The active controller may just have been killed: its successor is
+    /// waited for.
     ///
     /// # Errors
     /// When no controller answers for ten seconds.

@@ -1,4 +1,5 @@
-//! What programs that measure have in common: a table that remembers what was missed, processor time, and another cluster beside this one.
+//! What programs that measure have in common: a table that remembers what was missed, processor
+//! time, and another cluster beside this one.
 #![allow(clippy::print_stdout)] // the table is for a person who watches
 
 use std::path::{Path, PathBuf};
@@ -48,7 +49,8 @@ pub fn processor_time(pids: &[u32]) -> Result<f64> {
     let mut ticks = 0;
     for pid in pids {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
-        // The second field is a name in brackets, which may hold anything. User and system time are the 14th and the 15th.
+        // The second field is a name in brackets, which may hold anything. User and system time are
+        // the 14th and the 15th.
         let (_, fields) = stat.rsplit_once(')').context("a process has a name")?;
         for time in fields.split_whitespace().skip(11).take(2) {
             ticks += time.parse::<u64>()?;
@@ -77,7 +79,8 @@ pub fn pids(cluster: &LocalCluster) -> Result<Vec<u32>> {
     all.map(|process| cluster.pid(process)).collect()
 }
 
-/// Another cluster of three brokers to measure beside this one, on three ports from the first on. It is started by a program that understands `up DIRECTORY PORT`, `pids DIRECTORY`,
+/// Another cluster of three brokers to measure beside this one, on three ports from the first on.
+/// It is started by a program that understands `up DIRECTORY PORT`, `pids DIRECTORY`,
 /// `kill DIRECTORY BROKER` and `clean DIRECTORY`.
 #[derive(Debug)]
 pub struct Peer {

@@ -1,4 +1,5 @@
-//! The brokers of a cluster, this project's or another's: who coordinates a group or a transaction, and who leads a partition.
+//! The brokers of a cluster, this project's or another's: who coordinates a group or a transaction,
+//! and who leads a partition.
 //! Law: Kafka's protocol, in versions that Kafka 4 serves too.
 
 use std::collections::BTreeMap;
@@ -35,7 +36,8 @@ pub fn soon() -> Instant {
     Instant::now() + PATIENCE
 }
 
-/// The brokers of a cluster, and the one connection over which everybody asks who coordinates and who leads.
+/// The brokers of a cluster, and the one connection over which everybody asks who coordinates and
+/// who leads.
 #[derive(Debug)]
 pub struct Brokers {
     addresses: Vec<String>,

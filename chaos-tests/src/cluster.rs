@@ -1,4 +1,5 @@
-//! A local cluster of real processes, driven through the very script that `make up` and `make kill-broker` use.
+//! A local cluster of real processes, driven through the very script that `make up` and
+//! `make kill-broker` use.
 //! Law: no second way to start or to end a process.
 
 use std::io::{BufRead, BufReader, Read, Write};
@@ -118,7 +119,8 @@ impl LocalCluster {
         self
     }
 
-    /// The same, each node on a host of its own: `ip=namespace` for each, as `deploy/cluster.sh` takes it.
+    /// The same, each node on a host of its own: `ip=namespace` for each, as `deploy/cluster.sh`
+    /// takes it.
     #[must_use]
     pub fn on_hosts(mut self, hosts: impl Into<String>) -> Self {
         self.hosts = hosts.into();
@@ -132,7 +134,8 @@ impl LocalCluster {
         self
     }
 
-    /// The folder of the running program, where cargo also puts the brokers and the controllers (one up for tests).
+    /// The folder of the running program, where cargo also puts the brokers and the controllers
+    /// (one up for tests).
     ///
     /// # Errors
     /// When the system does not say where this program is.
@@ -318,7 +321,8 @@ impl LocalCluster {
             .collect())
     }
 
-    /// What a call of make must say to mean this cluster: ` CLUSTER_DIR=…`, or nothing where it is the usual one.
+    /// What a call of make must say to mean this cluster: ` CLUSTER_DIR=…`, or nothing where it is
+    /// the usual one.
     ///
     /// # Errors
     /// With the script's own words.

@@ -1,4 +1,5 @@
-//! A broker that leads every partition of a topic is told to go, under a stream of acks=all writes: nobody may notice.
+//! A broker that leads every partition of a topic is told to go, under a stream of acks=all writes:
+//! nobody may notice.
 //! Law: a write's latency counts from when it was due, not from when it could be sent.
 
 use std::fmt;
@@ -57,7 +58,8 @@ impl fmt::Display for Report {
 }
 
 impl Handover {
-    /// Runs the story on a cluster that is up: leadership of everything is brought to `broker` by draining the others.
+    /// Runs the story on a cluster that is up: leadership of everything is brought to `broker` by
+    /// draining the others.
     ///
     /// # Errors
     /// When the cluster cannot be driven, or does not do what it is told in time.
@@ -172,8 +174,8 @@ async fn first(admin: &Admin, topic: &str) -> Result<kuorum_admin_api::Partition
         .with_context(|| topic.to_owned())
 }
 
-/// Loss versus availability, decided per topic: the only complete replica is gone, and only the topic that
-/// prefers availability gets a leader, at the moment it says so.
+/// Loss versus availability, decided per topic: the only complete replica is gone, and only the
+/// topic that prefers availability gets a leader, at the moment it says so.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
     /// How long anything may take.
@@ -303,7 +305,8 @@ impl Policy {
         if first(&admin, CLEAN).await?.leader.is_some() {
             bail!("{CLEAN} was led although only {UNCLEAN} allows it");
         }
-        // The complete one comes back, leads, and everything is there; of the other topic it is a follower.
+        // The complete one comes back, leads, and everything is there; of the other topic it is a
+        // follower.
         cluster.start(Process::Broker(1))?;
         led_by(CLEAN, Some(1)).await?;
         admin.wait_until_whole(CLEAN, self.settle).await?;

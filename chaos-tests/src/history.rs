@@ -1,5 +1,6 @@
 //! What a run wrote and what was read afterwards, and whether the two agree.
-//! Law: pure. A write whose outcome is unknown may be there or not; an acknowledged one must be there, once, at the offset it was given.
+//! Law: pure. A write whose outcome is unknown may be there or not; an acknowledged one must be
+//! there, once, at the offset it was given.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;

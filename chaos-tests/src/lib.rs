@@ -1,5 +1,7 @@
-//! Proofs: a seeded simulation of replication and elections, stories with real processes, and the checks both end with.
-//! Law: a check compares what was promised with what is there, and knows nothing of how it came about.
+//! Proofs: a seeded simulation of replication and elections, stories with real processes, and the
+//! checks both end with.
+//! Law: a check compares what was promised with what is there, and knows nothing of how it came
+//! about.
 
 pub mod admin;
 pub mod bench;

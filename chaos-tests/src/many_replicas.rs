@@ -1,5 +1,5 @@
-//! Brokers that hold many more replicas than they may have files open: made, written to, restarted whole, and what is too
-//! much refused by name.
+//! Brokers that hold many more replicas than they may have files open: made, written to, restarted
+//! whole, and what is too much refused by name.
 //! Law: nothing is timed here that decides anything; how long it took is told.
 
 use std::fmt;
@@ -61,7 +61,8 @@ impl ManyReplicas {
     /// Runs the story on a cluster that is up and empty.
     ///
     /// # Errors
-    /// When something that was written is not there, or the cluster does not do in time what it is told.
+    /// When something that was written is not there, or the cluster does not do in time what it is
+    /// told.
     pub async fn run(self, cluster: &LocalCluster) -> Result<Report> {
         let admin = Admin::new(cluster.admin()?)?;
         let mut report = Report::default();

@@ -1,5 +1,7 @@
-//! A consumer as the classic group protocol wants it: what it asks its coordinator next, and what follows from the answer.
-//! Law: pure. One question at a time; whoever drives it carries the questions, hands in the time, and reads the records.
+//! A consumer as the classic group protocol wants it: what it asks its coordinator next, and what
+//! follows from the answer.
+//! Law: pure. One question at a time; whoever drives it carries the questions, hands in the time,
+//! and reads the records.
 
 pub mod wire;
 
@@ -130,7 +132,8 @@ impl Member {
         }
     }
 
-    /// One that takes partitions without asking the group, and is gone when it knows where to begin.
+    /// One that takes partitions without asking the group, and is gone when it knows where to
+    /// begin.
     #[must_use]
     pub fn outsider(name: &str, subscription: Subscription) -> Self {
         Self {
@@ -255,8 +258,8 @@ impl Member {
         new.map(|(partition, at)| (*partition, *at)).collect()
     }
 
-    /// What became of a question, which `broker` has answered or did not. `sent` is when it was asked, by the history's clock. Returns whether
-    /// the coordinator is to be looked for anew.
+    /// What became of a question, which `broker` has answered or did not. `sent` is when it was
+    /// asked, by the history's clock. Returns whether the coordinator is to be looked for anew.
     pub fn hear(&mut self, asked: &Ask, told: Told, broker: i32, sent: f64) -> bool {
         let outcome = match told {
             Told::Offsets(offsets) => {
@@ -350,7 +353,8 @@ impl Member {
                 }
                 _ => self.again(),
             },
-            // Nobody has said that it is no member any more. What a rebalance was waiting for is not worth more patience.
+            // Nobody has said that it is no member any more. What a rebalance was waiting for is
+            // not worth more patience.
             _ => {
                 if matches!(self.phase, Phase::Syncs(_) | Phase::Revokes) {
                     self.again();
@@ -373,7 +377,8 @@ impl Member {
         self.phase = Phase::Joins;
     }
 
-    /// As the leader: in turns, and each time beginning with somebody else, so that partitions move.
+    /// As the leader: in turns, and each time beginning with somebody else, so that partitions
+    /// move.
     fn share_out(&mut self, members: Vec<String>) -> Vec<(String, Bytes)> {
         self.shared_out += 1;
         let count = members.len();

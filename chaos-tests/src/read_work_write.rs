@@ -1,5 +1,7 @@
-//! A service that reads records, works on them and writes results, each input once, while the brokers that coordinate it are killed.
-//! Law: the client under test is the project's own, and the service is written as an application would write it.
+//! A service that reads records, works on them and writes results, each input once, while the
+//! brokers that coordinate it are killed.
+//! Law: the client under test is the project's own, and the service is written as an application
+//! would write it.
 
 use std::collections::BTreeMap;
 use std::fmt;

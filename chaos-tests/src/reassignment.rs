@@ -1,5 +1,7 @@
-//! Replicas move under load: to brokers one of which dies on the way, back again, and past a topic that was made anew.
-//! Law: as in the other stories, what was acknowledged is there once, and nothing waits for time to pass.
+//! Replicas move under load: to brokers one of which dies on the way, back again, and past a topic
+//! that was made anew.
+//! Law: as in the other stories, what was acknowledged is there once, and nothing waits for time to
+//! pass.
 
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
@@ -21,7 +23,8 @@ const NEW: [i32; 3] = [4, 5, 6];
 const SLOWLY: i64 = 100_000;
 const FAST: i64 = 1_000_000_000;
 
-/// Moves a topic of 12 partitions from brokers 1, 2, 3 to 4, 5, 6 under a stream of acks=all writes.
+/// Moves a topic of 12 partitions from brokers 1, 2, 3 to 4, 5, 6 under a stream of acks=all
+/// writes.
 #[derive(Clone, Copy, Debug)]
 pub struct Moves {
     /// Records written before anything moves.
@@ -33,7 +36,8 @@ pub struct Moves {
 }
 
 impl Moves {
-    /// Runs the stories on a cluster of three nodes that is up; says each step to `tell`. Adds the new brokers.
+    /// Runs the stories on a cluster of three nodes that is up; says each step to `tell`. Adds the
+    /// new brokers.
     ///
     /// # Errors
     /// When a move does not do what it should, or the cluster cannot be driven.
@@ -91,7 +95,8 @@ impl Moves {
         tell(format!(
             "killed broker 5 and controller {active} on the way"
         ));
-        // Writes go on, and so does the copying to the others; what 5 had not copied yet cannot come to its end.
+        // Writes go on, and so does the copying to the others; what 5 had not copied yet cannot
+        // come to its end.
         writing.flow(admin, self.rate, self.settle).await?;
         let moving = admin.reassignments().await?;
         ensure!(
@@ -272,7 +277,8 @@ fn exactly(
     }
 }
 
-/// How many partitions of a topic have their log in a broker's folder, those half deleted among them.
+/// How many partitions of a topic have their log in a broker's folder, those half deleted among
+/// them.
 fn logs_of(topic: &str, data: &Path) -> Result<usize> {
     let mut count = 0;
     for entry in std::fs::read_dir(data).with_context(|| data.display().to_string())? {

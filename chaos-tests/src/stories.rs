@@ -1,5 +1,6 @@
 //! What is done to a cluster of real processes, and what must be true afterwards.
-//! Law: a story waits for conditions, never for time to pass; it ends with the comparison of what was promised and what is there.
+//! Law: a story waits for conditions, never for time to pass; it ends with the comparison of what
+//! was promised and what is there.
 
 use std::fmt;
 use std::sync::atomic::AtomicU64;
@@ -19,8 +20,8 @@ const PARTITIONS: i32 = 3;
 const RESTART_ORDERS: [[usize; 6]; 3] =
     [[0, 1, 2, 3, 4, 5], [5, 4, 3, 2, 1, 0], [3, 0, 5, 2, 4, 1]];
 
-/// Kills the leader of partition 0 under a stream of acks=all writes, round after round; then all six processes at once, under
-/// a stream too.
+/// Kills the leader of partition 0 under a stream of acks=all writes, round after round; then all
+/// six processes at once, under a stream too.
 #[derive(Clone, Copy, Debug)]
 pub struct KillTheLeader {
     pub rounds: u32,
@@ -35,13 +36,16 @@ pub struct KillTheLeader {
 /// What such a story found.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// After the rounds, and again each time all six were killed at once: everything that was written until then.
+    /// After the rounds, and again each time all six were killed at once: everything that was
+    /// written until then.
     pub verdicts: Vec<(String, Verdict)>,
-    /// What the cluster's own history says of leaders that may lack records. All that died came back: there may be none.
+    /// What the cluster's own history says of leaders that may lack records. All that died came
+    /// back: there may be none.
     pub unclean_elections: Vec<String>,
     /// Leaders that were elected after another one, by the same history.
     pub leader_changes: usize,
-    /// From SIGKILL of the leader to the next acknowledged write anywhere in the topic that was sent after it.
+    /// From SIGKILL of the leader to the next acknowledged write anywhere in the topic that was
+    /// sent after it.
     pub until_next_write: Vec<Duration>,
 }
 
@@ -183,8 +187,8 @@ impl KillTheLeader {
     }
 }
 
-/// Kills and pauses each controller in turn, and then kills the active one again and again, under a stream of acks=all writes: producing must
-/// not notice.
+/// Kills and pauses each controller in turn, and then kills the active one again and again, under a
+/// stream of acks=all writes: producing must not notice.
 #[derive(Clone, Copy, Debug)]
 pub struct WithoutAController {
     /// How often the active one is killed.
@@ -196,8 +200,9 @@ pub struct WithoutAController {
 }
 
 impl WithoutAController {
-    /// Runs the story on a cluster that is up; says each step to `tell`. The verdict's longest pause is what it is about, and what befell
-    /// brokers and leaders meanwhile, in the words of the cluster's own history: nothing should have.
+    /// Runs the story on a cluster that is up; says each step to `tell`. The verdict's longest
+    /// pause is what it is about, and what befell brokers and leaders meanwhile, in the words of
+    /// the cluster's own history: nothing should have.
     ///
     /// # Errors
     /// When writes stop for longer than `settle`, or the cluster cannot be driven.
@@ -255,7 +260,8 @@ impl WithoutAController {
     }
 }
 
-/// SIGKILL of all six processes, then each is started again in the order given: controllers are 0–2, brokers 3–5.
+/// SIGKILL of all six processes, then each is started again in the order given: controllers are
+/// 0–2, brokers 3–5.
 ///
 /// # Errors
 /// When a process does not go or does not come back.

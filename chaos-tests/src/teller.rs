@@ -1,6 +1,8 @@
-//! A producer that writes in transactions, as Kafka's protocol has it since version 2 of transactions: a partition joins a transaction with its first
-//! batch, and whoever ends one goes on under the next epoch.
-//! Law: what brokers answer while leaders and coordinators change is asked again, as it was; any other refusal is an error.
+//! A producer that writes in transactions, as Kafka's protocol has it since version 2 of
+//! transactions: a partition joins a transaction with its first batch, and whoever ends one goes on
+//! under the next epoch.
+//! Law: what brokers answer while leaders and coordinators change is asked again, as it was; any
+//! other refusal is an error.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +26,8 @@ const END_TXN: i16 = 5;
 
 /// How long leaders and coordinators may take to change.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// What Kafka's own clients wait before they ask again: for the end of their own transaction, and else.
+/// What Kafka's own clients wait before they ask again: for the end of their own transaction, and
+/// else.
 const STILL_ENDING: Duration = Duration::from_millis(20);
 const AGAIN: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -46,7 +49,8 @@ pub struct Teller {
 }
 
 impl Teller {
-    /// Takes the transactional id over from whoever had it. It writes to the partitions of one topic.
+    /// Takes the transactional id over from whoever had it. It writes to the partitions of one
+    /// topic.
     ///
     /// # Errors
     /// When it is refused.

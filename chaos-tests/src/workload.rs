@@ -1,5 +1,6 @@
 //! A stream of bank transfers: what the stories write, and read back.
-//! Law: every record carries the number it was sent under, so that what is read can be held against what was written.
+//! Law: every record carries the number it was sent under, so that what is read can be held against
+//! what was written.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -209,7 +210,8 @@ pub struct Stream {
     pub rate: Option<u64>,
 }
 
-/// Writes a stream with acks=all through an idempotent producer, and returns what became of each record.
+/// Writes a stream with acks=all through an idempotent producer, and returns what became of each
+/// record.
 ///
 /// # Errors
 /// When the producer cannot be made.

@@ -1,5 +1,5 @@
-//! Stories with real processes, started by the very script behind `make up`. Cargo builds the programs before it
-//! runs any test of the workspace (`make test`).
+//! Stories with real processes, started by the very script behind `make up`. Cargo builds the
+//! programs before it runs any test of the workspace (`make test`).
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -77,15 +77,17 @@ async fn producing_goes_on_without_a_controller() {
         .expect("the story runs to its end");
     println!("{verdict}\nmeanwhile: {trouble:?}");
     assert!(verdict.holds(), "{verdict:?}");
-    // That nobody notices is measured by chaos-tests/scripts/kill-a-broker.sh, with the machine to itself. This is less than the session of a
-    // broker, which is what writes would wait for if brokers needed that very controller.
+    // That nobody notices is measured by chaos-tests/scripts/kill-a-broker.sh, with the machine to
+    // itself. This is less than the session of a broker, which is what writes would wait for if
+    // brokers needed that very controller.
     assert!(
         verdict.longest_pause < Duration::from_secs(5),
         "{verdict:?}"
     );
 }
 
-/// Whoever asks for a change in the moment the active controller freezes soon hears of it: that it is made, or may be.
+/// Whoever asks for a change in the moment the active controller freezes soon hears of it: that it
+/// is made, or may be.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_frozen_controller_is_not_waited_for() {
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -185,10 +187,12 @@ async fn a_broker_holds_more_replicas_than_it_may_have_files_open_for() {
     }
 }
 
-/// What three controllers and three brokers of the first release had on their disks when all six were killed.
+/// What three controllers and three brokers of the first release had on their disks when all six
+/// were killed.
 const FORMAT_1: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stored/format-1.tar.zst");
 
-/// Its records: a topic, what its values begin with, and how many were acknowledged. A number goes from 0 up in each value.
+/// Its records: a topic, what its values begin with, and how many were acknowledged. A number goes
+/// from 0 up in each value.
 const STORED: [(&str, &str, usize); 4] = [
     ("orders", "order-", 5_000),
     ("compressed", "c-", 5_000),

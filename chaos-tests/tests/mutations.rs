@@ -1,5 +1,5 @@
-//! Every rule of replication, switched off: the simulation must notice, and by the property that guards the rule.
-//! `make sim-mutations`
+//! Every rule of replication, switched off: the simulation must notice, and by the property that
+//! guards the rule. `make sim-mutations`
 #![cfg(feature = "mutations")]
 
 use std::collections::BTreeSet;
@@ -215,8 +215,9 @@ const OF_TRANSACTIONS: &[Row] = &[
     (Mutation::LateEndsCount, 60, &["all-or-nothing"]),
 ];
 
-/// Rules that something else guards as well: nothing may be noticed. That the high watermark waits for an empty ELR shows
-/// only when min.insync.replicas is changed under way, which the metadata's own property test does.
+/// Rules that something else guards as well: nothing may be noticed. That the high watermark waits
+/// for an empty ELR shows only when min.insync.replicas is changed under way, which the metadata's
+/// own property test does.
 const SPARE: &[Mutation] = &[
     Mutation::NoTruncatingPhase,
     Mutation::HighWatermarkIgnoresElr,
@@ -230,7 +231,8 @@ const TOLD: &[Mutation] = &[
     Mutation::UnfilledLeadsTheRest,
 ];
 
-/// Rules of what the simulation leaves out: a scenario with real processes misses them (`make chaos-mutations`).
+/// Rules of what the simulation leaves out: a scenario with real processes misses them
+/// (`make chaos-mutations`).
 const REAL: &[Mutation] = &[
     Mutation::DamageGoesUntold,
     Mutation::DiskFailureGoesUntold,
@@ -315,7 +317,8 @@ fn every_rule_has_a_row() {
     assert_eq!(rows, all);
 }
 
-/// A property that is one of several which may notice need not be the one: then a history shows that it refuses.
+/// A property that is one of several which may notice need not be the one: then a history shows
+/// that it refuses.
 #[test]
 fn every_property_is_seen_to_refuse() {
     let sure = ROWS.iter().filter_map(|(.., guards)| match guards {

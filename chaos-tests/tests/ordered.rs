@@ -1,4 +1,5 @@
-//! Ordered processors of one group on a real cluster, while a broker dies, members go, and records fail.
+//! Ordered processors of one group on a real cluster, while a broker dies, members go, and records
+//! fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -139,8 +140,8 @@ impl Stage {
     }
 }
 
-/// A broker dies, a member goes and another one dies while bookings come: each account sees its own in order, and none
-/// is missing.
+/// A broker dies, a member goes and another one dies while bookings come: each account sees its own
+/// in order, and none is missing.
 async fn members_and_brokers_go(stage: &Stage, cluster: &LocalCluster, strategy: &str) -> Books {
     let topic = &format!("bookings-{strategy}");
     let created = stage.admin.create_topic(topic, 6, &[]).await;
@@ -196,7 +197,8 @@ async fn members_and_brokers_go(stage: &Stage, cluster: &LocalCluster, strategy:
     std::mem::take(&mut *office.books())
 }
 
-/// What follows a dead letter goes after it, whoever has the partition by then, until all of it was replayed.
+/// What follows a dead letter goes after it, whoever has the partition by then, until all of it was
+/// replayed.
 async fn a_replay_overtakes_nobody(stage: &Stage) {
     for topic in ["addresses", "addresses.dead"] {
         stage

@@ -1,5 +1,5 @@
-//! The night of the power cut, small: what the old leader has to cut off is set aside on it, and comes back once, whoever dies
-//! on the way.
+//! The night of the power cut, small: what the old leader has to cut off is set aside on it, and
+//! comes back once, whoever dies on the way.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -276,8 +276,8 @@ struct InPieces<'a> {
 }
 
 impl InPieces<'_> {
-    /// Replays the item into a new topic in hundreds of pages, has `kill` kill a process after the first of them, and starts
-    /// it again. Nobody asks for the replay again: it goes on by itself.
+    /// Replays the item into a new topic in hundreds of pages, has `kill` kill a process after the
+    /// first of them, and starts it again. Nobody asks for the replay again: it goes on by itself.
     async fn dies_on_the_way(&self, target: &str, kill: impl AsyncFnOnce() -> Process) {
         let Self {
             cluster,
@@ -308,7 +308,8 @@ impl InPieces<'_> {
                 })
                 .await
                 .expect("begun");
-            // Without one of the in-sync replicas nothing more is acknowledged, so that it stays in the middle.
+            // Without one of the in-sync replicas nothing more is acknowledged, so that it stays in
+            // the middle.
             cluster.pause(Process::Broker(witness)).expect("paused");
             reached().await.expect("the leader answers")
         };

@@ -1,4 +1,5 @@
-//! The simulation as a test: some seeds find nothing, and a seed replays. `make sim SEEDS=n` runs as many as one likes.
+//! The simulation as a test: some seeds find nothing, and a seed replays. `make sim SEEDS=n` runs
+//! as many as one likes.
 
 use kuorum_chaos_tests::sim::groups::{self, orders};
 use kuorum_chaos_tests::sim::{Options, Tally, run, transactions};
@@ -19,8 +20,8 @@ fn nothing_is_found() {
             );
         }
     }
-    // A simulation in which nothing happens finds nothing either. Far below what so many seeds bring on average: which seed has a move depends on
-    // every rule.
+    // A simulation in which nothing happens finds nothing either. Far below what so many seeds
+    // bring on average: which seed has a move depends on every rule.
     assert!(total.acked > 1_000, "{total}");
     assert!(total.elections > 50, "{total}");
     assert!(total.truncations > 5, "{total}");
@@ -33,7 +34,8 @@ fn nothing_is_found() {
     assert!(total.set_aside > 0, "{total}");
 }
 
-/// A run follows from its seed alone, event by event: not from what else runs, nor from whether it is watched.
+/// A run follows from its seed alone, event by event: not from what else runs, nor from whether it
+/// is watched.
 #[test]
 fn a_seed_replays_bit_for_bit() {
     let other = std::thread::spawn(|| {

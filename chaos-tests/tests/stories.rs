@@ -1,5 +1,5 @@
-//! Stories of loss and availability, told in the simulation: what happens is asked for step by step, and every property
-//! of the seeded runs is checked on the way.
+//! Stories of loss and availability, told in the simulation: what happens is asked for step by
+//! step, and every property of the seeded runs is checked on the way.
 
 use std::time::Duration;
 
@@ -44,8 +44,8 @@ fn told(story: Story) {
     }
 }
 
-/// Three brokers, log ends 100, 100 and 80; broker 3 was last caught up 45 seconds ago, broker 2 a second ago; then the
-/// two that are in sync are gone.
+/// Three brokers, log ends 100, 100 and 80; broker 3 was last caught up 45 seconds ago, broker 2 a
+/// second ago; then the two that are in sync are gone.
 fn crisis(topic: Topic) -> Story {
     let mut story = Story::begin(Plan::calm(1, &[topic]));
     assert_eq!(story.produce(0, 80, SECOND), Ok(Offset(0)));
@@ -156,7 +156,8 @@ fn an_unclean_election_by_hand() {
     told(story);
 }
 
-/// Two brokers take turns at being the only one alive, three times over, each writing its own history (KIP-279).
+/// Two brokers take turns at being the only one alive, three times over, each writing its own
+/// history (KIP-279).
 #[test]
 fn three_alternating_unclean_elections_converge() {
     for seed in 1..=8 {
@@ -183,8 +184,8 @@ fn three_alternating_unclean_elections_converge() {
     }
 }
 
-/// The last one in sync dies and loses what it had not flushed. Those who were in sync while enough were have all that
-/// was acknowledged: one of them leads (KIP-966).
+/// The last one in sync dies and loses what it had not flushed. Those who were in sync while enough
+/// were have all that was acknowledged: one of them leads (KIP-966).
 #[test]
 fn the_last_replica_standing() {
     let mut story = Story::begin(Plan::calm(21, &[transfers(2)]));
@@ -210,8 +211,8 @@ fn the_last_replica_standing() {
     told(story);
 }
 
-/// The power goes everywhere at once. Whoever comes back first, nothing acknowledged is lost, and all orders lead to
-/// the same log.
+/// The power goes everywhere at once. Whoever comes back first, nothing acknowledged is lost, and
+/// all orders lead to the same log.
 #[test]
 fn the_order_of_return_does_not_matter() {
     let orders = [
@@ -257,7 +258,8 @@ fn the_order_of_return_does_not_matter() {
     assert!(logs.windows(2).all(|pair| pair[0] == pair[1]));
 }
 
-/// The power goes, and the disk of the only one in sync is replaced. Led by that one, the others would cut all they have.
+/// The power goes, and the disk of the only one in sync is replaced. Led by that one, the others
+/// would cut all they have.
 #[test]
 fn a_replaced_disk_does_not_lead_the_rest() {
     let mut story = Story::begin(Plan::calm(25, &[telemetry(1, true)]));
@@ -316,8 +318,8 @@ fn an_emptied_page_cache_does_not_lead_the_rest() {
     told(story);
 }
 
-/// What was deleted at the old leader's request may lie beyond all that an unclean leader has. A follower that comes back
-/// to it shares nothing with it, and must have all that it has.
+/// What was deleted at the old leader's request may lie beyond all that an unclean leader has. A
+/// follower that comes back to it shares nothing with it, and must have all that it has.
 #[test]
 fn a_follower_whose_log_begins_beyond_its_leaders_end() {
     let mut story = Story::begin(pair(23, &[telemetry(1, true)]));
@@ -347,8 +349,8 @@ fn a_follower_whose_log_begins_beyond_its_leaders_end() {
     told(story);
 }
 
-/// A replica that was cut back below its checkpointed high watermark, caught up, and was killed before the next checkpoint
-/// has lost nothing: no number of SIGKILLs needs an unclean election.
+/// A replica that was cut back below its checkpointed high watermark, caught up, and was killed
+/// before the next checkpoint has lost nothing: no number of SIGKILLs needs an unclean election.
 #[test]
 fn killed_between_a_cut_and_the_next_checkpoint() {
     for seed in 1..=8 {
@@ -384,8 +386,8 @@ fn killed_between_a_cut_and_the_next_checkpoint() {
     }
 }
 
-/// The old leader is moved away while it is down, so that it deletes its log when it comes back. What the unclean election
-/// has given up is nowhere else.
+/// The old leader is moved away while it is down, so that it deletes its log when it comes back.
+/// What the unclean election has given up is nowhere else.
 #[test]
 fn a_replica_that_was_moved_away_sets_aside_what_it_alone_has() {
     let plan = Plan {
@@ -412,7 +414,8 @@ fn a_replica_that_was_moved_away_sets_aside_what_it_alone_has() {
     told(story);
 }
 
-/// Three replicas move to three other brokers. One of those is down, and the active controller dies on the way.
+/// Three replicas move to three other brokers. One of those is down, and the active controller dies
+/// on the way.
 #[test]
 fn replicas_move_although_a_broker_and_a_controller_die() {
     let plan = Plan {
@@ -462,7 +465,8 @@ fn a_move_is_taken_back() {
     told(story);
 }
 
-/// Only the broker that was added has all there is. Going back would lose records, so the move goes on.
+/// Only the broker that was added has all there is. Going back would lose records, so the move goes
+/// on.
 #[test]
 fn a_move_is_not_taken_back_at_a_loss() {
     let plan = Plan {
@@ -485,7 +489,8 @@ fn a_move_is_not_taken_back_at_a_loss() {
     told(story);
 }
 
-/// The leader of both partitions is told to shut down; it is let go soon, and back in sync only when it is back.
+/// The leader of both partitions is told to shut down; it is let go soon, and back in sync only
+/// when it is back.
 #[test]
 fn a_leader_that_shuts_down_hands_over() {
     let mut story = Story::begin(Plan::calm(11, &[transfers(2), telemetry(2, false)]));
@@ -505,8 +510,8 @@ fn a_leader_that_shuts_down_hands_over() {
     told(story);
 }
 
-/// The only one in sync is told to shut down while another is coming back: it waits for that one, lets it in, and
-/// hands over.
+/// The only one in sync is told to shut down while another is coming back: it waits for that one,
+/// lets it in, and hands over.
 #[test]
 fn the_only_one_in_sync_hands_over_to_the_one_that_catches_up() {
     let mut story = Story::begin(Plan::calm(12, &[transfers(1)]));
@@ -529,8 +534,9 @@ fn the_only_one_in_sync_hands_over_to_the_one_that_catches_up() {
     told(story);
 }
 
-/// A leader that was replaced and does not know it lacks what its successor has acknowledged. A producer whose next batch
-/// comes to it is not told that its sequence does not fit: believing that, it would number the batch anew.
+/// A leader that was replaced and does not know it lacks what its successor has acknowledged. A
+/// producer whose next batch comes to it is not told that its sequence does not fit: believing
+/// that, it would number the batch anew.
 #[test]
 fn a_deposed_leader_says_nothing_of_sequences() {
     let mut story = Story::begin(Plan::calm(21, &[transfers(1)]));
@@ -550,7 +556,8 @@ fn a_deposed_leader_says_nothing_of_sequences() {
     told(story);
 }
 
-/// Each of these stories ends badly without its rule; *cut at the high watermark*, as Kafka did before 0.11, among them.
+/// Each of these stories ends badly without its rule; *cut at the high watermark*, as Kafka did
+/// before 0.11, among them.
 #[cfg(feature = "mutations")]
 #[test]
 fn stories_miss_their_rules() {

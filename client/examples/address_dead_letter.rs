@@ -1,7 +1,8 @@
-//! A user moves to Jl. A and then to Jl. B. The first change fails and becomes a dead letter; when it is replayed, the
-//! old address comes back, unless what followed it has gone the same way.
+//! A user moves to Jl. A and then to Jl. B. The first change fails and becomes a dead letter; when
+//! it is replayed, the old address comes back, unless what followed it has gone the same way.
 //!
-//! Needs a cluster: `KUORUM_BOOTSTRAP=localhost:9092 cargo run -p kuorum-client --example address_dead_letter`
+//! Needs a cluster:
+//! `KUORUM_BOOTSTRAP=localhost:9092 cargo run -p kuorum-client --example address_dead_letter`
 
 #![allow(clippy::print_stdout, reason = "an example shows what it does")]
 

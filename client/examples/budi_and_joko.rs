@@ -1,5 +1,5 @@
-//! A user is called Budi and then Joko. A pool whose workers take whatever comes ends with Budi, and commits before
-//! anything is done. The same two records through an `OrderedProcessor`.
+//! A user is called Budi and then Joko. A pool whose workers take whatever comes ends with Budi,
+//! and commits before anything is done. The same two records through an `OrderedProcessor`.
 //!
 //! Needs no broker: `cargo run -p kuorum-client --example budi_and_joko`
 

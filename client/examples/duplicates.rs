@@ -17,7 +17,8 @@ fn main() -> io::Result<()> {
     with_numbers(out)
 }
 
-/// The broker writes down what arrives, and the producer sends again what is not acknowledged. Both are right.
+/// The broker writes down what arrives, and the producer sends again what is not acknowledged. Both
+/// are right.
 fn without_numbers(out: &mut impl Write) -> io::Result<()> {
     let mut log = Vec::new();
     for (reading, is_ack_lost) in READINGS {

@@ -1,5 +1,5 @@
-//! Money moves between two accounts of a real table, once, however often its event comes. Needs no broker:
-//! `cargo run -p kuorum-client --example money_moved_once --features sqlite`
+//! Money moves between two accounts of a real table, once, however often its event comes. Needs no
+//! broker: `cargo run -p kuorum-client --example money_moved_once --features sqlite`
 
 use std::error::Error;
 use std::io::{self, Write};

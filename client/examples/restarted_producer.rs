@@ -1,5 +1,6 @@
-//! A producer dies between sending and the answer, and the one that takes over sends the same event: the log has it
-//! twice, its effect happens once. Needs a broker, whose topic `restarted-producer` it writes to:
+//! A producer dies between sending and the answer, and the one that takes over sends the same
+//! event: the log has it twice, its effect happens once. Needs a broker, whose topic
+//! `restarted-producer` it writes to:
 //! `KUORUM_BOOTSTRAP=localhost:9092 cargo run -p kuorum-client --example restarted_producer --features sled`
 
 use std::error::Error;

@@ -1,5 +1,5 @@
-//! Budi gives Joko money: the withdrawal and the deposit count both, or neither. Run it against any cluster:
-//! `KUORUM_BOOTSTRAP=localhost:9092 cargo run -p kuorum-client --example transfer`
+//! Budi gives Joko money: the withdrawal and the deposit count both, or neither. Run it against any
+//! cluster: `KUORUM_BOOTSTRAP=localhost:9092 cargo run -p kuorum-client --example transfer`
 
 #![allow(
     clippy::print_stdout,

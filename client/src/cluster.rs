@@ -1,6 +1,6 @@
 //! What a client knows of the cluster, and its connections into it.
-//! Law: a leader epoch never goes back for one topic id; every question has a deadline; a broker that does not answer
-//! costs one try, not the whole wait.
+//! Law: a leader epoch never goes back for one topic id; every question has a deadline; a broker
+//! that does not answer costs one try, not the whole wait.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -26,7 +26,8 @@ const ASKED_LAST: Duration = Duration::from_secs(10);
 /// Longer timeouts are cut to this: adding `Duration::MAX` to a moment would panic.
 pub(crate) const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
-/// The last version of OffsetCommit and OffsetFetch that names topics. Later ones have their ids, which this client does not ask for.
+/// The last version of OffsetCommit and OffsetFetch that names topics. Later ones have their ids,
+/// which this client does not ask for.
 const OFFSETS_BY_NAME: i16 = 9;
 
 /// A connection whose other side has said which versions it serves. Clones share it.
@@ -78,7 +79,8 @@ impl Agreed {
     }
 }
 
-/// Which rules transactions follow: the finalized level of the cluster's feature `transaction.version`.
+/// Which rules transactions follow: the finalized level of the cluster's feature
+/// `transaction.version`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransactionVersion {
     /// The client says which partitions a transaction writes to, and keeps its epoch.
@@ -171,8 +173,8 @@ impl Link {
             })
     }
 
-    /// Asks, in the highest version that both sides speak. Calls go out in the order in which their futures are first
-    /// polled.
+    /// Asks, in the highest version that both sides speak. Calls go out in the order in which their
+    /// futures are first polled.
     ///
     /// # Errors
     /// If the connection fails or there is no common version.
@@ -316,7 +318,8 @@ impl View {
         }
     }
 
-    /// Takes over what a broker says. What it says of a partition is left aside if it is older than what is known.
+    /// Takes over what a broker says. What it says of a partition is left aside if it is older than
+    /// what is known.
     fn merge(&mut self, response: MetadataResponse, now: Monotonic) {
         self.version += 1;
         self.refreshed = Some(now);
@@ -469,8 +472,8 @@ struct Inner {
 }
 
 impl Cluster {
-    /// A cluster of which nothing is known yet but where to ask. `auto_create`: whether naming an unknown topic may
-    /// create it, unless the settings say otherwise.
+    /// A cluster of which nothing is known yet but where to ask. `auto_create`: whether naming an
+    /// unknown topic may create it, unless the settings say otherwise.
     pub fn new(config: ClientConfig, auto_create: bool, clock: Clock) -> Self {
         Self::over(Arc::new(SystemNetwork), config, auto_create, clock)
     }
@@ -545,8 +548,8 @@ impl Cluster {
         Arc::make_mut(&mut *self.inner.view.lock()).learn_leader(topic, partition, leader, epoch)
     }
 
-    /// The same for many partitions; answers how many of these were news. Each counts, so whoever was told of all leaders
-    /// need not ask.
+    /// The same for many partitions; answers how many of these were news. Each counts, so whoever
+    /// was told of all leaders need not ask.
     pub fn learn_leaders<'a>(
         &self,
         told: impl IntoIterator<Item = (&'a str, i32, i32, LeaderEpoch)>,
@@ -604,8 +607,8 @@ impl Cluster {
         Ok(Arc::clone(&view))
     }
 
-    /// Asks one broker after the other, those known first and then the bootstrap addresses, until one gives an answer
-    /// that `refuse` has nothing against.
+    /// Asks one broker after the other, those known first and then the bootstrap addresses, until
+    /// one gives an answer that `refuse` has nothing against.
     ///
     /// # Errors
     /// `Unreachable` if none does before the deadline.
@@ -685,7 +688,8 @@ impl Cluster {
         all.sort_by_cached_key(|_| self.inner.clock.random());
     }
 
-    /// Brokers to ask, in an order that spreads the load; last those that have just failed to answer.
+    /// Brokers to ask, in an order that spreads the load; last those that have just failed to
+    /// answer.
     fn candidates(&self) -> Vec<(i32, String)> {
         let view = self.view();
         let mut known: Vec<_> = view
@@ -708,7 +712,8 @@ impl Cluster {
         known
     }
 
-    /// The shared connection to an address, opened if need be. Who connects makes the others wait for the result.
+    /// The shared connection to an address, opened if need be. Who connects makes the others wait
+    /// for the result.
     async fn link_to(
         &self,
         broker: i32,
@@ -790,8 +795,8 @@ impl Cluster {
     /// The partitions of a topic, asked for until they are known.
     ///
     /// # Errors
-    /// `UnknownTopic` if they are not before the deadline, `Refused` at once if there can be no such topic or the client
-    /// may not see it, `Unreachable`.
+    /// `UnknownTopic` if they are not before the deadline, `Refused` at once if there can be no
+    /// such topic or the client may not see it, `Unreachable`.
     pub async fn topic(
         &self,
         name: &str,

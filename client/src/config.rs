@@ -1,5 +1,6 @@
 //! The settings, under Kafka's names and with Kafka's defaults.
-//! Law: what contradicts itself is refused before anything is sent; a default never overrules what was asked for.
+//! Law: what contradicts itself is refused before anything is sent; a default never overrules what
+//! was asked for.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -144,7 +145,8 @@ pub enum GroupProtocol {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AssignmentStrategy {
-    /// Each member gets neighbouring partitions of each topic. Everybody stops reading while the group begins anew.
+    /// Each member gets neighbouring partitions of each topic. Everybody stops reading while the
+    /// group begins anew.
     Range,
     /// Members keep what they have as far as the shares become even, and read on meanwhile.
     CooperativeSticky,
@@ -241,7 +243,8 @@ impl Value for Vec<AssignmentStrategy> {
     }
 }
 
-/// `host:port`, separated by commas or spaces. Like Kafka's clients, this one passes over the name of a listener before it.
+/// `host:port`, separated by commas or spaces. Like Kafka's clients, this one passes over the name
+/// of a listener before it.
 impl Value for Vec<String> {
     const EXPECTED: &'static str = "host:port, separated by commas, without TLS or SASL,";
     fn parse(text: &str) -> Option<Self> {
@@ -254,7 +257,8 @@ impl Value for Vec<String> {
     }
 }
 
-/// The `host:port` in `PLAINTEXT://host:port`. What asks for another protocol is not answered with this one.
+/// The `host:port` in `PLAINTEXT://host:port`. What asks for another protocol is not answered with
+/// this one.
 fn address(text: &str) -> Option<String> {
     let address = match text.split_once("://") {
         None => text,
@@ -407,8 +411,8 @@ settings! {
     ProducerSettings {
         /// how many replicas must have a record before it is acknowledged.
         acks: Acks = "acks", Acks::All;
-        /// whether retries are recognised by the broker, so that nothing is written twice or out of order. `None`: yes,
-        /// unless other settings rule it out.
+        /// whether retries are recognised by the broker, so that nothing is written twice or out of
+        /// order. `None`: yes, unless other settings rule it out.
         enable_idempotence: Option<bool> = "enable.idempotence", None;
         /// how many requests may be under way on one connection.
         max_in_flight: i32 = "max.in.flight.requests.per.connection", 5;
@@ -428,10 +432,11 @@ settings! {
         max_request_size: usize = "max.request.size", 1_048_576;
         /// how batches are compressed.
         compression_type: Codec = "compression.type", Codec::None;
-        /// the name under which a [`TransactionalProducer`](crate::TransactionalProducer) is known: another one for each
-        /// instance, the same after a restart.
+        /// the name under which a [`TransactionalProducer`](crate::TransactionalProducer) is known:
+        /// another one for each instance, the same after a restart.
         transactional_id: Option<String> = "transactional.id", None;
-        /// a transaction that has not ended after so long is aborted, and its producer can do nothing more.
+        /// a transaction that has not ended after so long is aborted, and its producer can do
+        /// nothing more.
         transaction_timeout: Duration = "transaction.timeout.ms", ms(60_000);
     }
 }
@@ -464,9 +469,11 @@ settings! {
         client_rack: Option<String> = "client.rack", None;
         /// whether to verify the CRC of every batch.
         check_crcs: bool = "check.crcs", true;
-        /// the consumer group. This and what follows is for a [`GroupConsumer`](crate::GroupConsumer).
+        /// the consumer group. This and what follows is for a
+        /// [`GroupConsumer`](crate::GroupConsumer).
         group_id: Option<String> = "group.id", None;
-        /// the name of a static member, which finds its partitions again if it is back within `session.timeout.ms`.
+        /// the name of a static member, which finds its partitions again if it is back within
+        /// `session.timeout.ms`.
         group_instance_id: Option<String> = "group.instance.id", None;
         /// with `consumer` the brokers decide what `partition.assignment.strategy`,
         /// `session.timeout.ms` and `heartbeat.interval.ms` do otherwise; changing them is refused.
@@ -474,7 +481,8 @@ settings! {
         /// the coordinator's assignor with `group.protocol=consumer`, such as `uniform` or `range`.
         /// `None`: the first of the brokers' `group.consumer.assignors`.
         group_remote_assignor: Option<String> = "group.remote.assignor", None;
-        /// how the group may share its partitions out, best first. Only if all are cooperative do members read on meanwhile.
+        /// how the group may share its partitions out, best first. Only if all are cooperative do
+        /// members read on meanwhile.
         partition_assignment_strategy: Vec<AssignmentStrategy> = "partition.assignment.strategy",
             vec![AssignmentStrategy::Range, AssignmentStrategy::CooperativeSticky];
         /// a member that is not heard of for so long loses its partitions.
@@ -502,7 +510,8 @@ macro_rules! whole {
         }
 
         impl $struct {
-            /// The defaults, for a cluster that is found at `bootstrap_servers` (`host:port`, separated by commas).
+            /// The defaults, for a cluster that is found at `bootstrap_servers` (`host:port`,
+            /// separated by commas).
             ///
             /// # Errors
             /// If that is not a list of addresses.

@@ -1,6 +1,7 @@
-//! A consumer by assignment: it is told which partitions to read and from where, and returns their records in order.
-//! Law: within a partition no record is returned twice and none is skipped, except where the log itself has lost it; that
-//! is an error, or a jump that `auto.offset.reset` allows.
+//! A consumer by assignment: it is told which partitions to read and from where, and returns their
+//! records in order.
+//! Law: within a partition no record is returned twice and none is skipped, except where the log
+//! itself has lost it; that is an error, or a jump that `auto.offset.reset` allows.
 
 mod batches;
 
@@ -31,7 +32,8 @@ use crate::error::{ClientError, ConsumeError};
 /// After so long beyond `fetch.max.wait.ms` without an answer somebody else is asked who leads.
 const STALLED: Duration = Duration::from_secs(1);
 
-/// So long a leader may take to find a place the first time that it is asked, and twice as long each further time.
+/// So long a leader may take to find a place the first time that it is asked, and twice as long
+/// each further time.
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
 
 /// A partition by its topic's name.
@@ -86,7 +88,8 @@ pub enum StartAt {
     End,
     /// With this offset.
     Offset(i64),
-    /// With the first record whose timestamp is this or later, in milliseconds since 1970; the end if there is none.
+    /// With the first record whose timestamp is this or later, in milliseconds since 1970; the end
+    /// if there is none.
     Timestamp(i64),
 }
 
@@ -302,7 +305,8 @@ pub struct Consumer {
     resets: BTreeMap<TopicPartition, PositionReset>,
 }
 
-/// A position that was not in the log any more, so that reading went on elsewhere, as `auto.offset.reset` says.
+/// A position that was not in the log any more, so that reading went on elsewhere, as
+/// `auto.offset.reset` says.
 ///
 /// ```no_run
 /// # async fn example(mut consumer: kuorum_client::Consumer)
@@ -319,8 +323,9 @@ pub struct Consumer {
 pub struct PositionReset {
     /// The offset of the record that would have been next.
     pub offset: i64,
-    /// Where the shared history ends and reading goes on, if the log was cut below the position (an unclean election);
-    /// `None` if the offset is out of the log's range, and reading goes on at its beginning or end.
+    /// Where the shared history ends and reading goes on, if the log was cut below the position (an
+    /// unclean election); `None` if the offset is out of the log's range, and reading goes on at
+    /// its beginning or end.
     pub cut_at: Option<i64>,
 }
 
@@ -362,8 +367,9 @@ impl Consumer {
         }
     }
 
-    /// The positions that were reset since this was last asked, for each partition the last: what was read before is not
-    /// in the log any more, and what is read next may stand at offsets that were read already.
+    /// The positions that were reset since this was last asked, for each partition the last: what
+    /// was read before is not in the log any more, and what is read next may stand at offsets that
+    /// were read already.
     pub fn take_resets(&mut self) -> BTreeMap<TopicPartition, PositionReset> {
         std::mem::take(&mut self.resets)
     }
@@ -441,8 +447,8 @@ impl Consumer {
         self.assigned.remove(partition);
     }
 
-    /// How far each partition was handed out: its next record, and the epoch of the one before. Those whose place is not
-    /// found yet are missing.
+    /// How far each partition was handed out: its next record, and the epoch of the one before.
+    /// Those whose place is not found yet are missing.
     pub(crate) fn handed_out(
         &self,
     ) -> impl Iterator<Item = (&TopicPartition, i64, LeaderEpoch)> + '_ {
@@ -494,8 +500,8 @@ impl Consumer {
         Ok(self.get(partition)?.position())
     }
 
-    /// The end of what may be read of a partition, as last heard: its high watermark, or its last stable offset with
-    /// `read_committed`.
+    /// The end of what may be read of a partition, as last heard: its high watermark, or its last
+    /// stable offset with `read_committed`.
     ///
     /// # Errors
     /// If the partition is not assigned.
@@ -513,7 +519,8 @@ impl Consumer {
         Ok(both.map(|(end, position)| end.saturating_sub(position).max(0)))
     }
 
-    /// Assigned partitions that cannot be read at the moment: nobody leads them, or the leader did not answer when it was asked last.
+    /// Assigned partitions that cannot be read at the moment: nobody leads them, or the leader did
+    /// not answer when it was asked last.
     pub fn unreadable(&self) -> impl Iterator<Item = &TopicPartition> {
         let overdue = self.config.own.fetch_max_wait + STALLED;
         let is_silent = move |assigned: &Assigned| {
@@ -548,7 +555,8 @@ impl Consumer {
         }
     }
 
-    /// As [`offsets`](Self::offsets), but returns what was found also where others are missing, and why they are.
+    /// As [`offsets`](Self::offsets), but returns what was found also where others are missing, and
+    /// why they are.
     pub async fn offsets_found(
         &self,
         partitions: &[TopicPartition],
@@ -624,7 +632,8 @@ impl Consumer {
                     None => leaderless = Some(partition),
                 }
             }
-            // One that does not answer costs the others nothing, and another may lead by the next time.
+            // One that does not answer costs the others nothing, and another may lead by the next
+            // time.
             let answer_by = deadline.min(Instant::now() + patience);
             patience = (patience * 2).min(self.config.client.request_timeout);
             let questions = by_leader.into_iter().map(|(leader, asked)| {
@@ -694,11 +703,12 @@ impl Consumer {
         }
     }
 
-    /// The next records, up to `max.poll.records`, as soon as there are any; none if `timeout` goes by.
+    /// The next records, up to `max.poll.records`, as soon as there are any; none if `timeout` goes
+    /// by.
     ///
     /// # Errors
-    /// What the consumer cannot mend by itself. Other partitions are not affected: the next call goes on.
-    /// A topic or partition that does not exist is reported after `request.timeout.ms`.
+    /// What the consumer cannot mend by itself. Other partitions are not affected: the next call
+    /// goes on. A topic or partition that does not exist is reported after `request.timeout.ms`.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>, ConsumeError> {
         if self.assigned.is_empty() {
             return Err(ConsumeError::NothingAssigned);

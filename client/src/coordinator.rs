@@ -1,5 +1,7 @@
-//! Who coordinates a consumer group or a transactional id, and questions about a group, which only its coordinator answers.
-//! Law: who coordinates is asked again whenever an answer says that it is another broker, or that it is not ready yet.
+//! Who coordinates a consumer group or a transactional id, and questions about a group, which only
+//! its coordinator answers.
+//! Law: who coordinates is asked again whenever an answer says that it is another broker, or that
+//! it is not ready yet.
 
 use std::fmt;
 use std::time::Duration;
@@ -17,11 +19,13 @@ use crate::error::ClientError;
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    /// Asks the coordinator of a group, until it can answer; `code` finds the error in an answer. The request may arrive
-    /// twice, so it must be one that does no harm then. Returns also which broker answered.
+    /// Asks the coordinator of a group, until it can answer; `code` finds the error in an answer.
+    /// The request may arrive twice, so it must be one that does no harm then. Returns also which
+    /// broker answered.
     ///
     /// # Errors
-    /// If nobody can answer before the deadline. An answer with an error that asking again does not mend is an answer.
+    /// If nobody can answer before the deadline. An answer with an error that asking again does not
+    /// mend is an answer.
     pub async fn ask_coordinator<Q: RequestMessage>(
         &self,
         group: &str,
@@ -127,8 +131,8 @@ impl fmt::Display for Coordinated {
     }
 }
 
-/// The one code that says most of many parts of an answer: what asking again does not mend goes before what it does, and last
-/// comes what was only refused because others were.
+/// The one code that says most of many parts of an answer: what asking again does not mend goes
+/// before what it does, and last comes what was only refused because others were.
 pub(crate) fn worst(codes: impl Iterator<Item = i16>) -> ErrorCode {
     let codes = codes.map(ErrorCode::from);
     let failed = codes.filter(|code| *code != ErrorCode::None);
@@ -300,7 +304,8 @@ mod tests {
     #[tokio::test]
     async fn the_coordinator_is_asked_until_it_can_answer() {
         use ErrorCode::{CoordinatorLoadInProgress, GroupIdNotFound, None, NotCoordinator};
-        // What happens, who is named as the coordinator, what those say that are asked, and who they are.
+        // What happens, who is named as the coordinator, what those say that are asked, and who
+        // they are.
         type Row<'a> = (&'a str, &'a [i32], &'a [ErrorCode], &'a [i32]);
         let stories: [Row<'_>; 5] = [
             ("it is ready", &[1], &[None], &[1]),

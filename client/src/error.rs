@@ -75,7 +75,8 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// The same after all that was tried since `begin`, of which the last question had only a share.
+    /// The same after all that was tried since `begin`, of which the last question had only a
+    /// share.
     pub(crate) fn after(self, begin: Instant) -> Self {
         match self {
             Self::Unreachable { waited, last } if !waited.is_zero() => Self::Unreachable {
@@ -222,15 +223,18 @@ impl ProduceError {
 #[derive(Clone, Debug, PartialEq, Error)]
 #[non_exhaustive]
 pub enum TransactionError {
-    /// Nothing of the transaction counts, now or ever. Its producer can begin another one and do the work again.
+    /// Nothing of the transaction counts, now or ever. Its producer can begin another one and do
+    /// the work again.
     #[error("nothing of the transaction counts: {0}")]
     Abortable(String),
-    /// Nobody has said in time whether the transaction counts. [`TransactionalProducer::outcome`] asks again.
+    /// Nobody has said in time whether the transaction counts. [`TransactionalProducer::outcome`]
+    /// asks again.
     ///
     /// [`TransactionalProducer::outcome`]: crate::TransactionalProducer::outcome
     #[error("it is not known yet whether the transaction counts: {0}")]
     Unknown(String),
-    /// The producer can do nothing more. [`TransactionalProducer::new`] makes another one, which aborts what this one has left open.
+    /// The producer can do nothing more. [`TransactionalProducer::new`] makes another one, which
+    /// aborts what this one has left open.
     ///
     /// [`TransactionalProducer::new`]: crate::TransactionalProducer::new
     #[error("the producer can do nothing more: {reason}{}",
@@ -287,7 +291,8 @@ pub enum ConsumeError {
         /// The position.
         offset: i64,
     },
-    /// Records that were consumed are no longer in the log, after an unclean election, and `auto.offset.reset` is `none`.
+    /// Records that were consumed are no longer in the log, after an unclean election, and
+    /// `auto.offset.reset` is `none`.
     #[error("{topic}-{partition} was cut to offset {end_offset} below the position {offset}")]
     LogTruncation {
         /// The topic.

@@ -1,6 +1,7 @@
 //! A consumer that shares topics with the other members of its group, in either group protocol.
-//! Law: a record is handed out only while its partition is this member's. What is committed by itself was handed out before
-//! the last poll, so that whoever takes over repeats records and skips none.
+//! Law: a record is handed out only while its partition is this member's. What is committed by
+//! itself was handed out before the last poll, so that whoever takes over repeats records and skips
+//! none.
 
 mod assignor;
 mod classic;
@@ -76,7 +77,8 @@ const LONGEST_NAME: usize = 249;
 pub enum PartitionChange {
     /// Its records come from now on.
     Assigned,
-    /// It goes to somebody else when [`poll`](GroupConsumer::poll) is called next. Until then its offsets can be committed.
+    /// It goes to somebody else when [`poll`](GroupConsumer::poll) is called next. Until then its
+    /// offsets can be committed.
     Revoked,
     /// Somebody else may be reading it already, from where the group has committed.
     Lost,
@@ -103,12 +105,14 @@ pub enum PartitionChange {
 /// # }
 /// ```
 ///
-/// With `enable.auto.commit` a call of [`poll`](Self::poll) says that everything handed out before is done: that is committed
-/// every `auto.commit.interval.ms`, when partitions go to somebody else, and by [`close`](Self::close). Without it, or to say it
-/// earlier, there is [`commit`](Self::commit).
+/// With `enable.auto.commit` a call of [`poll`](Self::poll) says that everything handed out before
+/// is done: that is committed every `auto.commit.interval.ms`, when partitions go to somebody else,
+/// and by [`close`](Self::close). Without it, or to say it earlier, there is
+/// [`commit`](Self::commit).
 ///
-/// Heartbeats are sent between polls too. An application that does not poll for `max.poll.interval.ms` leaves the group, and
-/// joins again with its next poll. Dropping the consumer leaves the group without committing.
+/// Heartbeats are sent between polls too. An application that does not poll for
+/// `max.poll.interval.ms` leaves the group, and joins again with its next poll. Dropping the
+/// consumer leaves the group without committing.
 pub struct GroupConsumer {
     config: ConsumerConfig,
     reader: Consumer,
@@ -208,12 +212,14 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// The next records, up to `max.poll.records`, as soon as there are any; none if `timeout` goes by. It returns without
-    /// records also when partitions were assigned or taken away: [`take_changes`](Self::take_changes) tells which. May be
-    /// dropped half-way without losing any.
+    /// The next records, up to `max.poll.records`, as soon as there are any; none if `timeout` goes
+    /// by. It returns without records also when partitions were assigned or taken away:
+    /// [`take_changes`](Self::take_changes) tells which. May be dropped half-way without losing
+    /// any.
     ///
     /// # Errors
-    /// What the consumer cannot mend by itself. Other partitions are not affected: the next call goes on.
+    /// What the consumer cannot mend by itself. Other partitions are not affected: the next call
+    /// goes on.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>, ConsumeError> {
         let deadline = self.cluster().deadline(timeout);
         let now = self.now();
@@ -292,7 +298,8 @@ impl GroupConsumer {
         }
     }
 
-    /// Shows that the application is there, and takes over what has changed. `true` if something has.
+    /// Shows that the application is there, and takes over what has changed. `true` if something
+    /// has.
     fn follow(&mut self, now: Monotonic) -> Result<bool, ConsumeError> {
         let news = {
             let mut membership = self.shared.membership.lock();
@@ -402,8 +409,8 @@ impl GroupConsumer {
         }
     }
 
-    /// The partitions that changed hands since this was last asked, each with its last change. Take them after each poll to
-    /// miss none: it returns at once with those that it finds.
+    /// The partitions that changed hands since this was last asked, each with its last change. Take
+    /// them after each poll to miss none: it returns at once with those that it finds.
     pub fn take_changes(&mut self) -> BTreeMap<TopicPartition, PartitionChange> {
         std::mem::take(&mut self.changes)
     }
@@ -459,7 +466,8 @@ impl GroupConsumer {
         self.config.own.max_poll_interval
     }
 
-    /// Whether nobody else can have the partitions yet: the coordinator has answered within a session.
+    /// Whether nobody else can have the partitions yet: the coordinator has answered within a
+    /// session.
     pub(crate) fn is_heard(&self) -> bool {
         self.shared.membership.lock().may_read(self.now())
     }
@@ -496,9 +504,9 @@ impl GroupConsumer {
         }
     }
 
-    /// Commits what is done if `enable.auto.commit` says so, and leaves the group at once: the others need not wait for the
-    /// session to end. A static member keeps its place. The records of the last poll count as done
-    /// only if [`commit`](Self::commit) has said so.
+    /// Commits what is done if `enable.auto.commit` says so, and leaves the group at once: the
+    /// others need not wait for the session to end. A static member keeps its place. The records of
+    /// the last poll count as done only if [`commit`](Self::commit) has said so.
     ///
     /// # Errors
     /// If what is done could not be committed before `timeout`. The member has left all the same.
@@ -533,7 +541,8 @@ impl GroupConsumer {
     }
 
     /// Which member this is, for a transaction that commits offsets:
-    /// [`Transaction::send_offsets`](crate::Transaction::send_offsets). Ask anew for each transaction.
+    /// [`Transaction::send_offsets`](crate::Transaction::send_offsets). Ask anew for each
+    /// transaction.
     pub fn group_metadata(&self) -> GroupMetadata {
         let instance = self.config.own.group_instance_id.as_deref();
         let instance = instance.filter(|name| !name.is_empty());
@@ -542,8 +551,8 @@ impl GroupConsumer {
         GroupMetadata::of_member(&self.shared.group, instance, generation, id)
     }
 
-    /// How far each partition was handed out: the offset of the record that the next poll begins with. Those whose place is not
-    /// found yet are missing.
+    /// How far each partition was handed out: the offset of the record that the next poll begins
+    /// with. Those whose place is not found yet are missing.
     pub fn positions(&self) -> BTreeMap<TopicPartition, i64> {
         let handed_out = self.reader.handed_out();
         handed_out
@@ -551,8 +560,8 @@ impl GroupConsumer {
             .collect()
     }
 
-    /// Whether the member has yet to hear which partitions are its own: before its first generation, and while the group shares them
-    /// out anew.
+    /// Whether the member has yet to hear which partitions are its own: before its first
+    /// generation, and while the group shares them out anew.
     pub fn is_rebalancing(&self) -> bool {
         self.shared.membership.lock().is_rebalancing()
     }
@@ -562,7 +571,8 @@ impl GroupConsumer {
         self.shared.membership.lock().member_id().to_owned()
     }
 
-    /// Why the consumer is no member at the moment or was not heard, if something goes wrong that may mend.
+    /// Why the consumer is no member at the moment or was not heard, if something goes wrong that
+    /// may mend.
     pub fn trouble(&self) -> Option<String> {
         self.shared.membership.lock().trouble().map(str::to_owned)
     }

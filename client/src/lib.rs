@@ -1,6 +1,6 @@
 //! A producer and a consumer for Kuorum, or for any broker that speaks Kafka's protocol.
-//! Law: everything that waits has a deadline and everything that grows has a bound. What may be lost, repeated or
-//! reordered is said by a type, never by silence.
+//! Law: everything that waits has a deadline and everything that grows has a bound. What may be
+//! lost, repeated or reordered is said by a type, never by silence.
 
 pub mod cluster;
 pub mod config;

@@ -1,5 +1,6 @@
 //! Which partition a record goes to.
-//! Law: pure. A key decides alone, and in the same way as in every Java client: (murmur2(key) & 0x7fffffff) mod n.
+//! Law: pure. A key decides alone, and in the same way as in every Java client: (murmur2(key) &
+//! 0x7fffffff) mod n.
 
 /// Kafka's hash of a key: 32-bit MurmurHash2 with a fixed seed.
 pub fn murmur2(data: &[u8]) -> i32 {
@@ -28,8 +29,8 @@ pub fn murmur2(data: &[u8]) -> i32 {
     hash as i32
 }
 
-/// Maps a hash to one of `count` places. The mask, not the absolute value: the latter of `i32::MIN` is negative, and it
-/// sends keys elsewhere than Java does.
+/// Maps a hash to one of `count` places. The mask, not the absolute value: the latter of `i32::MIN`
+/// is negative, and it sends keys elsewhere than Java does.
 pub fn place(hash: i32, count: i32) -> i32 {
     (hash & 0x7fff_ffff) % count
 }
@@ -39,8 +40,8 @@ pub fn partition_for_key(key: &[u8], partitions: i32) -> i32 {
     place(murmur2(key), partitions)
 }
 
-/// Decides where a record with a key goes. Records without one are spread by the producer, which sticks to a partition
-/// until a batch is full (KIP-794).
+/// Decides where a record with a key goes. Records without one are spread by the producer, which
+/// sticks to a partition until a batch is full (KIP-794).
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -77,8 +78,8 @@ impl Partitioner for DefaultPartitioner {
     }
 }
 
-/// Keeps every key where it was when the topic had `buckets` partitions, however many it has now. New partitions then
-/// get only records without a key, or with an explicit partition.
+/// Keeps every key where it was when the topic had `buckets` partitions, however many it has now.
+/// New partitions then get only records without a key, or with an explicit partition.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -98,8 +99,8 @@ impl Partitioner for PinnedPartitioner {
     }
 }
 
-/// The share of keys, 0 to 1, that change their partition when a topic grows from `from` to `to` partitions, if keys are
-/// many and spread evenly.
+/// The share of keys, 0 to 1, that change their partition when a topic grows from `from` to `to`
+/// partitions, if keys are many and spread evenly.
 pub fn share_of_keys_that_move(from: i32, to: i32) -> f64 {
     if from <= 0 || to <= 0 || from == to {
         return 0.0;

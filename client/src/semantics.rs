@@ -1,4 +1,5 @@
-//! How often an event may count: what a producer and a consumer must be set to, by the name of the promise.
+//! How often an event may count: what a producer and a consumer must be set to, by the name of the
+//! promise.
 //! Law: a setting that breaks the promise is refused with the reason, never overruled.
 
 use crate::config::{Acks, ConfigError, ConsumerConfig, IsolationLevel, ProducerConfig};

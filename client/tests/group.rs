@@ -1,4 +1,5 @@
-//! Stories of a member and a coordinator that says what the story asks for: on a real socket, with real frames.
+//! Stories of a member and a coordinator that says what the story asks for: on a real socket, with
+//! real frames.
 
 #![allow(clippy::unwrap_used, reason = "a story that cannot go on has failed")]
 
@@ -61,7 +62,8 @@ struct Story {
     generation: i32,
     /// Fetches get the answer to another request.
     is_confused: bool,
-    /// The partitions that the member gets with the next generations; the last ones again and again.
+    /// The partitions that the member gets with the next generations; the last ones again and
+    /// again.
     shares: VecDeque<Vec<i32>>,
     /// Answers to heartbeats; then all is well.
     beats: VecDeque<ErrorCode>,
@@ -644,8 +646,8 @@ async fn what_cannot_be_read_is_named() {
     assert_eq!(error.to_string(), "topic payments has no partition 7");
 }
 
-/// Records under way are waited for and committed before the group hears that their partitions are free, and none is handled
-/// twice.
+/// Records under way are waited for and committed before the group hears that their partitions are
+/// free, and none is handled twice.
 #[tokio::test]
 async fn an_ordered_processor_commits_what_is_under_way_before_partitions_go() {
     let stage = Stage::new(&[&[0, 1], &[0]]).await;

@@ -1,4 +1,5 @@
-//! Stories of a transactional producer and a broker that says what the story asks for: on a real socket, with real frames.
+//! Stories of a transactional producer and a broker that says what the story asks for: on a real
+//! socket, with real frames.
 
 #![allow(clippy::unwrap_used, reason = "a story that cannot go on has failed")]
 

@@ -1,4 +1,5 @@
-//! Stories of the client and two brokers that say what the story asks for: on real sockets, with real frames.
+//! Stories of the client and two brokers that say what the story asks for: on real sockets, with
+//! real frames.
 
 #![allow(clippy::unwrap_used, reason = "a story that cannot go on has failed")]
 

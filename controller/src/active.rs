@@ -1,6 +1,8 @@
-//! The controller in office: it decides, proposes, and answers when what it decided has been applied.
-//! Law: one decider at a time, and the next decision sees the records of the one before (in `ahead`). Nothing is decided
-//! before this controller's own ControllerEpoch record is applied; on loss of office all that waits fails NOT_CONTROLLER.
+//! The controller in office: it decides, proposes, and answers when what it decided has been
+//! applied.
+//! Law: one decider at a time, and the next decision sees the records of the one before (in
+//! `ahead`). Nothing is decided before this controller's own ControllerEpoch record is applied; on
+//! loss of office all that waits fails NOT_CONTROLLER.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -45,7 +47,8 @@ const WAITING: usize = 8_192;
 const COMMIT_DEADLINE: Duration = Duration::from_secs(20);
 /// How long taking office may wait for a majority each time it needs one.
 const OFFICE_DEADLINE: Duration = Duration::from_secs(5);
-/// After an attempt at taking office that failed: peers that refuse connections would make it a busy loop.
+/// After an attempt at taking office that failed: peers that refuse connections would make it a
+/// busy loop.
 const OFFICE_REST: Duration = Duration::from_millis(50);
 /// How often leaderless partitions and the like are looked for; each time all partitions are.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
@@ -54,7 +57,8 @@ const REBALANCE_PARTITIONS: usize = 1_000;
 /// Things that time asks for are decided at most this many at once.
 const TICK_DECISIONS: usize = 64;
 
-/// The active controller's desk. Every controller has one; it is occupied on one of them. Clones share it.
+/// The active controller's desk. Every controller has one; it is occupied on one of them. Clones
+/// share it.
 #[derive(Clone)]
 pub struct Active {
     inner: Arc<Inner>,
@@ -231,8 +235,8 @@ impl Active {
         self.leave("the process is going down");
     }
 
-    /// Takes office for a term, unless it has passed by then. If it did not succeed it is called again, after a rest and with the
-    /// next news of the quorum.
+    /// Takes office for a term, unless it has passed by then. If it did not succeed it is called
+    /// again, after a rest and with the next news of the quorum.
     async fn take_office(&self, term: Term) -> bool {
         let quorum = &self.inner.quorum;
         // Everything of the leaders before must be applied here, to know which epoch comes next.
@@ -294,8 +298,9 @@ impl Active {
         true
     }
 
-    /// Waits for a majority, for a while and as long as this controller leads in the term. openraft never answers a proposal whose
-    /// entry went out with all that a snapshot of the next leader replaced.
+    /// Waits for a majority, for a while and as long as this controller leads in the term. openraft
+    /// never answers a proposal whose entry went out with all that a snapshot of the next leader
+    /// replaced.
     async fn while_leading<R>(&self, term: Term, answer: impl Future<Output = R>) -> Option<R> {
         let mut changes = self.inner.quorum.changes();
         let deposed = async { while changes.leading() == Some(term) && changes.changed().await {} };
@@ -384,7 +389,8 @@ impl Active {
         };
         desk.waiting -= group.waiters.len();
         if outcome.offset != group.offset {
-            // An entry of the quorum's own came in between: the epochs foreseen for what follows were wrong.
+            // An entry of the quorum's own came in between: the epochs foreseen for what follows
+            // were wrong.
             desk.foresee_again(&self.inner.quorum.image(), outcome.offset + 1);
         } else if desk.flying.is_empty() && desk.queued.is_empty() {
             desk.ahead = MetadataImage::clone(&self.inner.quorum.image());
@@ -399,7 +405,8 @@ impl Active {
         Ok(())
     }
 
-    /// Decides, and waits until what was decided has been applied. The closure runs under the lock of the desk.
+    /// Decides, and waits until what was decided has been applied. The closure runs under the lock
+    /// of the desk.
     async fn decide<R>(
         &self,
         decide: impl FnOnce(
@@ -523,7 +530,8 @@ impl Active {
         });
     }
 
-    /// Gives leadership back to preferred leaders, some partitions at a time. Returns whether there may be more of them.
+    /// Gives leadership back to preferred leaders, some partitions at a time. Returns whether there
+    /// may be more of them.
     pub(crate) fn rebalance(&self) -> bool {
         let mut given = 0;
         self.with_desk(|desk, _| {
@@ -575,7 +583,8 @@ impl Active {
         missing
     }
 
-    /// The brokers that count as alive and have been silent for longer than they should, with for how long.
+    /// The brokers that count as alive and have been silent for longer than they should, with for
+    /// how long.
     pub(crate) fn silent(&self) -> BTreeMap<BrokerId, Duration> {
         let mut silent = BTreeMap::new();
         self.with_desk(|desk, now| {
@@ -743,7 +752,8 @@ impl Active {
         Ok(decided.response)
     }
 
-    /// Keeps a producer id for the replay of a salvaged item of so many records into a topic. Answers with the name it is kept under, too.
+    /// Keeps a producer id for the replay of a salvaged item of so many records into a topic.
+    /// Answers with the name it is kept under, too.
     ///
     /// # Errors
     /// As the decision, or NOT_CONTROLLER.
@@ -923,7 +933,8 @@ impl Desk {
         receiver
     }
 
-    /// Waits for what has been decided so far: an answer may rest on it. `None` if all of it is applied.
+    /// Waits for what has been decided so far: an answer may rest on it. `None` if all of it is
+    /// applied.
     fn wait_for_last(&mut self) -> Option<oneshot::Receiver<i64>> {
         let group = self.queued.back_mut().or(self.flying.back_mut())?;
         let (sender, receiver) = oneshot::channel();

@@ -1,5 +1,6 @@
 //! One controller process: which rooms there are and how they are joined.
-//! Law: wiring only. Tasks are owned here, and there is one way down: leave office, end the servers, stop the quorum.
+//! Law: wiring only. Tasks are owned here, and there is one way down: leave office, end the
+//! servers, stop the quorum.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -39,7 +40,8 @@ pub enum StartError {
     Listen {
         key: &'static str,
         address: ListenAddress,
-        // Not its `source`: the sentence says it already, and whoever prints the causes behind it would say it twice.
+        // Not its `source`: the sentence says it already, and whoever prints the causes behind it
+        // would say it twice.
         cause: io::Error,
     },
     #[error("the metadata log in {path} cannot be opened: {cause}")]

@@ -1,7 +1,8 @@
-//! The history of events as people see it: each as the admin API says it, and all of them as an endless stream
-//! (`text/event-stream`).
-//! Law: a stream is pulled by its reader and holds no more than one chunk, so a slow reader slows nobody; one that was so
-//! slow that events were dropped meanwhile is told so. A controller that has lost sight of the quorum ends its streams.
+//! The history of events as people see it: each as the admin API says it, and all of them as an
+//! endless stream (`text/event-stream`).
+//! Law: a stream is pulled by its reader and holds no more than one chunk, so a slow reader slows
+//! nobody; one that was so slow that events were dropped meanwhile is told so. A controller that
+//! has lost sight of the quorum ends its streams.
 
 use std::convert::Infallible;
 use std::sync::Arc;

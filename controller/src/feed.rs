@@ -1,6 +1,7 @@
 //! The metadata log as brokers follow it: committed, applied, in order, resumable by offset.
-//! Law: any controller serves it; an offset that is no longer at hand gets the whole image. A controller that has lost
-//! sight of the quorum ends its feeds, so that a broker does not follow into the past.
+//! Law: any controller serves it; an offset that is no longer at hand gets the whole image. A
+//! controller that has lost sight of the quorum ends its feeds, so that a broker does not follow
+//! into the past.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -18,7 +19,8 @@ use crate::quorum::{Next, Quorum};
 const IDLE: Duration = Duration::from_secs(1);
 /// How much is written before others get their turn.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// How long a controller may be without a leader, or a leader without a majority, before its feeds end.
+/// How long a controller may be without a leader, or a leader without a majority, before its feeds
+/// end.
 pub(crate) const BLIND: Duration = Duration::from_secs(3);
 
 /// The lines of the feed from an offset on, each ended by a newline.
@@ -89,7 +91,8 @@ pub fn lines(
     }
 }
 
-/// Whether this controller knows what the quorum agrees on: it leads a majority, or follows somebody.
+/// Whether this controller knows what the quorum agrees on: it leads a majority, or follows
+/// somebody.
 pub(crate) fn in_sight(quorum: &Quorum) -> bool {
     if quorum.leading().is_some() {
         quorum.heard_of_late()

@@ -1,5 +1,6 @@
 //! What controllers do not know themselves, asked of the brokers that do.
-//! Law: one request a broker, one second; what is missing is missing, and the answer says which broker did not answer.
+//! Law: one request a broker, one second; what is missing is missing, and the answer says which
+//! broker did not answer.
 
 mod coordinated;
 mod groups;
@@ -63,7 +64,8 @@ pub struct PartitionReport {
     /// The time that records of late have, if any.
     #[serde(default)]
     pub latest_timestamp: Option<Timestamp>,
-    /// Open ones whose producers have written nothing for a minute, by where they begin: they hold back consumers of committed records.
+    /// Open ones whose producers have written nothing for a minute, by where they begin: they hold
+    /// back consumers of committed records.
     #[serde(default)]
     pub silent_transactions: Vec<SilentTransaction>,
     #[serde(default)]
@@ -115,7 +117,8 @@ pub struct EpochStart {
 /// What was learned.
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
-    /// By partition; with how long ago it was said where it had to be remembered, because nobody leads the partition.
+    /// By partition; with how long ago it was said where it had to be remembered, because nobody
+    /// leads the partition.
     pub reports: BTreeMap<PartitionIndex, (PartitionReport, Option<Duration>)>,
     /// Who was asked and did not answer.
     pub unreachable: BTreeSet<BrokerId>,
@@ -259,7 +262,8 @@ impl Fleet {
         self.of_leaders(image, |report| report.damaged_offset)
     }
 
-    /// The partitions whose records of late have times that cannot be milliseconds, as their present leader last said.
+    /// The partitions whose records of late have times that cannot be milliseconds, as their
+    /// present leader last said.
     pub fn odd_times(&self, image: &MetadataImage) -> Vec<(TopicId, PartitionIndex, Timestamp)> {
         let odd = |time: &Timestamp| time.wrong_unit().is_some();
         self.of_leaders(image, |report| report.latest_timestamp.filter(odd))

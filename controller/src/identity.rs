@@ -1,5 +1,6 @@
 //! Whose directory this is: `format` gives a directory its identity, `run` insists on it.
-//! Law: a directory without an identity, or with another one, is never written to; a process holds its directory alone.
+//! Law: a directory without an identity, or with another one, is never written to; a process holds
+//! its directory alone.
 
 use std::io;
 use std::path::Path;
@@ -75,7 +76,8 @@ pub fn generate_cluster_id() -> String {
     }
 }
 
-/// Gives a directory its identity. Formatting again for the same controller and cluster changes nothing.
+/// Gives a directory its identity. Formatting again for the same controller and cluster changes
+/// nothing.
 ///
 /// # Errors
 /// If it belongs to somebody else or cannot be written.

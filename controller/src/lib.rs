@@ -1,4 +1,5 @@
-//! The controller's shell: a quorum of processes that agrees on the metadata log, and what brokers and operators ask of it.
+//! The controller's shell: a quorum of processes that agrees on the metadata log, and what brokers
+//! and operators ask of it.
 //! Law: decisions are pure and live in `kuorum_metadata`; here they meet time, disk and network.
 
 #[cfg(feature = "mutations")]

@@ -1,5 +1,7 @@
-//! `kuorum-controller format` gives a directory its identity, `kuorum-controller run` is a controller.
-//! Law: what is wrong is said in one line that says what to do; SIGTERM and SIGINT are the one way down.
+//! `kuorum-controller format` gives a directory its identity, `kuorum-controller run` is a
+//! controller.
+//! Law: what is wrong is said in one line that says what to do; SIGTERM and SIGINT are the one way
+//! down.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -143,7 +145,8 @@ async fn serve(config: ControllerConfig) -> Result<()> {
     Ok(())
 }
 
-/// Puts a new process in the place of this one, with all it was given; comes back only if that fails.
+/// Puts a new process in the place of this one, with all it was given; comes back only if that
+/// fails.
 fn start_anew(why: &str) -> anyhow::Error {
     tracing::warn!("starting anew, as nothing is wrong with the directory");
     let mut arguments = std::env::args_os();
@@ -153,8 +156,9 @@ fn start_anew(why: &str) -> anyhow::Error {
     anyhow::anyhow!("{why}; it could not be started anew ({cause}): start this controller again")
 }
 
-/// Levels come from KUORUM_LOG, as in `info,kuorum_controller=debug`. openraft is silent unless asked: to it every peer that
-/// is down is an error, many times a second, and what ends it is reported by `Failure`.
+/// Levels come from KUORUM_LOG, as in `info,kuorum_controller=debug`. openraft is silent unless
+/// asked: to it every peer that is down is an error, many times a second, and what ends it is
+/// reported by `Failure`.
 fn start_logging(format: LogFormat) {
     let filter = EnvFilter::try_from_env("KUORUM_LOG")
         .unwrap_or_else(|_| EnvFilter::new("info,openraft=off"));

@@ -1,6 +1,7 @@
-//! What the active controller counts while it decides: elections of leaders, and how long decisions take.
-//! Law: counting costs a few atomic additions for each entry; only what has been applied counts. Other controllers count
-//! nothing, so that a sum over the controllers counts everything once.
+//! What the active controller counts while it decides: elections of leaders, and how long decisions
+//! take.
+//! Law: counting costs a few atomic additions for each entry; only what has been applied counts.
+//! Other controllers count nothing, so that a sum over the controllers counts everything once.
 
 use std::time::Duration;
 

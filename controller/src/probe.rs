@@ -1,6 +1,8 @@
-//! Whether the brokers whose session stream broke, and those that do not come to a new controller, are still there.
-//! Law: only a refused connection says something: a host that is up and a process that is not. Silence stays silence, and costs
-//! the session timeout; what a refusal means is decided in `control::heartbeats`.
+//! Whether the brokers whose session stream broke, and those that do not come to a new controller,
+//! are still there.
+//! Law: only a refused connection says something: a host that is up and a process that is not.
+//! Silence stays silence, and costs the session timeout; what a refusal means is decided in
+//! `control::heartbeats`.
 
 use std::io;
 use std::time::Duration;
@@ -11,7 +13,8 @@ use crate::active::Active;
 
 /// Between two looks. A frozen broker's backlog takes in a connection each time.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// Looks at once when a stream breaks, each after so long: a process that ends closes one thing after the other.
+/// Looks at once when a stream breaks, each after so long: a process that ends closes one thing
+/// after the other.
 const AT_ONCE: [Duration; 4] = [
     Duration::ZERO,
     Duration::from_millis(10),
@@ -36,7 +39,8 @@ pub async fn run(active: Active, clock: Clock) {
     }
 }
 
-/// Each look goes on by itself: one host that does not answer keeps no other broker from being looked at.
+/// Each look goes on by itself: one host that does not answer keeps no other broker from being
+/// looked at.
 fn look(active: &Active) {
     for (broker, epoch, address) in active.missing() {
         let active = active.clone();

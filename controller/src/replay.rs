@@ -1,7 +1,9 @@
-//! Replays of salvaged items: the active controller carries their records from a holder to the leader of the target.
-//! Law: one page in memory at a time, a deadline on every step. The record's index is its sequence, so the leader's log says
-//! how far a replay is, whoever carried it so far; what two carriers send at once comes into the log once. A replay that the
-//! metadata log calls neither done nor stopped is carried by whoever is in office.
+//! Replays of salvaged items: the active controller carries their records from a holder to the
+//! leader of the target.
+//! Law: one page in memory at a time, a deadline on every step. The record's index is its sequence,
+//! so the leader's log says how far a replay is, whoever carried it so far; what two carriers send
+//! at once comes into the log once. A replay that the metadata log calls neither done nor stopped
+//! is carried by whoever is in office.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -28,7 +30,8 @@ const AT_ONCE: usize = 4;
 const PAGE_BYTES: usize = 512 * 1024;
 /// After so many records the metadata log takes note of how far a replay is.
 const NOTED_EVERY: u64 = 10_000;
-/// Without a single record acknowledged, or a holder found, for so long a replay is given up; asked for again it goes on.
+/// Without a single record acknowledged, or a holder found, for so long a replay is given up; asked
+/// for again it goes on.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a leader has to answer.
 const PRODUCE_DEADLINE: Duration = Duration::from_secs(10);
@@ -93,7 +96,8 @@ impl Replays {
         }
     }
 
-    /// Starts the replay of an item into `target` that is kept under `name`, or joins the one that runs.
+    /// Starts the replay of an item into `target` that is kept under `name`, or joins the one that
+    /// runs.
     ///
     /// # Errors
     /// If too many run.
@@ -143,8 +147,9 @@ impl Replays {
         }
     }
 
-    /// Carries on, one after another, what was begun and neither ended nor given up: when this controller takes office what
-    /// another had begun, and later what lost whoever carried it. Runs until it is dropped.
+    /// Carries on, one after another, what was begun and neither ended nor given up: when this
+    /// controller takes office what another had begun, and later what lost whoever carried it. Runs
+    /// until it is dropped.
     pub async fn take_over(self) {
         let mut office = self.active.watch();
         loop {
@@ -310,13 +315,15 @@ impl Carrier {
             return;
         };
         let is_too_short = self.held.item.records < self.asked_for();
-        // A copy that is longer than was asked for is another replay's: this one's number of records stays as it is.
+        // A copy that is longer than was asked for is another replay's: this one's number of
+        // records stays as it is.
         if held.item.records == self.held.item.records || is_too_short {
             self.held = held;
         }
     }
 
-    /// How many records are to be replayed: more than at the beginning if somebody who found a longer copy has asked too.
+    /// How many records are to be replayed: more than at the beginning if somebody who found a
+    /// longer copy has asked too.
     fn asked_for(&self) -> u64 {
         let image = self.all.quorum.image();
         let known = image.salvage_replay(&self.name, self.target);

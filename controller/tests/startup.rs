@@ -144,7 +144,8 @@ fn ports() {
     }
 }
 
-/// Nothing goes on without them. Programs with assertions, as this one is, can be told to let one panic.
+/// Nothing goes on without them. Programs with assertions, as this one is, can be told to let one
+/// panic.
 #[test]
 fn essential_tasks() {
     let rows = [

@@ -1,5 +1,5 @@
-//! Consumer groups and transactions as replicated state machines, one for each partition of `__consumer_offsets` and
-//! `__transaction_state`.
+//! Consumer groups and transactions as replicated state machines, one for each partition of
+//! `__consumer_offsets` and `__transaction_state`.
 //! Law: pure. Time, names and what was committed are handed in; records to write and answers are
 //! handed out. What must survive a failover changes only when its record is committed.
 

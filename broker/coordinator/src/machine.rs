@@ -1,5 +1,7 @@
-//! What consumer groups and transactions have in common: a replicated state machine for each partition of a topic of their own.
-//! Law: pure. Whoever runs a machine appends its writes in their order, and tells it when each is committed.
+//! What consumer groups and transactions have in common: a replicated state machine for each
+//! partition of a topic of their own.
+//! Law: pure. Whoever runs a machine appends its writes in their order, and tells it when each is
+//! committed.
 
 use std::time::Duration;
 
@@ -70,7 +72,8 @@ pub trait Machine: Sized {
     /// If it cannot be read.
     fn replay(&mut self, key: &Bytes, value: Option<&Bytes>, now: Now) -> Result<(), WireError>;
 
-    /// The same, if it counts when the transaction of that producer is committed. Only groups write such records.
+    /// The same, if it counts when the transaction of that producer is committed. Only groups write
+    /// such records.
     ///
     /// # Errors
     /// If it cannot be read.
@@ -102,7 +105,8 @@ pub trait Machine: Sized {
     /// Does what is due. To be called every [`TICK_AT_LEAST`], or more often.
     fn tick(&mut self, now: Now, fx: &mut EffectsOf<Self>);
 
-    /// This broker does not lead the partition any more: nobody here can say what becomes of what was asked.
+    /// This broker does not lead the partition any more: nobody here can say what becomes of what
+    /// was asked.
     fn resign(self, fx: &mut EffectsOf<Self>);
 
     /// How many groups or transactional ids it knows.

@@ -14,7 +14,8 @@ use crate::group::rebalance::Rebalances;
 use crate::shard::{GroupDescription, MemberDescription, Shard};
 use crate::subscription::{self, CONSUMER};
 
-/// So long a group may read nothing, and so short is the time in which nobody needs [`REMEMBERED`] rebalances.
+/// So long a group may read nothing, and so short is the time in which nobody needs [`REMEMBERED`]
+/// rebalances.
 ///
 /// [`REMEMBERED`]: crate::group::rebalance::REMEMBERED
 const PATIENCE: Duration = Duration::from_secs(5 * 60);
@@ -40,7 +41,8 @@ pub struct Overview {
 /// Why nobody should expect a group to read on by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stuck {
-    /// It has members, and for so long they have committed nothing although there is something to read.
+    /// It has members, and for so long they have committed nothing although there is something to
+    /// read.
     ReadsNothing(Duration),
     /// Its last rebalances followed each other in so short a time.
     Rebalances(Duration),
@@ -81,7 +83,8 @@ impl<T> Shard<T> {
 }
 
 impl GroupDescription {
-    /// The partitions of one of its members by topic; `None` if it shares out something else, in a form of its own.
+    /// The partitions of one of its members by topic; `None` if it shares out something else, in a
+    /// form of its own.
     pub fn assigned(&self, member: &MemberDescription) -> Option<BTreeMap<String, Vec<i32>>> {
         let is_consumer = self.protocol_type == CONSUMER || member.assignment.is_empty();
         is_consumer.then(|| subscription::assigned(&member.assignment))?
@@ -101,7 +104,8 @@ fn readers(group: &GroupDescription) -> BTreeMap<(String, i32), String> {
 }
 
 impl Overview {
-    /// Whether it is stuck. `unread` is the time of the oldest record that it has not read, if there is one.
+    /// Whether it is stuck. `unread` is the time of the oldest record that it has not read, if
+    /// there is one.
     #[must_use]
     pub fn stuck(&self, unread: Option<Timestamp>, now: Timestamp) -> Option<Stuck> {
         let age = |at: Timestamp| Duration::from_millis(now.millis_since(at).max(0).unsigned_abs());
@@ -116,7 +120,8 @@ impl Overview {
             .offsets
             .iter()
             .map(|(_, _, offset)| offset.committed_at);
-        // Members that have just got their partitions, and records that have just come, are given time.
+        // Members that have just got their partitions, and records that have just come, are given
+        // time.
         let idle = [committed.max()?, self.since, unread?].map(age);
         let idle = idle.into_iter().min()?;
         (idle >= PATIENCE).then_some(Stuck::ReadsNothing(idle))
@@ -168,8 +173,8 @@ mod tests {
         let reads_nothing =
             |minutes: u64| Some(Stuck::ReadsNothing(Duration::from_secs(minutes * 60)));
         let rebalances = |minutes: u64| Some(Stuck::Rebalances(Duration::from_secs(minutes * 60)));
-        // How many members; minutes since the last commit, since the state began, since the oldest unread record was written, and
-        // between ten rebalances and now.
+        // How many members; minutes since the last commit, since the state began, since the oldest
+        // unread record was written, and between ten rebalances and now.
         type Ages = [Option<i64>; 4];
         let rows: [(usize, Ages, Option<Stuck>); 11] = [
             (2, [Some(9), Some(9), Some(9), None], reads_nothing(9)),

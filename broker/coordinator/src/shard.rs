@@ -26,8 +26,8 @@ use crate::settings::Settings;
 use crate::step::{Answer, Effects, Outcome, Step, Then};
 use crate::transaction::Producer;
 
-/// Ticks that come so far apart show that this process stood still and could not have heard of anybody: that time counts for
-/// no session.
+/// Ticks that come so far apart show that this process stood still and could not have heard of
+/// anybody: that time counts for no session.
 const STOOD_STILL: Duration = Duration::from_secs(3);
 
 /// A group in a list.
@@ -155,7 +155,8 @@ impl<T> Shard<T> {
         }
     }
 
-    /// The time that sessions are measured in: that of a clock that stood still when this process did.
+    /// The time that sessions are measured in: that of a clock that stood still when this process
+    /// did.
     fn awake(&mut self, now: Now) -> Now {
         let last = self.last_seen.unwrap_or(now.monotonic);
         let gap = now.monotonic.since(last);

@@ -40,11 +40,13 @@ pub type FoundPartitions = Vec<(i32, Option<CommittedOffset>)>;
 pub struct FoundOffsets {
     /// By topic.
     pub topics: Vec<(String, FoundPartitions)>,
-    /// An open transaction may change one of them, and who asks wants them final: all are to be asked for again (KIP-447).
+    /// An open transaction may change one of them, and who asks wants them final: all are to be
+    /// asked for again (KIP-447).
     pub unstable: bool,
 }
 
-/// Everything that one or more calls have led to. The events are generations that began, with their groups.
+/// Everything that one or more calls have led to. The events are generations that began, with their
+/// groups.
 pub type Effects<T> = machine::Effects<T, Answer, (String, Rebalance)>;
 
 /// What follows when a write is committed, or failed.
@@ -58,7 +60,8 @@ pub(crate) enum Then<T> {
     Assign { generation: i32 },
     /// A static member came back under a new id and waits to hear that nothing changed for it.
     Return { token: T, joined: Joined },
-    /// The members know it already. Who waits hears it now, and if nothing was written it is taken back.
+    /// The members know it already. Who waits hears it now, and if nothing was written it is taken
+    /// back.
     Tell {
         answers: Vec<(T, Answer)>,
         undo: Vec<ConsumerRecord>,

@@ -1,5 +1,7 @@
-//! What consumers say when they join, and what they are told: the topics that they subscribe to, the partitions that they get.
-//! Law: the brokers only relay it. They look into it for two questions: is this topic still wanted, and who reads what?
+//! What consumers say when they join, and what they are told: the topics that they subscribe to,
+//! the partitions that they get.
+//! Law: the brokers only relay it. They look into it for two questions: is this topic still wanted,
+//! and who reads what?
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +25,8 @@ pub fn topics(metadata: &Bytes) -> Option<BTreeSet<String>> {
         .collect()
 }
 
-/// The partitions that a consumer was assigned, by topic; `None` if it cannot be read. Between two generations it has none.
+/// The partitions that a consumer was assigned, by topic; `None` if it cannot be read. Between two
+/// generations it has none.
 pub fn assigned(assignment: &Bytes) -> Option<BTreeMap<String, Vec<i32>>> {
     let mut topics = BTreeMap::<String, Vec<i32>>::new();
     if assignment.is_empty() {
@@ -61,7 +64,8 @@ pub fn of_topics<'a>(
     Ok(out.finish())
 }
 
-/// An assignment as the members of the classic protocol tell it each other, in the first version of its form.
+/// An assignment as the members of the classic protocol tell it each other, in the first version of
+/// its form.
 ///
 /// # Errors
 /// If a name is too long.

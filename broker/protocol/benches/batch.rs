@@ -1,4 +1,5 @@
-//! What a produced batch costs before it reaches the log: decoding the request around it, and validating it.
+//! What a produced batch costs before it reaches the log: decoding the request around it, and
+//! validating it.
 
 use std::hint::black_box;
 

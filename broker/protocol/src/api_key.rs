@@ -1,5 +1,7 @@
-//! The requests this crate can read and write: one row each. What is not in the table does not exist.
-//! Law: the only place that knows which versions an API has and where it becomes flexible (KIP-482).
+//! The requests this crate can read and write: one row each. What is not in the table does not
+//! exist.
+//! Law: the only place that knows which versions an API has and where it becomes flexible
+//! (KIP-482).
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -29,8 +31,8 @@ macro_rules! api_keys {
                 }
             }
 
-            /// The versions to name in an ApiVersions answer. Some reach below what can be read: old clients
-            /// switch features on only when the range contains certain low versions.
+            /// The versions to name in an ApiVersions answer. Some reach below what can be read:
+            /// old clients switch features on only when the range contains certain low versions.
             pub fn advertised(self) -> RangeInclusive<i16> {
                 match self {
                     $(Self::$name => $advertised,)+

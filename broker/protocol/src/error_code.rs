@@ -1,5 +1,6 @@
 //! Kafka's error codes: one table of code, name, and whether a client may simply try again.
-//! Law: a code is never invented; what the table does not know becomes `UnknownServerError`, as in every client.
+//! Law: a code is never invented; what the table does not know becomes `UnknownServerError`, as in
+//! every client.
 
 use std::fmt;
 

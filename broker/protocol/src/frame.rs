@@ -1,9 +1,10 @@
 //! Frames: a size of four bytes, a header, a body.
 //! Law: only headers are known here; what a body means is the business of `messages`.
 //!
-//! A request's header is in the second form (a tagged section at its end) when its API is flexible in that version;
-//! its client id is a legacy string in both. A response's header has a tagged section under the same condition,
-//! except that of ApiVersions, which a client must read before it knows what the broker speaks.
+//! A request's header is in the second form (a tagged section at its end) when its API is flexible
+//! in that version; its client id is a legacy string in both. A response's header has a tagged
+//! section under the same condition, except that of ApiVersions, which a client must read before it
+//! knows what the broker speaks.
 
 use bytes::Bytes;
 
@@ -131,8 +132,8 @@ pub fn decode_request_header(frame: &mut Bytes) -> Result<RequestHeader, WireErr
     Ok(header)
 }
 
-/// Reads the header of a response whose size is already cut off, and returns the correlation id; the body stays in
-/// `frame`.
+/// Reads the header of a response whose size is already cut off, and returns the correlation id;
+/// the body stays in `frame`.
 pub fn decode_response_header(
     api: ApiKey,
     version: i16,
@@ -155,8 +156,8 @@ pub fn decode_body<M: Message>(version: i16, body: Bytes) -> Result<M, WireError
     Ok(message)
 }
 
-/// Reads the body of an answer to ApiVersions. A broker that does not know the version asked for answers in version 0
-/// with UNSUPPORTED_VERSION and the versions it does know (KIP-511).
+/// Reads the body of an answer to ApiVersions. A broker that does not know the version asked for
+/// answers in version 0 with UNSUPPORTED_VERSION and the versions it does know (KIP-511).
 pub fn decode_api_versions_body(
     version: i16,
     body: Bytes,
@@ -166,8 +167,9 @@ pub fn decode_api_versions_body(
     decode_body(if refused { 0 } else { version }, body)
 }
 
-/// The answer to an ApiVersions request of an unknown version, whose body must not be read (KIP-511): version 0,
-/// UNSUPPORTED_VERSION, and the one row that tells the client which version to ask with.
+/// The answer to an ApiVersions request of an unknown version, whose body must not be read
+/// (KIP-511): version 0, UNSUPPORTED_VERSION, and the one row that tells the client which version
+/// to ask with.
 pub fn api_versions_fallback(correlation_id: i32) -> Bytes {
     let message = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),

@@ -1,4 +1,5 @@
-//! The numbers that have a meaning, each with a type of its own, so that an epoch does not fit where an offset belongs.
+//! The numbers that have a meaning, each with a type of its own, so that an epoch does not fit
+//! where an offset belongs.
 //! Law: plain values; nothing here reads a clock, a file or a socket.
 
 use std::fmt;
@@ -93,7 +94,8 @@ number! {
     Sequence(i32)
 }
 identifier! {
-    /// A topic's identity; a topic deleted and made again under the same name has another (KIP-516).
+    /// A topic's identity; a topic deleted and made again under the same name has another
+    /// (KIP-516).
     TopicId
 }
 identifier! {
@@ -101,8 +103,8 @@ identifier! {
     DirectoryId
 }
 impl DirectoryId {
-    /// Stands for a directory that failed before a log that was made in it could outlast that (Kafka's `DirectoryId.LOST`): nothing
-    /// that counts was ever in that log.
+    /// Stands for a directory that failed before a log that was made in it could outlast that
+    /// (Kafka's `DirectoryId.LOST`): nothing that counts was ever in that log.
     pub const LOST: Self = Self(Uuid::from_u128(1));
 }
 identifier! {

@@ -1,5 +1,6 @@
 //! The words on the wire: ids, frames, messages and record batches of the Kafka protocol.
-//! Law: pure. Every decoder is bounded by the bytes it was given; a hostile frame is an error, never a panic.
+//! Law: pure. Every decoder is bounded by the bytes it was given; a hostile frame is an error,
+//! never a panic.
 
 pub mod api_key;
 pub mod error_code;

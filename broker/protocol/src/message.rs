@@ -1,5 +1,7 @@
-//! The schema is the code: `message!` declares a struct and, beside each field, the versions that have it.
-//! Law: a struct never recurses into itself, so the schema bounds the nesting; order of declaration is order on the wire.
+//! The schema is the code: `message!` declares a struct and, beside each field, the versions that
+//! have it.
+//! Law: a struct never recurses into itself, so the schema bounds the nesting; order of declaration
+//! is order on the wire.
 //!
 //! ```text
 //! message! {
@@ -13,8 +15,8 @@
 //! }
 //! ```
 //!
-//! `null [1..]` after the versions of an `Option` says since when it may be null; without it, always. A field that a
-//! version does not have is not written, and reads as its default.
+//! `null [1..]` after the versions of an `Option` says since when it may be null; without it,
+//! always. A field that a version does not have is not written, and reads as its default.
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -27,8 +29,9 @@ pub trait Message: Sized + Clone + Default + std::fmt::Debug + PartialEq {
     /// Which API it belongs to.
     const API: ApiKey;
 
-    /// Writes the body in the form of `version`. Fields the version does not have are left out. Fails if the version
-    /// is not known, a null is not allowed in it, or a value is too long for its length field.
+    /// Writes the body in the form of `version`. Fields the version does not have are left out.
+    /// Fails if the version is not known, a null is not allowed in it, or a value is too long for
+    /// its length field.
     fn encode(&self, version: i16, out: &mut Encoder) -> Result<(), WireError>;
 
     /// Reads the body in the form of `version`; what follows it stays in `input`.

@@ -1,9 +1,12 @@
-//! Text as people save it: with a byte order mark, with lines that end in CRLF, in another encoding than UTF-8.
-//! Law: a foreign encoding is named and refused, never guessed at; bytes that are no text are left as they are.
+//! Text as people save it: with a byte order mark, with lines that end in CRLF, in another encoding
+//! than UTF-8.
+//! Law: a foreign encoding is named and refused, never guessed at; bytes that are no text are left
+//! as they are.
 
 use thiserror::Error;
 
-/// The byte order mark of UTF-8. Editors of Windows write it, and it belongs to no key and no value.
+/// The byte order mark of UTF-8. Editors of Windows write it, and it belongs to no key and no
+/// value.
 const MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Why a text cannot be read.
@@ -19,7 +22,8 @@ pub enum TextError {
     NotUtf8(usize),
 }
 
-/// The bytes of a text without the mark it may begin with. Its first line is enough to tell the encoding.
+/// The bytes of a text without the mark it may begin with. Its first line is enough to tell the
+/// encoding.
 ///
 /// # Errors
 /// If it is in UTF-16 or UTF-32.
@@ -53,21 +57,23 @@ pub fn line(line: &[u8]) -> &[u8] {
     }
 }
 
-/// Whether a text is of several lines that end in CR alone, as old Macs and some spreadsheets write them.
+/// Whether a text is of several lines that end in CR alone, as old Macs and some spreadsheets write
+/// them.
 pub fn has_only_cr(text: &[u8]) -> bool {
     let has_lines = text.iter().rev().skip(1).any(|byte| *byte == b'\r');
     has_lines && !text.contains(&b'\n') && is_text(text)
 }
 
-/// Whether these bytes are UTF-8 without control characters, but for those that text files separate or colour with.
+/// Whether these bytes are UTF-8 without control characters, but for those that text files separate
+/// or colour with.
 fn is_text(bytes: &[u8]) -> bool {
     let controls =
         |byte: &u8| matches!(byte, 0x00 | 0x02..=0x08 | 0x0a..=0x0c | 0x0e..=0x1a | 0x7f);
     !bytes.iter().any(controls) && std::str::from_utf8(bytes).is_ok()
 }
 
-/// The encoding that a text begins in, if that is not UTF-8 nor one of its kin: as its mark says, or as every other byte of a
-/// first line in Latin letters does.
+/// The encoding that a text begins in, if that is not UTF-8 nor one of its kin: as its mark says,
+/// or as every other byte of a first line in Latin letters does.
 fn foreign(text: &[u8]) -> Option<&'static str> {
     match text {
         [0xff, 0xfe, 0, 0, ..] => return Some("UTF-32LE"),

@@ -1,5 +1,6 @@
 //! Time as pure code sees it: a number that is handed in.
-//! Law: deadlines and sessions use `monotonic`; `wall` is only stored, or compared with timestamps of records.
+//! Law: deadlines and sessions use `monotonic`; `wall` is only stored, or compared with timestamps
+//! of records.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;

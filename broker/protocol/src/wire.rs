@@ -1,6 +1,7 @@
 //! The primitive types of the protocol, read from and written to bytes.
-//! Law: nothing is read past the end, and what is set aside for decoded values is bounded by the size of the frame:
-//! a length or a count is believed only as far as the bytes that follow can justify it.
+//! Law: nothing is read past the end, and what is set aside for decoded values is bounded by the
+//! size of the frame: a length or a count is believed only as far as the bytes that follow can
+//! justify it.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
@@ -59,8 +60,9 @@ pub enum WireError {
 /// Bytes of the longest string, in both forms.
 const LONGEST_STRING: usize = i16::MAX as usize;
 
-/// Memory that decoding a frame of `len` bytes may take beside the frame itself. Small values can be some ten times
-/// larger in memory than on the wire; big frames are records, which are not copied, and are granted less.
+/// Memory that decoding a frame of `len` bytes may take beside the frame itself. Small values can
+/// be some ten times larger in memory than on the wire; big frames are records, which are not
+/// copied, and are granted less.
 fn memory_budget(len: usize) -> usize {
     const SMALL: usize = 64 * 1024;
     const LARGE: usize = 64 * 1024 * 1024;
@@ -69,7 +71,8 @@ fn memory_budget(len: usize) -> usize {
         .saturating_add(SMALL)
 }
 
-/// Reads primitive values from a frame. Byte strings come out as slices of the frame, without a copy.
+/// Reads primitive values from a frame. Byte strings come out as slices of the frame, without a
+/// copy.
 #[derive(Clone, Debug)]
 pub struct Decoder {
     bytes: Bytes,
@@ -287,8 +290,9 @@ impl Decoder {
         length.map(|length| self.take(length)).transpose()
     }
 
-    /// The number of elements of an array, or null. `min_size` is the least an element takes on the wire and
-    /// `size` what it takes in memory: the count is refused before anything is set aside for it.
+    /// The number of elements of an array, or null. `min_size` is the least an element takes on the
+    /// wire and `size` what it takes in memory: the count is refused before anything is set aside
+    /// for it.
     pub fn get_count(&mut self, min_size: usize, size: usize) -> Result<Option<usize>, WireError> {
         let count = if self.flexible {
             self.compact_length()?
@@ -303,8 +307,9 @@ impl Decoder {
         Ok(count)
     }
 
-    /// Hands each field of a tagged section to `field`, which returns whether it knew the tag and read it. What is
-    /// not known is skipped. Tags must ascend, as KIP-482 asks, which also bounds the work.
+    /// Hands each field of a tagged section to `field`, which returns whether it knew the tag and
+    /// read it. What is not known is skipped. Tags must ascend, as KIP-482 asks, which also bounds
+    /// the work.
     pub fn get_tagged(
         &mut self,
         mut field: impl FnMut(u32, &mut Self) -> Result<bool, WireError>,
@@ -334,11 +339,12 @@ impl Decoder {
     }
 }
 
-/// Byte strings at least this long are not copied when they are written: they become a part of their own.
+/// Byte strings at least this long are not copied when they are written: they become a part of
+/// their own.
 const SHARED_LEAST: usize = 4096;
 
-/// Writes primitive values into a growing buffer. What is long and shared (records) is taken as it is, so what was
-/// written comes in parts.
+/// Writes primitive values into a growing buffer. What is long and shared (records) is taken as it
+/// is, so what was written comes in parts.
 #[derive(Debug, Default)]
 pub struct Encoder {
     /// What was written before `bytes`.

@@ -27,8 +27,8 @@ impl Acks {
     }
 }
 
-/// Whether a produce may append: with acks=all at least `min_isr` replicas must be in sync, as decided. Otherwise
-/// NOT_ENOUGH_REPLICAS, and nothing is appended.
+/// Whether a produce may append: with acks=all at least `min_isr` replicas must be in sync, as
+/// decided. Otherwise NOT_ENOUGH_REPLICAS, and nothing is appended.
 #[must_use]
 pub fn admits(acks: Acks, committed_isr: usize, min_isr: usize) -> bool {
     acks != Acks::All || committed_isr >= min_isr
@@ -39,8 +39,8 @@ pub fn admits(acks: Acks, committed_isr: usize, min_isr: usize) -> bool {
 pub enum Completion {
     /// Everyone who had to has it.
     Done,
-    /// It is below the high watermark, but fewer than min.insync.replicas are in sync by now: the client must treat
-    /// the outcome as unknown (NOT_ENOUGH_REPLICAS_AFTER_APPEND).
+    /// It is below the high watermark, but fewer than min.insync.replicas are in sync by now: the
+    /// client must treat the outcome as unknown (NOT_ENOUGH_REPLICAS_AFTER_APPEND).
     NotEnoughReplicas,
 }
 

@@ -49,8 +49,8 @@ impl Assignment {
                 .iter()
                 .filter_map(|id| image.broker(*id))
                 .map(|broker| {
-                    // A replica whose directory is offline does not come back by itself: the high watermark must not
-                    // wait for it as for one that is about to join.
+                    // A replica whose directory is offline does not come back by itself: the high
+                    // watermark must not wait for it as for one that is about to join.
                     let has_a_disk = partition
                         .directory(broker.id)
                         .is_none_or(|directory| broker.directories.contains(&directory));
@@ -79,7 +79,8 @@ impl Assignment {
 pub struct Standing {
     /// The incarnation that is registered.
     pub broker_epoch: BrokerEpoch,
-    /// Neither fenced nor in its controlled shutdown (KIP-841), and the replica's directory is online.
+    /// Neither fenced nor in its controlled shutdown (KIP-841), and the replica's directory is
+    /// online.
     pub may_join: bool,
 }
 
@@ -101,7 +102,8 @@ pub struct Terms {
     pub durability: Durability,
     /// `replica.lag.time.max.ms`: how long ago a follower may have been caught up last.
     pub replica_lag_time_max: Duration,
-    /// How long to wait before a proposal without an answer is sent again, or one is made anew after a refusal.
+    /// How long to wait before a proposal without an answer is sent again, or one is made anew
+    /// after a refusal.
     pub isr_retry_backoff: Duration,
 }
 

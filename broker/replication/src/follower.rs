@@ -1,6 +1,7 @@
 //! The follower's side of one partition: first cut back to where the histories part, then copy.
-//! Law: every new leader epoch starts at `Truncating`, even under the same leader (KAFKA-7164). An answer counts only
-//! for the request it belongs to: same leader epoch, same generation, same offset.
+//! Law: every new leader epoch starts at `Truncating`, even under the same leader (KAFKA-7164). An
+//! answer counts only for the request it belongs to: same leader epoch, same generation, same
+//! offset.
 
 #[cfg(test)]
 mod tests;
@@ -63,10 +64,11 @@ pub enum FollowerStep {
 pub enum Cut {
     /// Nothing: the answer is stale, or asks for another question.
     None,
-    /// Remove everything from this offset on, epoch entries included, even if the log ends there already.
+    /// Remove everything from this offset on, epoch entries included, even if the log ends there
+    /// already.
     To(Offset),
-    /// Nothing of this log is the leader's, or the leader's begins after this one ends: start anew at this offset, the high
-    /// watermark with it (KAFKA-9491).
+    /// Nothing of this log is the leader's, or the leader's begins after this one ends: start anew
+    /// at this offset, the high watermark with it (KAFKA-9491).
     Restart(Offset),
 }
 
@@ -116,8 +118,8 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const METADATA_BACKOFF: Duration = Duration::from_millis(500);
 
 impl Follower {
-    /// Follows `leader` in `leader_epoch`. Generations count on from `generation`, so that no ticket of an earlier
-    /// life fits.
+    /// Follows `leader` in `leader_epoch`. Generations count on from `generation`, so that no
+    /// ticket of an earlier life fits.
     #[must_use]
     pub fn new(leader: BrokerId, leader_epoch: LeaderEpoch, generation: u64) -> Self {
         Self {
@@ -139,17 +141,20 @@ impl Follower {
         Phase::Truncating
     }
 
-    /// The partition's last unclean election: a log without an epoch as new has not been compared with a leader's since.
+    /// The partition's last unclean election: a log without an epoch as new has not been compared
+    /// with a leader's since.
     #[must_use]
     pub fn after_unclean(mut self, last_unclean_epoch: Option<LeaderEpoch>) -> Self {
         self.last_unclean_epoch = last_unclean_epoch;
         self
     }
 
-    /// What is to be done before the first question. A log that is empty, begins somewhere, and knows no epoch was begun
-    /// there because an earlier leader's log did. There is nothing in it to compare, and a leader elected uncleanly since
-    /// may have records before that place: the log begins at the very beginning again, so that this leader says where its
-    /// own begins. Not if the replica is `counted_on` (of the ISR or eligible): then it was complete under this history.
+    /// What is to be done before the first question. A log that is empty, begins somewhere, and
+    /// knows no epoch was begun there because an earlier leader's log did. There is nothing in it
+    /// to compare, and a leader elected uncleanly since may have records before that place: the log
+    /// begins at the very beginning again, so that this leader says where its own begins. Not if
+    /// the replica is `counted_on` (of the ISR or eligible): then it was complete under this
+    /// history.
     pub fn at_first(&mut self, log: &LogView, counted_on: bool) -> Cut {
         let holds_nothing = log.latest_epoch.is_none() && log.log_start == log.log_end;
         if holds_nothing
@@ -185,8 +190,8 @@ impl Follower {
         self.phase == Phase::Truncating
     }
 
-    /// What to ask next. With durability `Flushed` nothing is fetched until all that was fetched is flushed: the next
-    /// fetch is what tells the leader.
+    /// What to ask next. With durability `Flushed` nothing is fetched until all that was fetched is
+    /// flushed: the next fetch is what tells the leader.
     #[must_use]
     pub fn next_step(&self, log: &LogView, durability: Durability, now: Monotonic) -> FollowerStep {
         if now < self.not_before {
@@ -242,9 +247,9 @@ impl Follower {
             && (ticket.offset == Offset::UNKNOWN || ticket.offset == log.log_end)
     }
 
-    /// The leader says that `answer.0`, the newest epoch it knows not above the one asked about, ends at `answer.1`;
-    /// `None` if it knows none. `own_end_of` tells, for this log, the newest epoch not above the given one and where
-    /// it ends. A current ticket is assumed.
+    /// The leader says that `answer.0`, the newest epoch it knows not above the one asked about,
+    /// ends at `answer.1`; `None` if it knows none. `own_end_of` tells, for this log, the newest
+    /// epoch not above the given one and where it ends. A current ticket is assumed.
     pub fn on_epoch_end(
         &mut self,
         ticket: &Ticket,
@@ -270,7 +275,8 @@ impl Follower {
         own_end_of: impl Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
     ) -> Cut {
         let Some((epoch, leader_end)) = answer else {
-            // A log from before there were epochs: only what is below the high watermark is sure to be shared.
+            // A log from before there were epochs: only what is below the high watermark is sure to
+            // be shared.
             self.phase = Phase::Fetching;
             return Cut::To(log.high_watermark.max(log.log_start));
         };
@@ -279,7 +285,8 @@ impl Follower {
                 self.phase = Phase::Fetching;
                 self.cut_to(own_end.min(leader_end), log)
             }
-            // The leader's epoch is unknown here: cut off everything newer than what is known, and ask again (KIP-279).
+            // The leader's epoch is unknown here: cut off everything newer than what is known, and
+            // ask again (KIP-279).
             Some((_, own_end)) => {
                 self.phase = Phase::Truncating;
                 self.cut_to(own_end, log)
@@ -291,7 +298,8 @@ impl Follower {
         }
     }
 
-    /// A fetch was answered with a divergence: back to truncating, with that answer. A current ticket is assumed.
+    /// A fetch was answered with a divergence: back to truncating, with that answer. A current
+    /// ticket is assumed.
     pub fn on_diverging(
         &mut self,
         ticket: &Ticket,
@@ -341,10 +349,11 @@ impl Follower {
         self.phase = Phase::Truncating;
     }
 
-    /// Cuts where the histories part. After an unclean election that may lie at this log's start or before it: the leader
-    /// need not have deleted what was deleted here. Then nothing that is left of this log is known to be shared, and it
-    /// begins anew: not there, since what the leader has before that is not here, but at the very beginning, so that the
-    /// leader says where its log begins. (Nobody who may be waited for or elected does so: only the leader outlives an
+    /// Cuts where the histories part. After an unclean election that may lie at this log's start or
+    /// before it: the leader need not have deleted what was deleted here. Then nothing that is left
+    /// of this log is known to be shared, and it begins anew: not there, since what the leader has
+    /// before that is not here, but at the very beginning, so that the leader says where its log
+    /// begins. (Nobody who may be waited for or elected does so: only the leader outlives an
     /// unclean election in the ISR.)
     fn cut_to(&self, end: Offset, log: &LogView) -> Cut {
         if self.shares_nothing(end, log) {

@@ -1,5 +1,6 @@
 //! How far one follower has come, as its leader knows it from the follower's fetches.
-//! Law: known only from fetches of this leader epoch; a new epoch, or a new incarnation of the follower, starts over.
+//! Law: known only from fetches of this leader epoch; a new epoch, or a new incarnation of the
+//! follower, starts over.
 
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use kuorum_protocol::{BrokerEpoch, Monotonic, Offset};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FollowerProgress {
     broker_epoch: BrokerEpoch,
-    /// Everything before this is on the follower, as durably as it counts. `None` until it fetched in this epoch.
+    /// Everything before this is on the follower, as durably as it counts. `None` until it fetched
+    /// in this epoch.
     log_end: Option<Offset>,
     /// Where the follower's log begins. `None` until it fetched in this epoch.
     log_start: Option<Offset>,
@@ -25,8 +27,8 @@ struct LastFetch {
 }
 
 impl FollowerProgress {
-    /// A follower the leader has not heard from in this epoch. A member of the ISR has the benefit of the doubt: it
-    /// counts as caught up from `now` on.
+    /// A follower the leader has not heard from in this epoch. A member of the ISR has the benefit
+    /// of the doubt: it counts as caught up from `now` on.
     #[must_use]
     pub fn unheard(in_sync_since: Option<Monotonic>) -> Self {
         Self {
@@ -72,8 +74,9 @@ impl FollowerProgress {
         self.last_caught_up
     }
 
-    /// The follower asks for what follows `from`, so it has everything before. `leader_end` is the leader's log end
-    /// from before anything was read for this fetch: what is appended meanwhile must not make it look behind.
+    /// The follower asks for what follows `from`, so it has everything before. `leader_end` is the
+    /// leader's log end from before anything was read for this fetch: what is appended meanwhile
+    /// must not make it look behind.
     pub(crate) fn on_fetch(
         &mut self,
         now: Monotonic,
@@ -146,7 +149,8 @@ mod tests {
         Monotonic(Duration::from_secs(seconds))
     }
 
-    /// Rows: fetches as (second, from, leader end before the read), then the second asked about with the leader's end.
+    /// Rows: fetches as (second, from, leader end before the read), then the second asked about
+    /// with the leader's end.
     #[test]
     fn caught_up_rows() {
         type Row = (&'static str, &'static [(u64, i64, i64)], (u64, i64), bool);

@@ -1,6 +1,6 @@
 //! The in-sync replicas of a partition, as its leader sees them while a change is on its way.
-//! Law: one change in flight. The high watermark is held back by `maximal`, and does not move at all while somebody
-//! outside the ISR may lead (the ELR); acks=all is admitted by `committed`.
+//! Law: one change in flight. The high watermark is held back by `maximal`, and does not move at
+//! all while somebody outside the ISR may lead (the ELR); acks=all is admitted by `committed`.
 
 use std::collections::BTreeSet;
 
@@ -22,9 +22,11 @@ pub enum Isr {
     Expanding { isr: Replicas, joining: BrokerId },
     /// Some members have been proposed to leave.
     Shrinking { isr: Replicas, leaving: Replicas },
-    /// Nobody joins or leaves: the leader says that its log is in order after an unclean election (KIP-704).
+    /// Nobody joins or leaves: the leader says that its log is in order after an unclean election
+    /// (KIP-704).
     Recovering { isr: Replicas },
-    /// Nobody joins or leaves: the leader asks whether it still leads. An answer that accepts was decided after the question.
+    /// Nobody joins or leaves: the leader asks whether it still leads. An answer that accepts was
+    /// decided after the question.
     Confirming { isr: Replicas },
 }
 
@@ -41,7 +43,8 @@ impl Isr {
         }
     }
 
-    /// Everyone who may be in the ISR as the controllers see it: the only set that may hold back the high watermark.
+    /// Everyone who may be in the ISR as the controllers see it: the only set that may hold back
+    /// the high watermark.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(
         HighWatermarkIgnoresMaximalIsr => match self {
@@ -101,7 +104,8 @@ impl Isr {
 /// What a leader asks the controllers for. It goes into an `AlterPartition` as it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrProposal {
-    /// Distinguishes this proposal from others of the same partition on this broker; the answer must carry it.
+    /// Distinguishes this proposal from others of the same partition on this broker; the answer
+    /// must carry it.
     pub number: u64,
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
@@ -124,10 +128,12 @@ pub enum IsrReply {
     },
     /// It was certainly not applied (INELIGIBLE_REPLICA, OPERATION_NOT_ATTEMPTED).
     NotApplied,
-    /// Refused because the two sides know different things: the metadata on its way will tell which holds
-    /// (FENCED_LEADER_EPOCH, INVALID_UPDATE_VERSION, UNKNOWN_*, NEW_LEADER_ELECTED, INVALID_REQUEST).
+    /// Refused because the two sides know different things: the metadata on its way will tell which
+    /// holds (FENCED_LEADER_EPOCH, INVALID_UPDATE_VERSION, UNKNOWN_*, NEW_LEADER_ELECTED,
+    /// INVALID_REQUEST).
     WaitForMetadata,
-    /// No answer, or one that says nothing about the proposal (timeouts, NOT_CONTROLLER): ask again.
+    /// No answer, or one that says nothing about the proposal (timeouts, NOT_CONTROLLER): ask
+    /// again.
     Unanswered,
 }
 
@@ -176,7 +182,8 @@ impl From<&AlterPartitionResult> for IsrReply {
 #[derive(Clone, Debug)]
 pub(crate) struct IsrState {
     pub(crate) isr: Isr,
-    /// Who may be elected although it is not in the ISR: the high watermark waits until there is nobody.
+    /// Who may be elected although it is not in the ISR: the high watermark waits until there is
+    /// nobody.
     pub(crate) elr: Replicas,
     /// Whether the controllers still take the log for one that is being put in order.
     pub(crate) recovering: bool,
@@ -274,8 +281,8 @@ impl IsrState {
         proposal
     }
 
-    /// The metadata image shows the partition so. Older news is ignored; newer news settles whatever was pending.
-    /// Returns whether anything changed.
+    /// The metadata image shows the partition so. Older news is ignored; newer news settles
+    /// whatever was pending. Returns whether anything changed.
     #[cfg_attr(feature = "mutations", without(
         MetadataSettlesNothing if self.isr.is_pending() => false
     ))]

@@ -1,6 +1,7 @@
 //! The leader's view of one partition: who is in sync and how far anyone may read.
-//! Law: no clock, no file, no socket. Whoever may be elected is waited for. A follower outside `maximal` holds the high watermark back only while it is
-//! caught up and allowed to join; the high watermark never falls; everything known of followers is of this epoch.
+//! Law: no clock, no file, no socket. Whoever may be elected is waited for. A follower outside
+//! `maximal` holds the high watermark back only while it is caught up and allowed to join; the high
+//! watermark never falls; everything known of followers is of this epoch.
 
 #[cfg(test)]
 mod tests;
@@ -52,7 +53,8 @@ pub struct FollowerFetch {
 /// Why a follower's fetch is not taken as progress, and must not be answered with records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchRefused {
-    /// The leader's metadata does not list it as a replica (yet): UNKNOWN_LEADER_EPOCH, so that it asks again.
+    /// The leader's metadata does not list it as a replica (yet): UNKNOWN_LEADER_EPOCH, so that it
+    /// asks again.
     NotAReplica,
     /// A later incarnation of the same broker is registered.
     StaleBrokerEpoch,
@@ -80,8 +82,9 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Takes office for the leader epoch of `assignment`, which starts at the log end. `high_watermark` is what this
-    /// replica knew before: a floor. Proposals are numbered from `first_proposal` on.
+    /// Takes office for the leader epoch of `assignment`, which starts at the log end.
+    /// `high_watermark` is what this replica knew before: a floor. Proposals are numbered from
+    /// `first_proposal` on.
     ///
     /// # Panics
     /// If the assignment does not make `me` the leader, or the high watermark lies beyond the log.
@@ -144,14 +147,16 @@ impl Leader {
         self.high_watermark
     }
 
-    /// Whether the high watermark is the true one: not before it has reached the start of this epoch.
+    /// Whether the high watermark is the true one: not before it has reached the start of this
+    /// epoch.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(LatestBeforeEpochStart => true))]
     pub fn knows_high_watermark(&self) -> bool {
         self.high_watermark >= self.epoch_start
     }
 
-    /// Whether others may have gone on without this leader: it hears neither from them nor from the controllers.
+    /// Whether others may have gone on without this leader: it hears neither from them nor from the
+    /// controllers.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
         self.isr.is_cut_off()
@@ -240,7 +245,8 @@ impl Leader {
         self.stepped(now, None)
     }
 
-    /// A follower asks for more, which tells what it has. May propose it as a new member of the ISR.
+    /// A follower asks for more, which tells what it has. May propose it as a new member of the
+    /// ISR.
     ///
     /// # Errors
     /// If it is not a replica or not its broker's current incarnation.
@@ -281,7 +287,8 @@ impl Leader {
         })
     }
 
-    /// A follower whose fetch was taken as progress has said where its log begins. Returns whether that has changed.
+    /// A follower whose fetch was taken as progress has said where its log begins. Returns whether
+    /// that has changed.
     pub fn on_follower_start(&mut self, broker: BrokerId, start: Offset) -> bool {
         let Some(progress) = self.followers.get_mut(&broker) else {
             return false;
@@ -291,8 +298,8 @@ impl Leader {
         is_news
     }
 
-    /// Whether every follower in service has deleted what lies before `start`. One that is fenced, shutting down or without its disk is not
-    /// waited for: it deletes when it follows again.
+    /// Whether every follower in service has deleted what lies before `start`. One that is fenced,
+    /// shutting down or without its disk is not waited for: it deletes when it follows again.
     #[must_use]
     pub fn all_begin_at(&self, start: Offset) -> bool {
         self.followers.iter().all(|(broker, progress)| {
@@ -302,14 +309,16 @@ impl Leader {
         })
     }
 
-    /// The metadata image shows the partition, or the brokers of its replicas, differently, in the same leader epoch.
+    /// The metadata image shows the partition, or the brokers of its replicas, differently, in the
+    /// same leader epoch.
     pub fn on_metadata(&mut self, assignment: &Assignment, now: Monotonic) -> Step {
         assert_eq!(
             assignment.leader_epoch, self.leader_epoch,
             "another epoch is another leader"
         );
         self.isr.on_metadata(assignment);
-        // The answer to a proposal may have told of this partition epoch first, but not of its replicas.
+        // The answer to a proposal may have told of this partition epoch first, but not of its
+        // replicas.
         if assignment.partition_epoch >= self.isr.partition_epoch {
             self.replicas.clone_from(&assignment.replicas);
             self.replication_factor = assignment.replication_factor();
@@ -342,7 +351,8 @@ impl Leader {
         self.recount(now, None)
     }
 
-    /// What is about to be said rests on being the leader now: to be said when [`Self::confirmed`] reaches the number returned.
+    /// What is about to be said rests on being the leader now: to be said when [`Self::confirmed`]
+    /// reaches the number returned.
     pub fn confirm(&mut self, now: Monotonic) -> (u64, Step) {
         let number = self.isr.next_number();
         self.to_confirm = Some(number);
@@ -356,8 +366,9 @@ impl Leader {
         self.isr.accepted
     }
 
-    /// Time has passed: proposes to remove members that are out of sync, every half of the lag allowed, sends an unanswered
-    /// proposal again, says after an unclean election that the log is in order, and asks what is still to be confirmed.
+    /// Time has passed: proposes to remove members that are out of sync, every half of the lag
+    /// allowed, sends an unanswered proposal again, says after an unclean election that the log is
+    /// in order, and asks what is still to be confirmed.
     pub fn tick(&mut self, now: Monotonic) -> Step {
         let mut proposal = self
             .isr
@@ -421,7 +432,8 @@ impl Leader {
         Some(self.propose(Isr::Shrinking { isr, leaving }))
     }
 
-    /// After an unclean election this log is the partition's from now on: said before anybody joins.
+    /// After an unclean election this log is the partition's from now on: said before anybody
+    /// joins.
     fn propose_recovered(&mut self, now: Monotonic) -> Option<IsrProposal> {
         if !self.isr.recovering || !self.isr.may_propose(now) {
             return None;
@@ -448,8 +460,9 @@ impl Leader {
         Some(self.propose(Isr::Expanding { isr, joining }))
     }
 
-    /// Whether a follower has what a member of the ISR must have: everything below the high watermark *and*
-    /// everything up to the start of this epoch (KAFKA-7128), told by its current incarnation in this epoch.
+    /// Whether a follower has what a member of the ISR must have: everything below the high
+    /// watermark *and* everything up to the start of this epoch (KAFKA-7128), told by its current
+    /// incarnation in this epoch.
     fn may_join(&self, broker: BrokerId) -> bool {
         let Some(progress) = self.followers.get(&broker) else {
             return false;
@@ -466,8 +479,8 @@ impl Leader {
         end >= self.high_watermark && end >= self.epoch_start
     }
 
-    /// Whether the controllers would take it: registered, not fenced, not leaving, and the very incarnation that
-    /// fetched.
+    /// Whether the controllers would take it: registered, not fenced, not leaving, and the very
+    /// incarnation that fetched.
     fn is_eligible(&self, broker: BrokerId, progress: &FollowerProgress) -> bool {
         self.standing.get(&broker).is_some_and(|standing| {
             is_in_service(standing) && is_same_incarnation(standing, progress)

@@ -1,4 +1,5 @@
-//! Who is in sync, how far may anyone read, where to cut: the replication of one partition, as decisions.
+//! Who is in sync, how far may anyone read, where to cut: the replication of one partition, as
+//! decisions.
 //! Law: pure. No clock, no file, no socket; time is handed in, and what must happen is handed out.
 
 #[cfg(feature = "mutations")]

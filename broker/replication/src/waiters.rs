@@ -1,5 +1,6 @@
 //! Produces that wait: for the high watermark, or for the controllers to confirm who leads.
-//! Law: each has a deadline and belongs to one leader epoch; whoever changes the epoch takes all of them out first.
+//! Law: each has a deadline and belongs to one leader epoch; whoever changes the epoch takes all of
+//! them out first.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +36,8 @@ impl<K: Copy + Ord, T> Waiters<K, T> {
         self.next += 1;
     }
 
-    /// Takes out, in order, everyone who waits for no more than `reached`, each with what it waited for.
+    /// Takes out, in order, everyone who waits for no more than `reached`, each with what it waited
+    /// for.
     pub fn release(&mut self, reached: K) -> Vec<(K, T)> {
         let waiting = self.parked.split_off(&(reached, u64::MAX));
         let done = std::mem::replace(&mut self.parked, waiting);

@@ -1,5 +1,7 @@
-//! How requests to the controllers leave this broker: over HTTP as the system has it, or over a simulated network.
-//! Law: carries and understands nothing. Deadlines are the caller's: a request that is dropped is given up.
+//! How requests to the controllers leave this broker: over HTTP as the system has it, or over a
+//! simulated network.
+//! Law: carries and understands nothing. Deadlines are the caller's: a request that is dropped is
+//! given up.
 
 use std::error::Error;
 use std::fmt::Debug;
@@ -19,7 +21,8 @@ pub type Body = BoxStream<'static, Result<Bytes, Cause>>;
 
 /// Carries requests to controllers: the broker's one door to them.
 pub trait Carrier: Debug + Send + Sync + 'static {
-    /// Sends a request to the host and port of its URI. Ends with the head of the answer, whatever its status.
+    /// Sends a request to the host and port of its URI. Ends with the head of the answer, whatever
+    /// its status.
     fn carry(&self, request: Request<Vec<u8>>)
     -> BoxFuture<'static, Result<Response<Body>, Cause>>;
 }
@@ -52,7 +55,8 @@ pub fn http_client() -> Result<reqwest::Client, reqwest::Error> {
         .no_proxy()
         .connect_timeout(Duration::from_millis(500))
         .tcp_nodelay(true)
-        // Controllers close what is idle for a minute; never send into a connection that is about to go.
+        // Controllers close what is idle for a minute; never send into a connection that is about
+        // to go.
         .pool_idle_timeout(Duration::from_secs(30))
         .build()
 }

@@ -1,5 +1,7 @@
-//! How a broker talks to the controllers: one call to whoever is active, retried until its deadline.
-//! Law: it carries requests and finds the active controller; what an answer means is its caller's business.
+//! How a broker talks to the controllers: one call to whoever is active, retried until its
+//! deadline.
+//! Law: it carries requests and finds the active controller; what an answer means is its caller's
+//! business.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -25,7 +27,8 @@ use super::carrier::{Body, Carrier, Cause};
 
 /// How long one controller may keep a request before another is asked.
 const ATTEMPT: Duration = Duration::from_secs(2);
-/// How long to wait before asking again when nobody is known to be active; it doubles up to `PAUSE_MOST`.
+/// How long to wait before asking again when nobody is known to be active; it doubles up to
+/// `PAUSE_MOST`.
 const PAUSE_LEAST: Duration = Duration::from_millis(10);
 const PAUSE_MOST: Duration = Duration::from_millis(250);
 
@@ -42,7 +45,8 @@ pub enum ControllerError {
     /// The active controller said no.
     #[error(transparent)]
     Refused(#[from] RpcError),
-    /// Nobody answered as the active controller before the deadline. The request may have been carried out.
+    /// Nobody answered as the active controller before the deadline. The request may have been
+    /// carried out.
     #[error("no active controller answered in time: {0}")]
     Unreachable(String),
 }
@@ -76,11 +80,13 @@ struct Shared {
     from: String,
     controllers: Vec<ControllerPeer>,
     active: watch::Sender<Option<u64>>,
-    /// The controllers whose last answer was that they are of another cluster, and how each said it.
+    /// The controllers whose last answer was that they are of another cluster, and how each said
+    /// it.
     strangers: watch::Sender<BTreeMap<u64, String>>,
 }
 
-/// Most of the configured controllers are of another cluster than this broker's directories, so it will never be let in.
+/// Most of the configured controllers are of another cluster than this broker's directories, so it
+/// will never be let in.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "log.dirs is of cluster {cluster_id}, but {controllers} say: {answer}. Point log.dirs or controller.quorum.voters \
@@ -125,7 +131,8 @@ impl ControllerClient {
         self.shared.active.subscribe()
     }
 
-    /// Ends when most of the controllers have said that they are of another cluster. One alone may be a wrong address.
+    /// Ends when most of the controllers have said that they are of another cluster. One alone may
+    /// be a wrong address.
     pub async fn foreign(&self) -> ForeignCluster {
         let mut strangers = self.shared.strangers.subscribe();
         loop {
@@ -278,8 +285,9 @@ impl ControllerClient {
         }
     }
 
-    /// Sends `request` to the active controller, looking for it until `patience` runs out. A request whose answer was
-    /// lost is sent again, so it may be carried out twice: every one of them is safe to repeat.
+    /// Sends `request` to the active controller, looking for it until `patience` runs out. A
+    /// request whose answer was lost is sent again, so it may be carried out twice: every one of
+    /// them is safe to repeat.
     async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         path: &str,
@@ -315,8 +323,8 @@ impl ControllerClient {
                         .and_then(|hinted| self.position(hinted))
                         && pause < PAUSE_MOST
                     {
-                        // A fresh hint is followed at once; `pause` still grows, so two that point at each other
-                        // do not keep this loop spinning.
+                        // A fresh hint is followed at once; `pause` still grows, so two that point
+                        // at each other do not keep this loop spinning.
                         turn = hinted;
                         pause = (pause * 2).min(PAUSE_MOST);
                         continue;

@@ -1,4 +1,5 @@
-//! A broker's life in its cluster (KIP-631): it registers, catches up, is unfenced, stays in touch, and takes its leave.
+//! A broker's life in its cluster (KIP-631): it registers, catches up, is unfenced, stays in touch,
+//! and takes its leave.
 //! Law: it says what is so and asks; whether the broker may serve is the controllers' decision.
 
 use std::collections::BTreeMap;
@@ -32,7 +33,8 @@ const LEAVING_INTERVAL: Duration = Duration::from_millis(100);
 const UNHEARD_MOST: u32 = 2;
 const REGISTER_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Where this broker process stands; shared by everybody who must name its epoch or ask whether it may serve.
+/// Where this broker process stands; shared by everybody who must name its epoch or ask whether it
+/// may serve.
 #[derive(Debug)]
 pub struct Membership {
     /// The broker's number.
@@ -175,8 +177,8 @@ enum Ended {
 }
 
 impl Lifecycle {
-    /// Lives until `leave` is cancelled and the controlled shutdown that follows is over. The caller then closes what
-    /// is open and says `goodbye`.
+    /// Lives until `leave` is cancelled and the controlled shutdown that follows is over. The
+    /// caller then closes what is open and says `goodbye`.
     pub async fn run(self, leave: CancellationToken) {
         loop {
             let Some(epoch) = self.register(&leave).await else {
@@ -291,8 +293,8 @@ impl Lifecycle {
         }
     }
 
-    /// Whether this broker still leads partitions, and none of them has another replica in service that might catch up
-    /// and take over.
+    /// Whether this broker still leads partitions, and none of them has another replica in service
+    /// that might catch up and take over.
     fn leads_in_vain(&self) -> bool {
         let image = self.cache.image();
         let me = self.membership.id;
@@ -385,8 +387,9 @@ impl Lifecycle {
     }
 }
 
-/// Keeps one session stream open to the active controller. Its unannounced end is how a death is noticed, so after the
-/// death of a controller it is opened anew well within the grace that the next one gives.
+/// Keeps one session stream open to the active controller. Its unannounced end is how a death is
+/// noticed, so after the death of a controller it is opened anew well within the grace that the
+/// next one gives.
 async fn hold_session(
     controllers: ControllerClient,
     request: SessionRequest,

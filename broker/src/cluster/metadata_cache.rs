@@ -1,4 +1,5 @@
-//! The broker's newest view of what the cluster agreed on, readable by every request without a lock.
+//! The broker's newest view of what the cluster agreed on, readable by every request without a
+//! lock.
 //! Law: the image only moves forward, and it is published here after the broker has acted on it.
 
 use std::sync::Arc;
@@ -32,7 +33,8 @@ impl MetadataCache {
         }
     }
 
-    /// The newest image. Hold it for one request, so that the request sees one state of the cluster.
+    /// The newest image. Hold it for one request, so that the request sees one state of the
+    /// cluster.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.image.load_full()
     }

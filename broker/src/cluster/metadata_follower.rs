@@ -1,5 +1,7 @@
-//! The broker's ear: it streams the committed metadata log from a controller and applies it in order.
-//! Law: every entry is applied once and in order; first this broker acts on a change, then requests may see it.
+//! The broker's ear: it streams the committed metadata log from a controller and applies it in
+//! order.
+//! Law: every entry is applied once and in order; first this broker acts on a change, then requests
+//! may see it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +22,8 @@ use crate::replica_manager::ReplicaManager;
 
 /// A feed says something at least every second; one that is silent for this long is given up.
 const SILENCE: Duration = Duration::from_secs(3);
-/// A feed of another than the active controller is good for this long, then the active one is tried again.
+/// A feed of another than the active controller is good for this long, then the active one is tried
+/// again.
 const SECOND_THOUGHT: Duration = Duration::from_secs(5);
 /// A line longer than this is not ours. A snapshot is one line.
 const LINE_MOST: usize = 1 << 30;
@@ -99,7 +102,8 @@ impl MetadataFollower {
         }
     }
 
-    /// The active controller hears of commits first; any other is as good when it is unknown or does not answer.
+    /// The active controller hears of commits first; any other is as good when it is unknown or
+    /// does not answer.
     fn choose(&self, turn: &mut usize) -> ControllerPeer {
         let all = self.controllers.controllers();
         let active = *self.controllers.active().borrow();
@@ -176,8 +180,9 @@ impl MetadataFollower {
             return;
         }
         let image = Arc::new(progress.image.clone());
-        // Until the image contains this process's own registration it may still name the roles of its predecessor,
-        // and a restarted leader never resumes its epoch: nothing is acted on before.
+        // Until the image contains this process's own registration it may still name the roles of
+        // its predecessor, and a restarted leader never resumes its epoch: nothing is acted on
+        // before.
         if self.registration_is_in(progress.offset) {
             match progress.pending.replace(MetadataDelta::default()) {
                 Some(delta) => self.replicas.apply(&image, Some(delta)).await,

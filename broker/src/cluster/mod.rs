@@ -1,4 +1,5 @@
-//! The broker as a member of its cluster: how it introduces itself, how it learns what was agreed, whom it asks.
+//! The broker as a member of its cluster: how it introduces itself, how it learns what was agreed,
+//! whom it asks.
 //! Law: this room follows the metadata log and reports facts; it decides nothing about partitions.
 
 pub mod carrier;

@@ -95,7 +95,8 @@ fn as_partition(error: ErrorCode) -> ErrorCode {
 }
 
 impl Coordinators<Groups> {
-    /// Commits offsets in a transaction, if `is_open` says that it is open and has them. A marker that comes meanwhile ends it.
+    /// Commits offsets in a transaction, if `is_open` says that it is open and has them. A marker
+    /// that comes meanwhile ends it.
     ///
     /// # Errors
     /// TRANSACTION_ABORTABLE if it has ended; what `is_open` and the group say.
@@ -122,11 +123,12 @@ impl Coordinators<Groups> {
         asked.await.map(drop)
     }
 
-    /// Ends a transaction in a partition of `__consumer_offsets`, and waits until that is committed. What it has committed for
-    /// groups counts from then on, or never.
+    /// Ends a transaction in a partition of `__consumer_offsets`, and waits until that is
+    /// committed. What it has committed for groups counts from then on, or never.
     ///
     /// # Errors
-    /// As a produce to the partition: whoever coordinates the transaction asks again, there or elsewhere.
+    /// As a produce to the partition: whoever coordinates the transaction asks again, there or
+    /// elsewhere.
     pub async fn end_transaction(
         &self,
         index: PartitionIndex,

@@ -1,6 +1,7 @@
 //! A shard and the partition that it lives in, for as long as one leader epoch lasts.
-//! Law: what the shard decides is appended under the same lock, so that the log has it in the order of the decisions. Of
-//! what was appended only two things can become: it is committed, or this leadership ends.
+//! Law: what the shard decides is appended under the same lock, so that the log has it in the order
+//! of the decisions. Of what was appended only two things can become: it is committed, or this
+//! leadership ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -70,8 +71,8 @@ pub(super) struct LedShard<C: Coordinated> {
     ended: CancellationToken,
 }
 
-/// Somebody asks the coordinator of a transaction whether it is open. A marker that comes meanwhile ends that transaction, and what is
-/// heard of it counts no more.
+/// Somebody asks the coordinator of a transaction whether it is open. A marker that comes meanwhile
+/// ends that transaction, and what is heard of it counts no more.
 #[derive(Debug)]
 pub(super) struct Question<C: Coordinated> {
     shard: Arc<LedShard<C>>,
@@ -130,7 +131,8 @@ impl<C: Coordinated> LedShard<C> {
         self.hosted.topic_id
     }
 
-    /// Loads the shard, then tells the shard which of its writes are committed, until the leadership ends.
+    /// Loads the shard, then tells the shard which of its writes are committed, until the
+    /// leadership ends.
     pub async fn run(self: Arc<Self>, mut appended: mpsc::Receiver<Waiting>) {
         let partition = self.hosted.index;
         let began = self.clock.now().monotonic;
@@ -238,8 +240,8 @@ impl<C: Coordinated> LedShard<C> {
         result
     }
 
-    /// Ends a producer's transaction in this partition. `token` hears when that is committed, and nothing if this leadership ends
-    /// before.
+    /// Ends a producer's transaction in this partition. `token` hears when that is committed, and
+    /// nothing if this leadership ends before.
     ///
     /// # Errors
     /// As [`Self::act`], and why there is no marker.
@@ -351,7 +353,8 @@ fn is_producers_fault(error: ErrorCode) -> bool {
     )
 }
 
-/// What a client is told when the partition of its coordinator refuses a write, as Kafka's coordinator does.
+/// What a client is told when the partition of its coordinator refuses a write, as Kafka's
+/// coordinator does.
 fn as_coordinator(error: ErrorCode) -> ErrorCode {
     match error {
         error if is_producers_fault(error) => error,

@@ -1,5 +1,6 @@
 //! Replays a partition into its shard.
-//! Law: everything below the end of the log must be committed first. What an earlier leader acknowledged is below it.
+//! Law: everything below the end of the log must be committed first. What an earlier leader
+//! acknowledged is below it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,7 +96,8 @@ fn read(
     Ok(Read::Records(replay(&records, hosted, now, shard)))
 }
 
-/// Hands the records to the shard; returns the offset after them. What cannot be read is passed over: everything else is worth more.
+/// Hands the records to the shard; returns the offset after them. What cannot be read is passed
+/// over: everything else is worth more.
 fn replay(records: &Bytes, hosted: &Hosted, now: Now, shard: &mut impl Machine) -> Offset {
     let mut next = Offset::ZERO;
     let mut from = 0;

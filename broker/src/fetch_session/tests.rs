@@ -88,7 +88,8 @@ fn a_session_is_named_once_and_told_what_changed() {
     assert_eq!(sessions.finish(&plan, &found), [false, false, false]);
 }
 
-/// KAFKA-9338: a partition that is named again is asked for as it is named now, in every request that follows.
+/// KAFKA-9338: a partition that is named again is asked for as it is named now, in every request
+/// that follows.
 #[test]
 fn what_is_wanted_of_a_partition_may_change_the_leader_epoch_too() {
     let in_epoch = |epoch, offset, last_fetched_epoch| Wanted {

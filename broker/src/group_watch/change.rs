@@ -1,6 +1,7 @@
 //! Letting a group go on somewhere else, and deleting it.
-//! Law: only while nobody is in it, and whoever is in it is named. Everything is planned before anything is written; an offset that is not in
-//! the log is moved to the nearest that is, and that is said.
+//! Law: only while nobody is in it, and whoever is in it is named. Everything is planned before
+//! anything is written; an offset that is not in the log is moved to the nearest that is, and that
+//! is said.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -157,8 +158,9 @@ impl GroupWatch {
     /// Plans where a group goes on, and has it go on there unless that is only to be shown.
     ///
     /// # Errors
-    /// NON_EMPTY_GROUP with who is in it; UNKNOWN_TOPIC_OR_PARTITION; LEADER_NOT_AVAILABLE if a partition's place is not known;
-    /// REQUEST_TIMED_OUT if nobody knows whether it was done; as [`Self::describe`].
+    /// NON_EMPTY_GROUP with who is in it; UNKNOWN_TOPIC_OR_PARTITION; LEADER_NOT_AVAILABLE if a
+    /// partition's place is not known; REQUEST_TIMED_OUT if nobody knows whether it was done; as
+    /// [`Self::describe`].
     pub(super) async fn reset(&self, reset: &Reset) -> Result<Vec<Step>, RpcError> {
         let group = reset.group.as_str();
         let found = self.coordinators.act(group, |shard, _, _| {

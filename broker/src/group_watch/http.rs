@@ -1,4 +1,5 @@
-//! What controllers ask this broker about consumer groups, and what other brokers ask about the partitions that it leads.
+//! What controllers ask this broker about consumer groups, and what other brokers ask about the
+//! partitions that it leads.
 //! Law: answers are bounded. What changes a group is asked for by a caller that names this cluster.
 
 use std::sync::Weak;

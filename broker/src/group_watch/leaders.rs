@@ -23,7 +23,8 @@ use crate::replica_manager::ReplicaManager;
 pub(super) const PATH: &str = "/internal/v1/places";
 /// How long another broker has to answer.
 const DEADLINE: Duration = Duration::from_millis(600);
-/// How long times are looked up for one request: each may cost a look at the disk. After that they are unknown.
+/// How long times are looked up for one request: each may cost a look at the disk. After that they
+/// are unknown.
 const TIMES: Duration = Duration::from_millis(300);
 /// The largest answer taken.
 const ANSWER_BYTES: usize = 8 * 1024 * 1024;

@@ -1,5 +1,6 @@
 //! A group in the numbers that the admin API and the metrics show.
-//! Law: pure. A lag that is not known is never 0. A sum is of what is known, and says how many partitions are not in it.
+//! Law: pure. A lag that is not known is never 0. A sum is of what is known, and says how many
+//! partitions are not in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -74,7 +75,8 @@ pub(super) fn questions(group: &Overview) -> Vec<Question> {
 /// How many records are left to read, if anybody can tell.
 fn lag(committed: Option<&CommittedOffset>, place: Place) -> Option<i64> {
     match committed {
-        // After an unclean election the log may end before what was read: nobody knows where its reader goes on.
+        // After an unclean election the log may end before what was read: nobody knows where its
+        // reader goes on.
         Some(committed) => Some(place.end.0 - committed.offset.0).filter(|lag| *lag >= 0),
         // Its reader may begin anywhere.
         None => (place.start == place.end).then_some(0),
@@ -300,7 +302,8 @@ mod tests {
 
     #[test]
     fn the_lag_of_a_group_is_that_of_the_partitions_that_are_known() {
-        // The committed offsets, what else is read, what the leaders say; then lag, its age, how much is unknown, and whether it is stuck.
+        // The committed offsets, what else is read, what the leaders say; then lag, its age, how
+        // much is unknown, and whether it is stuck.
         type Row<'a> = (
             &'a [i64],
             &'a [i32],

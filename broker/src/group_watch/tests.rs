@@ -1,4 +1,5 @@
-//! The watch over real partitions: some that this broker leads, and one whose leader does not answer.
+//! The watch over real partitions: some that this broker leads, and one whose leader does not
+//! answer.
 
 use std::sync::Mutex;
 

@@ -1,5 +1,7 @@
-//! What a controller must decide: passed on to the active one, and waited for until this broker's own image shows it.
-//! Law: nothing is decided here. A client that asked this broker finds in its next Metadata what it was promised.
+//! What a controller must decide: passed on to the active one, and waited for until this broker's
+//! own image shows it.
+//! Law: nothing is decided here. A client that asked this broker finds in its next Metadata what it
+//! was promised.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +16,8 @@ use tracing::{debug, warn};
 use crate::cluster::ControllerError;
 use crate::context::Context;
 
-/// How long at least a forwarded request may look for the active controller, whatever the client's own timeout.
+/// How long at least a forwarded request may look for the active controller, whatever the client's
+/// own timeout.
 const LEAST_PATIENCE: Duration = Duration::from_secs(1);
 /// And at most.
 const MOST_PATIENCE: Duration = Duration::from_secs(60);
@@ -63,9 +66,9 @@ pub fn senseless() -> Outcome {
     }
 }
 
-/// Creates topics that a client named and that do not exist, with the cluster's defaults, and waits until they are
-/// visible. Those that could not be made are returned with the reason a client should see; for all but a hopeless
-/// one the client is told to ask again.
+/// Creates topics that a client named and that do not exist, with the cluster's defaults, and waits
+/// until they are visible. Those that could not be made are returned with the reason a client
+/// should see; for all but a hopeless one the client is told to ask again.
 pub async fn create_missing_topics(
     cx: &Context,
     names: Vec<String>,

@@ -1,6 +1,8 @@
-//! The API table: one row each. What is not in it does not exist, and ApiVersions says exactly what is.
-//! Law: a row names the API, its handler and what it needs to be allowed. A handler is a typed function of a context, a
-//! request and its version; decoding, encoding and closing happen outside of it.
+//! The API table: one row each. What is not in it does not exist, and ApiVersions says exactly what
+//! is.
+//! Law: a row names the API, its handler and what it needs to be allowed. A handler is a typed
+//! function of a context, a request and its version; decoding, encoding and closing happen outside
+//! of it.
 
 pub mod cluster;
 pub mod group;
@@ -31,7 +33,8 @@ macro_rules! api_table {
             $(Row { api: ApiKey::$api, needs: $needs },)+
         ];
 
-        /// Calls the handler of `request`, which is at that place of the table, and encodes its answer.
+        /// Calls the handler of `request`, which is at that place of the table, and encodes its
+        /// answer.
         pub async fn call(
             cx: &Context,
             place: usize,
@@ -45,7 +48,8 @@ macro_rules! api_table {
                     let errors = cx.metrics.errors(place);
                     encode(ApiKey::$api, version, correlation_id, errors, answer)
                 })+
-                // Read by the protocol crate, not served here; with every API in the table there is none.
+                // Read by the protocol crate, not served here; with every API in the table there is
+                // none.
                 #[allow(unreachable_patterns)]
                 other => Outcome::Close(format!("{} is not served by this broker", other.api())),
             }

@@ -1,4 +1,5 @@
-//! The APIs of transactions, one file each. What they ask for is decided by the shard of the transactional id.
+//! The APIs of transactions, one file each. What they ask for is decided by the shard of the
+//! transactional id.
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
@@ -30,7 +31,8 @@ fn in_words_of(knows_fenced: bool, error: ErrorCode) -> ErrorCode {
     }
 }
 
-/// `transaction.partition.verification.enable`: whether coordinators are asked if a transaction has what its client says that it has added.
+/// `transaction.partition.verification.enable`: whether coordinators are asked if a transaction has
+/// what its client says that it has added.
 pub(super) fn is_verified(cx: &Context) -> bool {
     let name = "transaction.partition.verification.enable";
     let file = cx.config.transaction_partition_verification_enable;

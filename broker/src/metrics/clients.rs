@@ -1,5 +1,6 @@
 //! Open connections of clients by their software, as they introduce themselves (KIP-511).
-//! Law: what somebody calls itself is a label only when it is short and plain, and there are only so many labels.
+//! Law: what somebody calls itself is a label only when it is short and plain, and there are only
+//! so many labels.
 
 use std::collections::HashMap;
 use std::sync::Arc;

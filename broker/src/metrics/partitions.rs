@@ -1,6 +1,8 @@
-//! `/metrics/partitions`: the numbers that each partition has, under the names of Kafka's beans and of kafka_exporter.
-//! Law: made at each scrape and not kept. One set of series for each replica here; what is true of a partition, not of a
-//! replica, only its leader says, so that a sum over the brokers counts it once.
+//! `/metrics/partitions`: the numbers that each partition has, under the names of Kafka's beans and
+//! of kafka_exporter.
+//! Law: made at each scrape and not kept. One set of series for each replica here; what is true of
+//! a partition, not of a replica, only its leader says, so that a sum over the brokers counts it
+//! once.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -43,7 +45,8 @@ impl Page {
     }
 }
 
-/// The page, of one topic's replicas here or of all, with what the groups that are coordinated here read of them.
+/// The page, of one topic's replicas here or of all, with what the groups that are coordinated here
+/// read of them.
 pub fn scrape(rooms: &Rooms, topic: Option<&str>, groups: Option<&Survey>) -> String {
     let image = rooms.metadata.image();
     let me = rooms.membership.id;

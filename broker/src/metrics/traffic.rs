@@ -1,5 +1,6 @@
 //! What clients write to each topic and read from it.
-//! Law: counting costs atomic additions. The replicas of a topic here share one count, which ends with the last of them.
+//! Law: counting costs atomic additions. The replicas of a topic here share one count, which ends
+//! with the last of them.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};

@@ -1,5 +1,6 @@
 //! What a partition asks of its surroundings.
-//! Law: a partition does nothing itself; whoever called it carries out every effect after the lock has ended.
+//! Law: a partition does nothing itself; whoever called it carries out every effect after the lock
+//! has ended.
 
 use kuorum_protocol::{LeaderEpoch, Offset};
 use kuorum_replication::IsrProposal;
@@ -38,7 +39,8 @@ pub struct Effects<T = ProduceToken> {
     pub truncated: Option<Truncation>,
     /// What became of what was to be cut off and may be wanted back.
     pub set_aside: Vec<Aside>,
-    /// What the leader sent did not fit this log, and was not appended; histories are compared again. For the log.
+    /// What the leader sent did not fit this log, and was not appended; histories are compared
+    /// again. For the log.
     pub misfit: Option<AppendError>,
     /// The disk failed: the directory is to be taken offline.
     pub storage_failed: Option<StorageFailure>,
@@ -55,7 +57,8 @@ pub struct Truncation {
     pub epoch: Option<LeaderEpoch>,
     /// The leader's epoch for whose sake it was cut.
     pub leader_epoch: LeaderEpoch,
-    /// Committed records may be among it: it was written before the partition's last unclean election.
+    /// Committed records may be among it: it was written before the partition's last unclean
+    /// election.
     pub unclean: bool,
     /// Committed records are among it, and nothing explains that but a damaged disk.
     pub unexplained: bool,

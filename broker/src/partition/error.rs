@@ -6,7 +6,8 @@ use kuorum_protocol::{BrokerId, LeaderEpoch, Offset};
 use kuorum_storage::{AppendError, ReadError as LogReadError, StorageFailure};
 use thiserror::Error;
 
-/// Who leads, as far as this replica knows: the hint clients get with NOT_LEADER_OR_FOLLOWER (KIP-951).
+/// Who leads, as far as this replica knows: the hint clients get with NOT_LEADER_OR_FOLLOWER
+/// (KIP-951).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderHint {
     /// `None` when nobody leads.
@@ -17,7 +18,8 @@ pub struct LeaderHint {
 /// How a produce failed.
 #[derive(Clone, Debug, Error)]
 pub enum ProduceError {
-    /// This replica does not lead, or led no longer when the answer was due. After an append the outcome is unknown.
+    /// This replica does not lead, or led no longer when the answer was due. After an append the
+    /// outcome is unknown.
     #[error("not the leader")]
     NotLeader(LeaderHint),
     /// Fewer than min.insync.replicas are in sync; nothing was appended.
@@ -86,17 +88,20 @@ pub enum ReadError {
     /// The caller knows an older leader epoch.
     #[error("the leader epoch asked for is over")]
     FencedLeaderEpoch(LeaderHint),
-    /// The caller knows a newer leader epoch, or this leader does not know the caller as a replica yet.
+    /// The caller knows a newer leader epoch, or this leader does not know the caller as a replica
+    /// yet.
     #[error("the leader epoch asked for is not known here")]
     UnknownLeaderEpoch,
     /// A later incarnation of the asking broker is registered.
     #[error("a later incarnation of the broker is registered")]
     StaleBrokerEpoch,
-    /// Below the start of the log or beyond its end. A Fetch answer to a *replica* must carry `log_start` as the
-    /// partition's log_start_offset: a follower whose log ends before it starts anew there.
+    /// Below the start of the log or beyond its end. A Fetch answer to a *replica* must carry
+    /// `log_start` as the partition's log_start_offset: a follower whose log ends before it starts
+    /// anew there.
     #[error("outside of the log, which is [{log_start}, {log_end}]")]
     OffsetOutOfRange { log_start: Offset, log_end: Offset },
-    /// A new leader does not know the true high watermark yet (LEADER_NOT_AVAILABLE in ListOffsets up to v4).
+    /// A new leader does not know the true high watermark yet (LEADER_NOT_AVAILABLE in ListOffsets
+    /// up to v4).
     #[error("the high watermark is not known yet")]
     OffsetNotAvailable,
     /// What lies on the disk is not what was written.

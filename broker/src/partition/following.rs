@@ -76,7 +76,8 @@ impl<D: Dir, T> Partition<D, T> {
             return;
         }
         if let Some(diverging) = fetched.diverging {
-            // Nothing else of this answer counts: its high watermark belongs to another history (KAFKA-14704).
+            // Nothing else of this answer counts: its high watermark belongs to another history
+            // (KAFKA-14704).
             let cut = follower.on_diverging(ticket, diverging, &view, |epoch| {
                 log.leader_epochs().end_offset_for(epoch, view.log_end)
             });
@@ -124,8 +125,8 @@ impl<D: Dir, T> Partition<D, T> {
         self.agreed_in = Some(follower.leader_epoch());
         self.learn_high_watermark(fetched.high_watermark, fx);
         let log_start = fetched.log_start.min(self.high_watermark);
-        // Not made durable here, where the fetches of all others wait: the leader says it again after a restart, and retention
-        // notes it before it deletes anything.
+        // Not made durable here, where the fetches of all others wait: the leader says it again
+        // after a restart, and retention notes it before it deletes anything.
         if log_start > self.log.start_offset()
             && let Err(error) = self.log.raise_start(log_start)
         {
@@ -148,9 +149,10 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// The leader has deleted everything before its `start`, all of this log lies there, and it was not compared before that
-    /// since an unclean election: nobody can say any more how much of it was the leader's, too. All of it is set aside, and
-    /// the log begins anew, so that no restart brings it back.
+    /// The leader has deleted everything before its `start`, all of this log lies there, and it was
+    /// not compared before that since an unclean election: nobody can say any more how much of it
+    /// was the leader's, too. All of it is set aside, and the log begins anew, so that no restart
+    /// brings it back.
     fn leave_behind(
         &mut self,
         view: &LogView,
@@ -164,9 +166,10 @@ impl<D: Dir, T> Partition<D, T> {
         Ok(())
     }
 
-    /// Appends what the leader sent. The leader's log may start inside a batch (DeleteRecords), and whoever fetches from
-    /// there gets the whole batch. If nothing here is beyond that start, the log begins anew with that batch: what it
-    /// held is deleted anyway, and may even be of an epoch that the leader no longer remembers the end of.
+    /// Appends what the leader sent. The leader's log may start inside a batch (DeleteRecords), and
+    /// whoever fetches from there gets the whole batch. If nothing here is beyond that start, the
+    /// log begins anew with that batch: what it held is deleted anyway, and may even be of an epoch
+    /// that the leader no longer remembers the end of.
     fn append_fetched(
         &mut self,
         fetched: &Fetched,
@@ -282,9 +285,10 @@ impl<D: Dir, T> Partition<D, T> {
         fx.fetcher_ready = true;
     }
 
-    /// Before a cut from `first` on: what was written before the partition's last unclean election is set aside. Committed
-    /// records may be among it, and nobody else may have them. An ordinary cut takes only what was never committed; one that takes more has no
-    /// explanation but a damaged disk, here or at the leader.
+    /// Before a cut from `first` on: what was written before the partition's last unclean election
+    /// is set aside. Committed records may be among it, and nobody else may have them. An ordinary
+    /// cut takes only what was never committed; one that takes more has no explanation but a
+    /// damaged disk, here or at the leader.
     #[cfg_attr(feature = "mutations", without(CutWithoutSalvage => Ok(())))]
     pub(super) fn set_aside(
         &mut self,

@@ -1,7 +1,8 @@
 //! The leader's side of a produce: admit, append, wait.
-//! Law: the three are called under one hold of the lock, and what waits, waits in the epoch that appended it. Who is told that
-//! a sequence does not fit is told by who leads at that moment: a deposed leader lacks what its successor has acknowledged,
-//! and a producer that believed it would write under a new number what is there already.
+//! Law: the three are called under one hold of the lock, and what waits, waits in the epoch that
+//! appended it. Who is told that a sequence does not fit is told by who leads at that moment: a
+//! deposed leader lacks what its successor has acknowledged, and a producer that believed it would
+//! write under a new number what is there already.
 
 use kuorum_protocol::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use kuorum_replication::acks::{Acks, Completion};
@@ -40,12 +41,13 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Appends one validated batch, patching its offset and epoch where it lies. [`Self::admit`] comes first, and
-    /// [`Self::park`] after, under the same lock.
+    /// Appends one validated batch, patching its offset and epoch where it lies. [`Self::admit`]
+    /// comes first, and [`Self::park`] after, under the same lock.
     ///
     /// # Errors
-    /// `NotLeader`; `Refused` for what the log does not take, with nothing changed, and for the first batch of a transaction, which goes through
-    /// [`Self::append_verified`]; `Storage`, and the partition is offline.
+    /// `NotLeader`; `Refused` for what the log does not take, with nothing changed, and for the
+    /// first batch of a transaction, which goes through [`Self::append_verified`]; `Storage`, and
+    /// the partition is offline.
     pub fn append(
         &mut self,
         batch: &mut [u8],
@@ -93,8 +95,8 @@ impl<D: Dir, T> Partition<D, T> {
         })
     }
 
-    /// Waits for the high watermark to reach `until` (what [`Appended`] says); `token` comes back in
-    /// `Effects::completed`, perhaps at once.
+    /// Waits for the high watermark to reach `until` (what [`Appended`] says); `token` comes back
+    /// in `Effects::completed`, perhaps at once.
     pub fn park(&mut self, until: Offset, deadline: Monotonic, token: T, fx: &mut Effects<T>) {
         match &self.role {
             Role::Leader(leader) => match leader.completion(until) {
@@ -108,9 +110,10 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Waits, after [`Self::append`] refused something for what this log lacks ([`ProduceError::is_gap`]), until the
-    /// controllers have confirmed that this replica leads. `token` comes back with `Ok` when the refusal holds, with an error
-    /// when that is to be said instead.
+    /// Waits, after [`Self::append`] refused something for what this log lacks
+    /// ([`ProduceError::is_gap`]), until the controllers have confirmed that this replica leads.
+    /// `token` comes back with `Ok` when the refusal holds, with an error when that is to be said
+    /// instead.
     #[cfg_attr(feature = "mutations", without(
         GapsUnconfirmed if matches!(self.role, Role::Leader(_))
             => fx.completed.push((token, Ok(())))

@@ -1,4 +1,5 @@
-//! What a leader tells those who read: records, offsets, where epochs end. And DeleteRecords, which bounds them.
+//! What a leader tells those who read: records, offsets, where epochs end. And DeleteRecords, which
+//! bounds them.
 //! Law: a consumer sees nothing beyond the high watermark, and only in the epoch that it knows.
 //! A follower may hand out records; whatever else there is to say, only the leader says it.
 
@@ -43,7 +44,8 @@ pub struct ReadSpec {
     pub at_least_one: bool,
     /// The leader epoch the caller knows (v9+).
     pub current_leader_epoch: Option<LeaderEpoch>,
-    /// The epoch of the record before `from` (v12+): a difference in history is told instead of records.
+    /// The epoch of the record before `from` (v12+): a difference in history is told instead of
+    /// records.
     pub last_fetched_epoch: Option<LeaderEpoch>,
     /// Where the log of a replica that reads begins, if it says so.
     pub log_start: Option<Offset>,
@@ -72,7 +74,8 @@ pub struct ReadOutcome {
 }
 
 impl ReadOutcome {
-    /// Whether a read from `from` left something that it could have read: at a limit, or at the end of a segment.
+    /// Whether a read from `from` left something that it could have read: at a limit, or at the end
+    /// of a segment.
     pub fn is_cut_short(&self, from: Offset) -> bool {
         let last = batches(&self.records).filter_map(Result::ok).last();
         last.map_or(from, |batch| batch.next_offset()) < self.readable_until
@@ -111,7 +114,8 @@ pub struct FoundOffset {
 }
 
 impl<D: Dir, T> Partition<D, T> {
-    /// [`Self::plan_read`], the reading itself and [`Self::finish_read`] in one, for one who may hold the lock while the disk is read.
+    /// [`Self::plan_read`], the reading itself and [`Self::finish_read`] in one, for one who may
+    /// hold the lock while the disk is read.
     ///
     /// # Errors
     /// As `plan_read`.
@@ -131,7 +135,8 @@ impl<D: Dir, T> Partition<D, T> {
         Ok(finished.unwrap_or(planned.outcome))
     }
 
-    /// Decides what a consumer or a replica reads, and touches no disk. A replica's fetch is also its report of what it has.
+    /// Decides what a consumer or a replica reads, and touches no disk. A replica's fetch is also
+    /// its report of what it has.
     ///
     /// # Errors
     /// Every one of [`ReadError`] but `OffsetNotAvailable`.
@@ -208,8 +213,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// The records of a planned read are here. `None` if the log was cut or another leader epoch began meanwhile: then it is to be
-    /// planned again.
+    /// The records of a planned read are here. `None` if the log was cut or another leader epoch
+    /// began meanwhile: then it is to be planned again.
     ///
     /// # Errors
     /// `NotLeader`, `Corrupt`, `Storage`.
@@ -239,7 +244,8 @@ impl<D: Dir, T> Partition<D, T> {
     /// Answers ListOffsets. `replica` sees up to the log end.
     ///
     /// # Errors
-    /// As [`Self::read`]; `OffsetNotAvailable` for all but `Earliest` until the high watermark is known to be true.
+    /// As [`Self::read`]; `OffsetNotAvailable` for all but `Earliest` until the high watermark is
+    /// known to be true.
     pub fn list_offset(
         &mut self,
         query: OffsetQuery,
@@ -288,7 +294,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// When the first record was written that somebody has not read who goes on at `offset`; `None` if all is read, or it has no time.
+    /// When the first record was written that somebody has not read who goes on at `offset`; `None`
+    /// if all is read, or it has no time.
     ///
     /// # Errors
     /// `NotLeader`, `Corrupt`, `Storage`.
@@ -304,7 +311,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Answers OffsetsForLeaderEpoch: the newest epoch not above `epoch` and where it ends, `None` if unknown.
+    /// Answers OffsetsForLeaderEpoch: the newest epoch not above `epoch` and where it ends, `None`
+    /// if unknown.
     ///
     /// # Errors
     /// `NotLeader`, `FencedLeaderEpoch`, `UnknownLeaderEpoch`, `Storage`.
@@ -321,8 +329,9 @@ impl<D: Dir, T> Partition<D, T> {
         Ok(self.own_end_of(epoch))
     }
 
-    /// Moves the log's start to `before`, or to the high watermark if `None`. Returns where it is now, durably. Blocks. The
-    /// followers hear of it with their next fetch: see [`Self::is_deleted_everywhere`].
+    /// Moves the log's start to `before`, or to the high watermark if `None`. Returns where it is
+    /// now, durably. Blocks. The followers hear of it with their next fetch: see
+    /// [`Self::is_deleted_everywhere`].
     ///
     /// # Errors
     /// `OffsetOutOfRange` beyond the high watermark; `NotLeader`; `Storage`.
@@ -352,7 +361,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Whether every replica in service has deleted what lies before `start`, so that no leader elected among them has it.
+    /// Whether every replica in service has deleted what lies before `start`, so that no leader
+    /// elected among them has it.
     ///
     /// # Errors
     /// `NotLeader`, `Storage`.

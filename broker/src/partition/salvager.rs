@@ -33,12 +33,14 @@ impl fmt::Debug for Stopwatch {
 pub(super) enum Why {
     /// It is cut off where the leader's history parts from it.
     Cut,
-    /// The same, but it was committed, and there was no unclean election: a disk has lost or changed something, here or at the leader.
+    /// The same, but it was committed, and there was no unclean election: a disk has lost or
+    /// changed something, here or at the leader.
     Unexplained,
-    /// The leader, elected uncleanly, has deleted everything before its start, and this log ends there: what it shared with
-    /// the leader's cannot be told from what it did not.
+    /// The leader, elected uncleanly, has deleted everything before its start, and this log ends
+    /// there: what it shared with the leader's cannot be told from what it did not.
     Outrun,
-    /// A move has taken the replica away, and nobody compares its history any more: what others have may be among it.
+    /// A move has taken the replica away, and nobody compares its history any more: what others
+    /// have may be among it.
     Leaves,
 }
 

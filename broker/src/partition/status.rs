@@ -34,11 +34,13 @@ pub struct Figures {
     pub parked: usize,
     /// Idempotent producers that the log knows.
     pub producers: usize,
-    /// On the leader: since when the producer has been silent whose open transaction holds back consumers of committed records.
+    /// On the leader: since when the producer has been silent whose open transaction holds back
+    /// consumers of committed records.
     pub silent_since: Option<Timestamp>,
     /// Of a follower: records below the high watermark its leader last told that are not here yet.
     pub lag: u64,
-    /// On the leader: records that the follower furthest behind lacks, of those that have fetched in this epoch.
+    /// On the leader: records that the follower furthest behind lacks, of those that have fetched
+    /// in this epoch.
     pub followers_lag: u64,
 }
 

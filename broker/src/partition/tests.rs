@@ -482,8 +482,8 @@ fn a_duplicate_gets_its_first_offsets_and_still_waits() {
     assert_eq!(ErrorCode::from(&gap), ErrorCode::OutOfOrderSequenceNumber);
 }
 
-/// A leader that was replaced lacks what its successor has acknowledged: that a sequence does not fit is said when the
-/// controllers have said that it leads, later than it was asked.
+/// A leader that was replaced lacks what its successor has acknowledged: that a sequence does not
+/// fit is said when the controllers have said that it leads, later than it was asked.
 #[test]
 fn a_gap_is_refused_when_the_leader_is_confirmed() {
     let accepted = |partition_epoch| IsrReply::Accepted {
@@ -529,8 +529,8 @@ fn a_gap_is_refused_when_the_leader_is_confirmed() {
     assert_eq!(leader.completed[3..], [moved]);
 }
 
-/// A replica that was added and fetched all there is knows what idempotent producers wrote (AutoMQ#437): a retry after the
-/// move is no second record.
+/// A replica that was added and fetched all there is knows what idempotent producers wrote
+/// (AutoMQ#437): a retry after the move is no second record.
 #[test]
 fn an_added_replica_that_leads_recognises_what_was_written_before_it_came() {
     let mut leader = Replica::new(1, terms(1));
@@ -559,7 +559,8 @@ fn an_added_replica_that_leads_recognises_what_was_written_before_it_came() {
     assert!(!next.duplicate && next.base_offset == second.until);
 }
 
-/// A leader dies with a record that nobody else has. Its producer sends that to the next one, and to the one after it.
+/// A leader dies with a record that nobody else has. Its producer sends that to the next one, and
+/// to the one after it.
 #[test]
 fn what_a_dead_leader_had_alone_is_written_once_by_the_next() {
     let mut old = Replica::new(1, terms(1));
@@ -789,7 +790,8 @@ fn a_follower_far_behind_starts_where_the_leader_does() {
     );
 }
 
-/// What lies above the high watermark may still be cut, so neither a request nor retention deletes it.
+/// What lies above the high watermark may still be cut, so neither a request nor retention deletes
+/// it.
 #[test]
 fn nothing_above_the_high_watermark_is_deleted() {
     let mut leader = Replica::new(1, terms(1));
@@ -859,7 +861,8 @@ fn a_deletion_waits_for_every_replica_in_service() {
     assert!(leader.it.is_deleted_everywhere(Offset(7)).is_err());
 }
 
-/// DeleteRecords may leave a leader's start inside a batch: a follower that begins there gets the whole batch.
+/// DeleteRecords may leave a leader's start inside a batch: a follower that begins there gets the
+/// whole batch.
 #[test]
 fn a_follower_may_begin_in_the_middle_of_a_batch() {
     let mut leader = Replica::new(1, terms(1));
@@ -881,8 +884,8 @@ fn a_follower_may_begin_in_the_middle_of_a_batch() {
     assert_eq!(follower.it.high_watermark(), Offset(10));
 }
 
-/// What a leader sent and this log cannot take is no part of it, and nothing else that came with it counts; histories are
-/// compared again, and then it goes on.
+/// What a leader sent and this log cannot take is no part of it, and nothing else that came with it
+/// counts; histories are compared again, and then it goes on.
 #[test]
 fn a_batch_that_does_not_fit_sends_its_own_partition_back_to_comparing_histories() {
     type Harm = fn(&mut Vec<u8>);
@@ -996,8 +999,8 @@ fn a_restarted_leader_never_resumes_its_epoch() {
     assert_eq!(leader.it.high_watermark(), Offset(1));
 }
 
-/// A flipped bit in the epoch of the last batch, learnt at a restart: a replica that believed it could never lead, and no leader would know the
-/// epoch that it asks about.
+/// A flipped bit in the epoch of the last batch, learnt at a restart: a replica that believed it
+/// could never lead, and no leader would know the epoch that it asks about.
 #[test]
 fn an_epoch_that_no_leader_had_keeps_nobody_out() {
     let mut replica = Replica::new(1, terms(1));
@@ -1020,8 +1023,8 @@ fn a_stale_assignment_is_ignored() {
     assert_eq!(leader.proposals, vec![]);
 }
 
-/// A replica that sets aside what an unclean election makes it cut off, with 5 records of epoch 5 that the leader has
-/// and 4 that it does not.
+/// A replica that sets aside what an unclean election makes it cut off, with 5 records of epoch 5
+/// that the leader has and 4 that it does not.
 fn deposed(last_unclean_epoch: Option<i32>, salvages: bool) -> Replica {
     let mut replica = Replica::new(1, terms(1));
     let salvager = Salvager {
@@ -1088,7 +1091,8 @@ fn only_what_an_unclean_election_takes_is_set_aside() {
     }
 }
 
-/// By a damaged epoch on its disk a leader seems to lack what is committed (found by flipping one bit): nothing is lost for it.
+/// By a damaged epoch on its disk a leader seems to lack what is committed (found by flipping one
+/// bit): nothing is lost for it.
 #[test]
 fn committed_records_are_set_aside_although_no_election_was_unclean() {
     let mut replica = deposed(None, true);
@@ -1141,7 +1145,8 @@ fn a_follower_that_begins_anew_sets_all_of_it_aside() {
     assert_eq!((item.first_offset, item.end_offset), (Offset(0), Offset(9)));
 }
 
-/// The leader's end lies below where this log begins, so nothing is shared: the whole log goes, and is set aside.
+/// The leader's end lies below where this log begins, so nothing is shared: the whole log goes, and
+/// is set aside.
 #[test]
 fn a_follower_that_begins_anew_below_its_start_sets_all_of_it_aside() {
     let mut replica = deposed(Some(7), true);
@@ -1177,7 +1182,8 @@ fn a_follower_that_begins_anew_below_its_start_sets_all_of_it_aside() {
     assert_eq!((item.first_offset, item.end_offset), (Offset(7), Offset(9)));
 }
 
-/// Told only that everything up to its own end is deleted, it cannot tell what it shared; later deletions are of shared records.
+/// Told only that everything up to its own end is deleted, it cannot tell what it shared; later
+/// deletions are of shared records.
 #[test]
 fn a_follower_whose_log_the_leader_has_deleted_sets_it_aside_unless_it_was_compared() {
     for is_compared in [false, true] {

@@ -1,4 +1,5 @@
-//! Transactions as one partition sees them: how far they let a read_committed consumer read, and how a coordinator ends them.
+//! Transactions as one partition sees them: how far they let a read_committed consumer read, and
+//! how a coordinator ends them.
 //! Law: a marker is admitted and waited for like a produce with acks=all.
 
 use kuorum_protocol::record::TransactionEnd;
@@ -8,14 +9,16 @@ use kuorum_storage::{Dir, ProducerStates};
 use super::{Appended, Effects, Partition, ProduceError, ReadError};
 
 impl<D: Dir, T> Partition<D, T> {
-    /// The bound of read_committed: whatever lies before it is decided, and every replica in sync knows how.
+    /// The bound of read_committed: whatever lies before it is decided, and every replica in sync
+    /// knows how.
     #[must_use]
     pub fn last_stable_offset(&self) -> Offset {
         self.log.last_stable_offset(self.high_watermark)
     }
 
-    /// Ends a producer's transaction here. [`Self::admit`] comes first, and [`Self::park`] after, under the same lock: also if the marker is here
-    /// already, because its first answer may have been lost on the way to the other replicas.
+    /// Ends a producer's transaction here. [`Self::admit`] comes first, and [`Self::park`] after,
+    /// under the same lock: also if the marker is here already, because its first answer may have
+    /// been lost on the way to the other replicas.
     ///
     /// # Errors
     /// As [`Self::append`].

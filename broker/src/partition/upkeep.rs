@@ -1,5 +1,6 @@
 //! What disk and time do to a replica: flushes, checkpoints, retention, deadlines, and the end.
-//! Law: a disk that failed once has failed; from that step on nothing is appended, acknowledged or read.
+//! Law: a disk that failed once has failed; from that step on nothing is appended, acknowledged or
+//! read.
 
 use std::io;
 use std::sync::Arc;
@@ -27,7 +28,8 @@ pub struct Checkpoint {
 }
 
 impl<D: Dir, T> Partition<D, T> {
-    /// What to flush, if anything and if no flush is under way. Run the job without the lock, then hand it back.
+    /// What to flush, if anything and if no flush is under way. Run the job without the lock, then
+    /// hand it back.
     pub fn begin_flush(&mut self) -> Option<FlushJob<D>> {
         match self.role {
             Role::Failed(_) => None,
@@ -57,8 +59,9 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// What the checkpoints are to say of this replica, for which its log gets ready. One that has not moved since the last time is asked for
-    /// nothing. Write them, then call [`Self::finish_checkpoint`] with what was prepared.
+    /// What the checkpoints are to say of this replica, for which its log gets ready. One that has
+    /// not moved since the last time is asked for nothing. Write them, then call
+    /// [`Self::finish_checkpoint`] with what was prepared.
     pub fn begin_checkpoint(&mut self, fx: &mut Effects<T>) -> Checkpoint {
         let has_moved = self.checkpointed != Some(self.log_view().flushed_end);
         let prepared = match self.role {
@@ -77,8 +80,9 @@ impl<D: Dir, T> Partition<D, T> {
         Checkpoint {
             // Never more than would survive a power cut.
             high_watermark: self.high_watermark.min(flushed_end),
-            // A log that ends before its start has lost records. A power cut loses what is only in the page cache, and a replica of such a topic
-            // does not count as intact after one, wherever it begins.
+            // A log that ends before its start has lost records. A power cut loses what is only in
+            // the page cache, and a replica of such a topic does not count as intact after one,
+            // wherever it begins.
             log_start: match self.terms.durability {
                 Durability::Flushed => start.min(flushed_end),
                 Durability::PageCache => start,
@@ -117,7 +121,8 @@ impl<D: Dir, T> Partition<D, T> {
         })
     }
 
-    /// What of its log can be compacted, below the last stable offset, if anything is new since the last time.
+    /// What of its log can be compacted, below the last stable offset, if anything is new since the
+    /// last time.
     pub fn plan_compaction(&self, now: Now) -> Option<Compaction<D>> {
         match self.role {
             Role::Failed(_) => None,
@@ -128,7 +133,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// How much of its log is not compacted, of what could be now; `None` if its topic is not compacted.
+    /// How much of its log is not compacted, of what could be now; `None` if its topic is not
+    /// compacted.
     pub fn dirt(&self, now: Now) -> Option<Dirt> {
         match self.role {
             Role::Failed(_) => None,
@@ -163,8 +169,8 @@ impl<D: Dir, T> Partition<D, T> {
             && self.leader().is_none_or(Leader::is_at_rest)
     }
 
-    /// Time has passed: ends produces whose deadline has come, looks for followers out of sync, sends proposals
-    /// again, and flushes by `flush.ms`.
+    /// Time has passed: ends produces whose deadline has come, looks for followers out of sync,
+    /// sends proposals again, and flushes by `flush.ms`.
     pub fn tick(&mut self, now: Now, fx: &mut Effects<T>) {
         let mut late = self.waiters.expire(now.monotonic);
         late.extend(self.refusals.expire(now.monotonic));
@@ -185,12 +191,14 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// The disk of this replica failed in someone else's hands (another partition of the same directory): offline.
+    /// The disk of this replica failed in someone else's hands (another partition of the same
+    /// directory): offline.
     pub fn disk_failed(&mut self, failure: &StorageFailure, fx: &mut Effects<T>) {
         self.fail(failure, fx);
     }
 
-    /// Its log is being deleted: whoever still holds it must not write where another log may be made under the same name.
+    /// Its log is being deleted: whoever still holds it must not write where another log may be
+    /// made under the same name.
     pub fn retire(&mut self, fx: &mut Effects<T>) {
         let deleted = StorageFailure {
             what: "use",
@@ -218,8 +226,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Asks for a flush if something unflushed must not wait: always when only flushed records count, otherwise by
-    /// `flush.messages` or the log's own needs now, and by `flush.ms` later.
+    /// Asks for a flush if something unflushed must not wait: always when only flushed records
+    /// count, otherwise by `flush.messages` or the log's own needs now, and by `flush.ms` later.
     pub(super) fn ask_for_flush(&mut self, now: Now, fx: &mut Effects<T>) {
         let LogEnds {
             log_end,
@@ -305,8 +313,9 @@ impl<D: Dir, T> Partition<D, T> {
         failure
     }
 
-    /// In the same step as the error: nothing is appended, acknowledged or read from here on (KAFKA-10778). A failure that says
-    /// nothing about the disk, and left the log as it was, is one request's.
+    /// In the same step as the error: nothing is appended, acknowledged or read from here on
+    /// (KAFKA-10778). A failure that says nothing about the disk, and left the log as it was, is
+    /// one request's.
     pub(super) fn fail(&mut self, failure: &StorageFailure, fx: &mut Effects<T>) {
         if matches!(self.role, Role::Failed(_)) {
             return;

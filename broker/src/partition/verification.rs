@@ -1,6 +1,7 @@
 //! Which producers may begin a transaction here (KIP-890).
-//! Law: nobody begins one that its coordinator does not know of, for nobody would end it. What a coordinator has said counts for one append, in the
-//! leader epoch that it was asked in, and only if no marker came in between.
+//! Law: nobody begins one that its coordinator does not know of, for nobody would end it. What a
+//! coordinator has said counts for one append, in the leader epoch that it was asked in, and only
+//! if no marker came in between.
 
 use std::collections::BTreeMap;
 
@@ -96,8 +97,9 @@ impl Verifications {
 }
 
 impl<D: Dir, T> Partition<D, T> {
-    /// What has to be asked before a batch may begin a transaction here; `None` if it need not, or will be refused anyway. The answer goes to
-    /// [`Self::append_verified`]. Where each transaction `has_own_epoch`, it begins with sequence 0.
+    /// What has to be asked before a batch may begin a transaction here; `None` if it need not, or
+    /// will be refused anyway. The answer goes to [`Self::append_verified`]. Where each transaction
+    /// `has_own_epoch`, it begins with sequence 0.
     pub fn to_verify(
         &mut self,
         batch: &BatchView<'_>,
@@ -146,7 +148,8 @@ impl<D: Dir, T> Partition<D, T> {
 
     /// Whether a batch is the first of its transaction here, and new.
     fn begins_transaction(&self, batch: &BatchView<'_>) -> bool {
-        // Who coordinates a group asks before it decides what the group commits; such records have no sequence.
+        // Who coordinates a group asks before it decides what the group commits; such records have
+        // no sequence.
         if !batch.is_transactional()
             || batch.is_control()
             || batch.base_sequence() == Sequence::NONE

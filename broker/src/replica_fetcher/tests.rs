@@ -1,4 +1,5 @@
-//! What a leader's answer does to each of the partitions it is about. Nobody is connected to: the tests say what is answered.
+//! What a leader's answer does to each of the partitions it is about. Nobody is connected to: the
+//! tests say what is answered.
 
 use kuorum_protocol::messages::fetch::FetchableTopicResponse;
 use kuorum_protocol::record::batch::BatchMut;
@@ -137,7 +138,8 @@ fn places(desk: &Desk) -> Vec<(i64, i64)> {
         .collect()
 }
 
-/// What one partition cannot take holds up none of those that came in the same answer, before it or after it.
+/// What one partition cannot take holds up none of those that came in the same answer, before it or
+/// after it.
 #[tokio::test]
 async fn one_bad_partition_of_an_answer_holds_up_no_other() {
     for bad in 0..3 {
@@ -287,7 +289,8 @@ async fn a_fetcher_that_panics_is_reported() {
 fn portions_fit_the_link() {
     let (most, parked) = (10 << 20, Duration::from_millis(500));
     let mut portion = Portion::new(most);
-    // Each row is some answers in a row: how many, what share of the portion came, after how many milliseconds, and the portion then.
+    // Each row is some answers in a row: how many, what share of the portion came, after how many
+    // milliseconds, and the portion then.
     for (times, share, millis, then) in [
         (1, 1, 40_000, most / 2),
         (20, 1, 2_000, LEAST_PORTION),

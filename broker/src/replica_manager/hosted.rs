@@ -1,6 +1,6 @@
 //! A partition that has its log on this broker, and the hands that carry out what it asks for.
-//! Law: a partition decides under its own lock; what follows (flush, propose, complete, wake) is done after the lock has
-//! ended.
+//! Law: a partition decides under its own lock; what follows (flush, propose, complete, wake) is
+//! done after the lock has ended.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,7 +52,8 @@ pub struct Hosted {
     /// Whom to wake when the follower has something new to ask.
     pub(super) fetcher: Mutex<Option<Arc<Notify>>>,
     pub(super) flush: OnceLock<FlushHandle>,
-    /// Held while a flush runs: it writes by name, so it must end before the name means another log.
+    /// Held while a flush runs: it writes by name, so it must end before the name means another
+    /// log.
     pub(super) flushing: Mutex<()>,
     /// The partition is being deleted: what its files say no longer matters.
     pub(super) removed: AtomicBool,
@@ -88,7 +89,8 @@ pub(super) struct Hands {
 }
 
 impl Hosted {
-    /// The limit on serving follower `broker` now, if there is one for it: a replica that is in sync has none.
+    /// The limit on serving follower `broker` now, if there is one for it: a replica that is in
+    /// sync has none.
     pub(crate) fn serving_limit(self: &Arc<Self>, broker: BrokerId) -> Option<&RateLimit> {
         if !self.served_throttled.load(Ordering::Relaxed) {
             return None;
@@ -132,7 +134,8 @@ impl Hosted {
         &self.disk_threads
     }
 
-    /// Whether the disk that its log lies on has stopped answering. Whoever asks this partition for anything would wait with it.
+    /// Whether the disk that its log lies on has stopped answering. Whoever asks this partition for
+    /// anything would wait with it.
     pub fn hangs(&self) -> bool {
         self.pulse.hangs()
     }
@@ -142,8 +145,9 @@ impl Hosted {
         (self.topic_id, self.index)
     }
 
-    /// Wakes `fetch`, which knows this partition by `place`, once: at the next change that may interest it. That is an append, a higher
-    /// high watermark, a change of leader, of the ISR or of the log's start. Register first, then read, then wait.
+    /// Wakes `fetch`, which knows this partition by `place`, once: at the next change that may
+    /// interest it. That is an append, a higher high watermark, a change of leader, of the ISR or
+    /// of the log's start. Register first, then read, then wait.
     pub fn wake_on_change(&self, fetch: &Arc<ParkedFetch>, place: usize) {
         let mut parked = self.parked.lock();
         parked.retain(|(known, _)| known.strong_count() > 0);
@@ -155,10 +159,12 @@ impl Hosted {
         }
     }
 
-    /// Waits until every replica in service has deleted what lies before `start`, which this leader has, or until `deadline`.
+    /// Waits until every replica in service has deleted what lies before `start`, which this leader
+    /// has, or until `deadline`.
     ///
     /// # Errors
-    /// REQUEST_TIMED_OUT: it is deleted here, and on the others as soon as they are heard. What ends this leadership.
+    /// REQUEST_TIMED_OUT: it is deleted here, and on the others as soon as they are heard. What
+    /// ends this leadership.
     pub async fn deleted_everywhere(
         self: &Arc<Self>,
         start: Offset,
@@ -194,9 +200,10 @@ impl Hosted {
         fetches.extend(alive.map(|(fetch, _)| fetch.as_ptr()));
     }
 
-    /// Runs `act` under the partition's lock, then carries out the effects it left: submits a flush, queues an ISR
-    /// proposal, completes parked produces, wakes parked fetches. What serves or fetches does no flush under this lock;
-    /// what cuts a log, deletes of it or moves its start durably does, and is only called where blocking is allowed.
+    /// Runs `act` under the partition's lock, then carries out the effects it left: submits a
+    /// flush, queues an ISR proposal, completes parked produces, wakes parked fetches. What serves
+    /// or fetches does no flush under this lock; what cuts a log, deletes of it or moves its start
+    /// durably does, and is only called where blocking is allowed.
     pub fn with<R>(
         self: &Arc<Self>,
         act: impl FnOnce(&mut Partition<AnyDir>, &mut Effects) -> R,
@@ -208,7 +215,8 @@ impl Hosted {
         result
     }
 
-    /// The same for one who looks at many partitions and waits for none of them: `None` if somebody is at work on this one.
+    /// The same for one who looks at many partitions and waits for none of them: `None` if somebody
+    /// is at work on this one.
     pub fn try_with<R>(
         self: &Arc<Self>,
         act: impl FnOnce(&mut Partition<AnyDir>, &mut Effects) -> R,
@@ -312,7 +320,8 @@ impl Hosted {
         self.with(|partition, effects| partition.finish_flush(job, result, now, effects));
     }
 
-    /// Makes the log's being there outlast a power cut, if it does not yet; whether it does now. Blocks.
+    /// Makes the log's being there outlast a power cut, if it does not yet; whether it does now.
+    /// Blocks.
     pub(super) fn make_it_last(self: &Arc<Self>) -> bool {
         let lasts = || self.state.lock().log().is_named();
         if !lasts() {
@@ -452,7 +461,8 @@ pub(super) fn event_of(cut: &Truncation) -> BrokerEventKind {
     }
 }
 
-/// What the flusher holds of a partition: no more than a way to find it, so that a deleted one can go.
+/// What the flusher holds of a partition: no more than a way to find it, so that a deleted one can
+/// go.
 #[derive(Debug)]
 pub(super) struct FlushTarget(pub(super) Weak<Hosted>);
 

@@ -11,8 +11,8 @@ use super::ReplicaManager;
 use crate::replica_set::Key;
 
 impl ReplicaManager {
-    /// Acts on what changed: makes logs, changes roles and settings, deletes what is gone. Without a delta everything
-    /// is looked at. The next change waits until this one is acted on.
+    /// Acts on what changed: makes logs, changes roles and settings, deletes what is gone. Without
+    /// a delta everything is looked at. The next change waits until this one is acted on.
     pub async fn apply(self: &Arc<Self>, image: &Arc<MetadataImage>, delta: Option<MetadataDelta>) {
         if delta.as_ref().is_some_and(MetadataDelta::is_empty) {
             return;
@@ -31,7 +31,8 @@ impl ReplicaManager {
         *acted_on = Arc::clone(image);
     }
 
-    /// Acts once more on all that is known: a part of it has not reached partitions whose disk did not answer.
+    /// Acts once more on all that is known: a part of it has not reached partitions whose disk did
+    /// not answer.
     pub(super) fn act_again(self: &Arc<Self>) {
         let acted_on = self.acted_on.lock();
         self.tell(&acted_on, None);
@@ -57,8 +58,8 @@ impl ReplicaManager {
         self.hosts.tools.fetchers.know(addresses);
     }
 
-    /// Tells a replica whose disk does not answer what the image says of it, when that is possible: others do not wait for it. Once the
-    /// disk is back everything is looked at again.
+    /// Tells a replica whose disk does not answer what the image says of it, when that is possible:
+    /// others do not wait for it. Once the disk is back everything is looked at again.
     fn tell_in_time(self: &Arc<Self>, image: &Arc<MetadataImage>, key: Key) {
         let Some(hosted) = self.get(key.0, key.1) else {
             return;

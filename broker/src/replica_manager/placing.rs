@@ -1,5 +1,6 @@
 //! In which of this broker's directories replicas are to lie (KIP-113).
-//! Law: what holds a record, or may be counted on, stays where it is. Only a replica that has not begun to fetch is made anew elsewhere.
+//! Law: what holds a record, or may be counted on, stays where it is. Only a replica that has not
+//! begun to fetch is made anew elsewhere.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,19 +12,21 @@ use tracing::{info, warn};
 
 use super::{Hosted, Key, ReplicaManager};
 
-/// Kafka's tool begins a reassignment first and names the directories then. So long a replica that comes to a broker with several of them
-/// waits for that before it fetches.
+/// Kafka's tool begins a reassignment first and names the directories then. So long a replica that
+/// comes to a broker with several of them waits for that before it fetches.
 const WISHES_COME_WITHIN: Duration = Duration::from_secs(2);
 
 /// A replica, and the path of the directory it is wanted in.
 pub type Wish = (String, PartitionIndex, String);
 
 impl ReplicaManager {
-    /// Notes where replicas are to be made, and makes those anew that lie elsewhere and have not begun to fetch. Answers in order.
+    /// Notes where replicas are to be made, and makes those anew that lie elsewhere and have not
+    /// begun to fetch. Answers in order.
     ///
     /// # Errors
-    /// LOG_DIR_NOT_FOUND or KAFKA_STORAGE_ERROR of a directory that is not here or does not work. REPLICA_NOT_AVAILABLE where there is no
-    /// replica yet: it will be made there. INVALID_REQUEST where one lies elsewhere and stays; the log says so.
+    /// LOG_DIR_NOT_FOUND or KAFKA_STORAGE_ERROR of a directory that is not here or does not work.
+    /// REPLICA_NOT_AVAILABLE where there is no replica yet: it will be made there. INVALID_REQUEST
+    /// where one lies elsewhere and stays; the log says so.
     pub async fn place(self: &Arc<Self>, wishes: Vec<Wish>) -> Vec<Result<(), ErrorCode>> {
         let this = Arc::clone(self);
         let placed = tokio::task::spawn_blocking(move || {
@@ -87,7 +90,8 @@ impl ReplicaManager {
         Ok(())
     }
 
-    /// The new replicas that a reassignment brings here wait a moment for a wish, if there is a choice.
+    /// The new replicas that a reassignment brings here wait a moment for a wish, if there is a
+    /// choice.
     pub(super) fn await_wishes(self: &Arc<Self>, new: &[Arc<Hosted>]) {
         let waiting = new
             .iter()

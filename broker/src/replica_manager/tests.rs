@@ -163,7 +163,8 @@ async fn nothing_is_too_old_before_its_topic_has_said_so() {
     }
 }
 
-/// What lies in a directory that cannot be read may be whole. Made anew elsewhere it would lead, one day, with nothing.
+/// What lies in a directory that cannot be read may be whole. Made anew elsewhere it would lead,
+/// one day, with nothing.
 #[tokio::test]
 async fn only_what_is_known_to_be_gone_is_made_anew() {
     let elsewhere = PartitionRecord {

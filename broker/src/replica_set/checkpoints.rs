@@ -1,6 +1,6 @@
 //! What the next start may rely on.
-//! Law: one round after the other; recovery points and log starts are written with the high watermarks, so that the three never tell different
-//! stories.
+//! Law: one round after the other; recovery points and log starts are written with the high
+//! watermarks, so that the three never tell different stories.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use tracing::warn;
 
 use super::{ReplicaSet, Shell};
 
-/// How long a round waits for the one before. If that waits for a disk which hangs, there will be another.
+/// How long a round waits for the one before. If that waits for a disk which hangs, there will be
+/// another.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// A line of a checkpoint.
@@ -40,7 +41,8 @@ impl<H> Default for Checkpoints<H> {
 }
 
 impl<S: Shell> ReplicaSet<S> {
-    /// Writes the checkpoints of every directory that works; none before the controllers know what was found (`LogDirs::settle`).
+    /// Writes the checkpoints of every directory that works; none before the controllers know what
+    /// was found (`LogDirs::settle`).
     pub fn checkpoint(&self, shell: &S) {
         if !self.log_dirs.is_settled() {
             return;

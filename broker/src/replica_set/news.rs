@@ -1,5 +1,6 @@
 //! What the metadata says of the replicas here, and what that makes of them.
-//! Law: metadata older than a log removes nothing. A replica knows its topic's settings before it gets a role.
+//! Law: metadata older than a log removes nothing. A replica knows its topic's settings before it
+//! gets a role.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -23,16 +24,19 @@ pub type Assigned = (Key, Arc<str>, Arc<PartitionImage>);
 #[must_use]
 #[derive(Debug)]
 pub struct Left<H> {
-    /// Logs that lost their names. Their files may be many and large, and nobody waits for their removal (`LogDirs::remove_aside`).
+    /// Logs that lost their names. Their files may be many and large, and nobody waits for their
+    /// removal (`LogDirs::remove_aside`).
     pub deleted: Vec<PutAside>,
     /// New replicas.
     pub made: Vec<Arc<H>>,
-    /// Replicas that would have kept the others waiting, as their disk does not answer: they are to be told by themselves.
+    /// Replicas that would have kept the others waiting, as their disk does not answer: they are to
+    /// be told by themselves.
     pub untold: Vec<Key>,
 }
 
 impl<S: Shell> ReplicaSet<S> {
-    /// Acts on what changed: deletes what is gone, makes logs, changes settings and roles. Without a delta everything is looked at.
+    /// Acts on what changed: deletes what is gone, makes logs, changes settings and roles. Without
+    /// a delta everything is looked at.
     pub fn apply(
         &self,
         shell: &S,
@@ -64,13 +68,15 @@ impl<S: Shell> ReplicaSet<S> {
         gone.retain(|(key, (place, hosted))| {
             !self.hangs(place.directory)
                 && image.partition(key.0, key.1).is_none_or(|partition| {
-                    // A replica leaves with a new leader epoch: one that knows a later epoch than this image stays.
+                    // A replica leaves with a new leader epoch: one that knows a later epoch than
+                    // this image stays.
                     let knows_until = shell.with(hosted, |replica, _| replica.knows_until());
                     knows_until <= partition.leader_epoch
                 })
         });
         if !gone.is_empty() && delta.is_none() && image.topic_count() == 0 {
-            // More likely the controllers were formatted anew than that every topic was deleted while this broker was down.
+            // More likely the controllers were formatted anew than that every topic was deleted
+            // while this broker was down.
             warn!(
                 logs = gone.len(),
                 "the cluster knows no topic at all; the logs that lie here are left alone"
@@ -80,12 +86,14 @@ impl<S: Shell> ReplicaSet<S> {
         gone.into_iter().map(|(key, _)| key).collect()
     }
 
-    /// Deletes replicas, but for what nobody else may have. What is returned is still to be removed.
+    /// Deletes replicas, but for what nobody else may have. What is returned is still to be
+    /// removed.
     pub fn let_go(&self, shell: &S, image: &MetadataImage, gone: &[Key]) -> Vec<PutAside> {
         if gone.is_empty() {
             return Vec::new();
         }
-        // One moment for all: what they may copy before they go is bounded by the time since then, however many they are.
+        // One moment for all: what they may copy before they go is bounded by the time since then,
+        // however many they are.
         let now = shell.now();
         let mut nameless = Vec::with_capacity(gone.len());
         for key in gone {
@@ -112,8 +120,9 @@ impl<S: Shell> ReplicaSet<S> {
             }
             nameless.push((*key, place, is_spare));
         }
-        // What the checkpoints say of these logs is not true of a later topic of the same name. If they cannot be written, whoever
-        // makes a log under such a name takes it back (`LogDirs::create_log`).
+        // What the checkpoints say of these logs is not true of a later topic of the same name. If
+        // they cannot be written, whoever makes a log under such a name takes it back
+        // (`LogDirs::create_log`).
         self.checkpoint(shell);
         // The names are free from here on: a replica may leave, and come back with the next change.
         nameless
@@ -172,8 +181,8 @@ impl<S: Shell> ReplicaSet<S> {
         missing: &[Assigned],
     ) -> Vec<Arc<S::Hosted>> {
         let made = in_parallel(self.threads, missing, |(key, topic, partition)| {
-            // A replica that lives in a directory that failed, or perhaps in one that cannot be read, is not made anew elsewhere
-            // (KAFKA-16234).
+            // A replica that lives in a directory that failed, or perhaps in one that cannot be
+            // read, is not made anew elsewhere (KAFKA-16234).
             if let Some(directory) = partition.directory(self.me)
                 && self.log_dirs.may_be_offline(directory)
             {
@@ -224,7 +233,8 @@ impl<S: Shell> ReplicaSet<S> {
         }
     }
 
-    /// Tells every replica what has changed for it. Returns those that have to be told by themselves.
+    /// Tells every replica what has changed for it. Returns those that have to be told by
+    /// themselves.
     fn tell(&self, shell: &S, image: &MetadataImage, delta: Option<&MetadataDelta>) -> Vec<Key> {
         let is_changed =
             |key: &Key| delta.is_none_or(|delta| delta.partitions_changed.contains(key));

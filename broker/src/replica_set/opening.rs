@@ -1,6 +1,6 @@
 //! How the logs of this broker are opened when it starts, and closed when it ends.
-//! Law: a log that is not what it promised to be is named; what could not be closed in an orderly way is checked at the
-//! next start.
+//! Law: a log that is not what it promised to be is named; what could not be closed in an orderly
+//! way is checked at the next start.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,8 +61,8 @@ impl Found {
 }
 
 impl<S: Shell> ReplicaSet<S> {
-    /// Opens every log that lies in the directories, several at a time. Called once, before the broker registers. The logs' settings come later,
-    /// with the metadata.
+    /// Opens every log that lies in the directories, several at a time. Called once, before the
+    /// broker registers. The logs' settings come later, with the metadata.
     pub fn open_found(&self, shell: &S) -> Opened {
         let found: Vec<(&FoundLog<S::Dir>, TopicId)> = self
             .log_dirs
@@ -96,7 +96,8 @@ impl<S: Shell> ReplicaSet<S> {
         Opened(opened)
     }
 
-    /// Opens one log; `None` if its disk failed: it is offline with its directory, which the registration does not list.
+    /// Opens one log; `None` if its disk failed: it is offline with its directory, which the
+    /// registration does not list.
     fn open_one(&self, shell: &S, found: &FoundLog<S::Dir>, topic_id: TopicId) -> Option<Found> {
         // Nothing is too old before the metadata has said how long it is kept.
         let keeps_all = LogConfig {
@@ -160,8 +161,8 @@ impl<S: Shell> ReplicaSet<S> {
         }
     }
 
-    /// What is left of this broker's replicas, for the controllers to know: of those that were opened, and of those that the cluster counts
-    /// on and that are not here.
+    /// What is left of this broker's replicas, for the controllers to know: of those that were
+    /// opened, and of those that the cluster counts on and that are not here.
     pub fn log_states(&self, shell: &S, opened: &Opened, image: &MetadataImage) -> LogStates {
         let mut states = LogStates::default();
         for ((topic_id, index), (topic, found)) in &opened.0 {
@@ -181,7 +182,8 @@ impl<S: Shell> ReplicaSet<S> {
                 Some(DirectoryId::LOST) => LogState::New,
                 None if all_work => LogState::New,
                 Some(directory) if self.log_dirs.may_be_offline(directory) => LogState::Unreadable,
-                // Gone from where it lay, or perhaps with a directory that failed before anything was told.
+                // Gone from where it lay, or perhaps with a directory that failed before anything
+                // was told.
                 Some(_) | None => {
                     error!(topic = %topic.name, partition = index, "a replica's log is gone; its leader will be asked for all of it");
                     LogState::Empty
@@ -192,8 +194,8 @@ impl<S: Shell> ReplicaSet<S> {
         states
     }
 
-    /// Closes every log in an orderly way and marks the directories as cleanly shut down; `false` if the next start has to check them.
-    /// Everything that uses a replica must have ended.
+    /// Closes every log in an orderly way and marks the directories as cleanly shut down; `false`
+    /// if the next start has to check them. Everything that uses a replica must have ended.
     pub fn close(self, shell: &S) -> bool {
         self.checkpoint(shell);
         let Self {

@@ -1,5 +1,6 @@
 //! Work on many items, a few at a time.
-//! Law: results come in the order of the items, and a panic goes on in the caller. If the system gives no thread, fewer do it.
+//! Law: results come in the order of the items, and a panic goes on in the caller. If the system
+//! gives no thread, fewer do it.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::Builder;

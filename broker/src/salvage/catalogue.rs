@@ -1,9 +1,11 @@
-//! What was counted in salvaged items, remembered so that a start need not read them all: a sled index.
-//! Law: worth nothing. It is rebuilt from the files whenever it does not fit them; a damaged one is set aside with one log
-//! line, and an error in it is never anybody else's.
+//! What was counted in salvaged items, remembered so that a start need not read them all: a sled
+//! index.
+//! Law: worth nothing. It is rebuilt from the files whenever it does not fit them; a damaged one is
+//! set aside with one log line, and an error in it is never anybody else's.
 //!
-//! sled calls a write flushed that is in the page cache, and takes a snapshot that was never finished for one: its file is
-//! synced here, and what is unfinished is removed before it is opened (docs/storage.md).
+//! sled calls a write flushed that is in the page cache, and takes a snapshot that was never
+//! finished for one: its file is synced here, and what is unfinished is removed before it is opened
+//! (docs/storage.md).
 
 use std::fs::{self, File};
 use std::io;
@@ -42,8 +44,8 @@ struct Row {
 }
 
 impl Catalogue {
-    /// Opens the index in `path`. One that is damaged is set aside, and an empty one takes its place; `None` if not even
-    /// that works, and then everything is counted at every start.
+    /// Opens the index in `path`. One that is damaged is set aside, and an empty one takes its
+    /// place; `None` if not even that works, and then everything is counted at every start.
     pub fn open(path: &Path) -> Option<Self> {
         let trouble = match open_carefully(path) {
             Ok(catalogue) => return Some(catalogue),

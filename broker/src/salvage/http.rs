@@ -1,6 +1,6 @@
 //! What controllers ask this broker about salvaged items, on its HTTP listener.
-//! Law: answers are bounded and readers few; contents are read off the async threads. The one change that can be asked for
-//! is the deletion of an item, by a caller that names this cluster.
+//! Law: answers are bounded and readers few; contents are read off the async threads. The one
+//! change that can be asked for is the deletion of an item, by a caller that names this cluster.
 
 use std::io;
 use std::ops::ControlFlow;

@@ -1,6 +1,7 @@
-//! What unclean elections made this broker's replicas cut off: kept for a while, shown, and given away again.
-//! Law: the files are the truth; everything here is read from them and can be read again. Nothing is deleted but by policy
-//! or on request, oldest first, and every deletion is told.
+//! What unclean elections made this broker's replicas cut off: kept for a while, shown, and given
+//! away again.
+//! Law: the files are the truth; everything here is read from them and can be read again. Nothing
+//! is deleted but by policy or on request, oldest first, and every deletion is told.
 
 pub mod catalogue;
 pub mod http;
@@ -172,7 +173,8 @@ impl Salvage {
         self.report(topic_id, partition, failed);
     }
 
-    /// Looks after the items until `stop` is cancelled: takes note of new ones, and lets go of old ones every `interval`.
+    /// Looks after the items until `stop` is cancelled: takes note of new ones, and lets go of old
+    /// ones every `interval`.
     pub async fn run(
         self: Arc<Self>,
         metadata: Arc<MetadataCache>,
@@ -197,7 +199,8 @@ impl Salvage {
         }
     }
 
-    /// Reads what lies in the directories, counts what is new, and lets go of what `image` says is too old or too much.
+    /// Reads what lies in the directories, counts what is new, and lets go of what `image` says is
+    /// too old or too much.
     pub fn look(&self, image: Option<&MetadataImage>) {
         let mut catalogue = self.catalogue.lock();
         let mut found: BTreeMap<String, Entry> = BTreeMap::new();
@@ -354,8 +357,8 @@ fn count(catalogue: &mut Option<Catalogue>, dir: &AnyDir, item: Item) -> io::Res
     })
 }
 
-/// A producer's batch of an item's records from the one with index `from` on: its sequence is the index. `None` at the end.
-/// It holds about `max_bytes` before compression, one record at least.
+/// A producer's batch of an item's records from the one with index `from` on: its sequence is the
+/// index. `None` at the end. It holds about `max_bytes` before compression, one record at least.
 ///
 /// # Errors
 /// If the item cannot be read.

@@ -17,7 +17,8 @@ use crate::testing::{Desk, Topic, batch_at, topic_id};
 
 const TOPIC: &str = "telemetry-logs";
 
-/// A broker that led in epoch 0, and wrote records of which the unclean leader of epoch 1 knows `known`.
+/// A broker that led in epoch 0, and wrote records of which the unclean leader of epoch 1 knows
+/// `known`.
 async fn after_an_unclean_election(records: usize, known: i64) -> Desk {
     let desk = Desk::with(&[Topic {
         name: TOPIC,
@@ -109,7 +110,8 @@ async fn an_ordinary_cut_keeps_nothing_and_so_does_a_topic_that_does_not_want_it
     assert!(!data(&desk).join("salvage").exists());
 }
 
-/// sled lets one in at a time, and threads of its own may be in for a moment longer than who opened it.
+/// sled lets one in at a time, and threads of its own may be in for a moment longer than who opened
+/// it.
 fn await_release(path: &Path) {
     if let Ok(db) = File::open(path.join("db")) {
         db.lock().unwrap();

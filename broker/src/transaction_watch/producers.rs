@@ -125,7 +125,8 @@ struct Hanging {
     start_offset: i64,
 }
 
-/// Ends the transaction that begins at an offset, in this partition alone. Whether a coordinator counts on it the controllers have found out.
+/// Ends the transaction that begins at an offset, in this partition alone. Whether a coordinator
+/// counts on it the controllers have found out.
 async fn abort(State(rooms): Visit, headers: HeaderMap, Json(hanging): Json<Hanging>) -> Response {
     let Some(rooms) = rooms.upgrade() else {
         return going_down();

@@ -1,6 +1,6 @@
 //! Tells partitions how transactions ended.
-//! Law: each one is told until it has heard it, or is gone, or another broker coordinates the transaction. A broker or a partition
-//! that is slow to take an outcome holds up no other.
+//! Law: each one is told until it has heard it, or is gone, or another broker coordinates the
+//! transaction. A broker or a partition that is slow to take an outcome holds up no other.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -28,7 +28,8 @@ use crate::coordinators::Coordinators;
 use crate::peers::Peers;
 
 const VERSION: i16 = 2;
-/// So many requests to one broker are under way at a time: one that waits for a slow partition leaves room for the others.
+/// So many requests to one broker are under way at a time: one that waits for a slow partition
+/// leaves room for the others.
 const MOST_UNDER_WAY: usize = 4;
 /// So many transactions are told in one request.
 const MOST_AT_ONCE: usize = 1000;
@@ -37,7 +38,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// When partitions that could not take an outcome are told again.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// An outcome, and who decided it: the partition of `__transaction_state` and the epoch of its leader.
+/// An outcome, and who decided it: the partition of `__transaction_state` and the epoch of its
+/// leader.
 #[derive(Debug)]
 pub struct Decided {
     pub coordinator: (PartitionIndex, LeaderEpoch),
@@ -272,7 +274,8 @@ impl MarkerSender {
         left
     }
 
-    /// The coordinator hears that these partitions know the outcome. If it is none any more, another one finds out.
+    /// The coordinator hears that these partitions know the outcome. If it is none any more,
+    /// another one finds out.
     fn told(&self, markers: &Markers, partitions: &Partitions) {
         let (id, producer) = (&markers.id, markers.producer);
         let _ = self.coordinators.act(id, |shard, now, fx| {

@@ -1,5 +1,7 @@
-//! Asks the coordinator of a transaction, wherever it is, whether partitions are part of it, or makes them so (KIP-890).
-//! Law: a leader appends the first records of a transaction only after this: nobody would end what its coordinator does not know of.
+//! Asks the coordinator of a transaction, wherever it is, whether partitions are part of it, or
+//! makes them so (KIP-890).
+//! Law: a leader appends the first records of a transaction only after this: nobody would end what
+//! its coordinator does not know of.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Which transactions were given up, so that a read_committed consumer leaves out what they wrote: Kafka's `.txnindex`, entries of
-//! (version 0, producer, first offset, marker, last stable offset).
-//! Law: an entry is written before its marker is in the log, and durable with it. Markers never fall from entry to entry, through all files. A
-//! file is named for the segment that its first marker was written to, and may outlive it: compaction joins segments.
+//! Which transactions were given up, so that a read_committed consumer leaves out what they wrote:
+//! Kafka's `.txnindex`, entries of (version 0, producer, first offset, marker, last stable offset).
+//! Law: an entry is written before its marker is in the log, and durable with it. Markers never
+//! fall from entry to entry, through all files. A file is named for the segment that its first
+//! marker was written to, and may outlive it: compaction joins segments.
 
 use std::io;
 use std::sync::Arc;
@@ -84,8 +85,9 @@ pub(crate) struct IndexExtent<F> {
 }
 
 impl<D: Dir> AbortedIndex<D> {
-    /// The files that are among the `entries` of a log's directory. One whose end is not what was written is removed: then transactions are missing
-    /// whose markers are at or above the offset that is returned, too.
+    /// The files that are among the `entries` of a log's directory. One whose end is not what was
+    /// written is removed: then transactions are missing whose markers are at or above the offset
+    /// that is returned, too.
     pub(crate) fn open(dir: &D, entries: &[Entry]) -> io::Result<(Self, Option<Offset>)> {
         let (mut files, mut lost_from) = (Vec::new(), None);
         for entry in entries {
@@ -116,8 +118,9 @@ impl<D: Dir> AbortedIndex<D> {
         self.files.iter().map(|file| file.base).collect()
     }
 
-    /// Puts in order what a power cut may have left, and makes it durable: `ended` are all that have ended since it was known to be complete,
-    /// in the log that ends at `end`. `segment_of` says where the segment of a marker begins, if that is still in the log.
+    /// Puts in order what a power cut may have left, and makes it durable: `ended` are all that
+    /// have ended since it was known to be complete, in the log that ends at `end`. `segment_of`
+    /// says where the segment of a marker begins, if that is still in the log.
     pub(crate) fn restore<'a>(
         &mut self,
         dir: &D,
@@ -146,8 +149,8 @@ impl<D: Dir> AbortedIndex<D> {
         }
     }
 
-    /// Adds a transaction whose marker is about to be written to `segment`. Returns the file, which is to be synced with the log, and whether its
-    /// name is new.
+    /// Adds a transaction whose marker is about to be written to `segment`. Returns the file, which
+    /// is to be synced with the log, and whether its name is new.
     pub(crate) fn push(
         &mut self,
         dir: &D,
@@ -244,7 +247,8 @@ impl<D: Dir> AbortedIndex<D> {
         Ok(())
     }
 
-    /// Where the transactions are to be found that have written between `from` and `until`. Reads nothing.
+    /// Where the transactions are to be found that have written between `from` and `until`. Reads
+    /// nothing.
     pub(crate) fn extents(&self, from: Offset, until: Offset) -> Vec<IndexExtent<D::File>> {
         let first = self.files.partition_point(|file| file.last.marker < from);
         let mut extents = Vec::new();
@@ -261,7 +265,8 @@ impl<D: Dir> AbortedIndex<D> {
     }
 }
 
-/// The transactions that were given up and have written between `from` and `until`, by their markers: from so many entries of each of these files.
+/// The transactions that were given up and have written between `from` and `until`, by their
+/// markers: from so many entries of each of these files.
 pub(crate) fn aborted_between<'a, F: DirFile>(
     files: impl Iterator<Item = (&'a F, u64)>,
     from: Offset,

@@ -1,6 +1,7 @@
-//! A directory whose kind is chosen when a process starts: the disk in production, its lossy twin in a simulation.
-//! Law: passes everything on, once, and decides nothing. A call more for each system call is what the choice costs, and noting that it
-//! is under way ([`Pulse`]).
+//! A directory whose kind is chosen when a process starts: the disk in production, its lossy twin
+//! in a simulation.
+//! Law: passes everything on, once, and decides nothing. A call more for each system call is what
+//! the choice costs, and noting that it is under way ([`Pulse`]).
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -157,7 +158,8 @@ impl AnyDir {
     }
 }
 
-/// A sync that failed is never tried again: the kernel forgets what it could not write, and says yes to the next.
+/// A sync that failed is never tried again: the kernel forgets what it could not write, and says
+/// yes to the next.
 #[cfg_attr(feature = "mutations", without(FailedSyncIsRepeated => sync().or_else(|_| sync())))]
 fn sync_once(sync: impl Fn() -> io::Result<()>) -> io::Result<()> {
     sync()

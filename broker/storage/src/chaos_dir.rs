@@ -1,9 +1,12 @@
-//! The disk of the chaos build: the real one, with a journal of everything that is not durable yet, and with failures by schedule.
-//! Law: what the kernel's memory survives, a killed process survives; only [`cut_power`] takes it away, and never what a finished
-//! sync covered. Built with the feature `chaos` only, and then it stands in for [`RealDir`] under that name.
+//! The disk of the chaos build: the real one, with a journal of everything that is not durable yet,
+//! and with failures by schedule.
+//! Law: what the kernel's memory survives, a killed process survives; only [`cut_power`] takes it
+//! away, and never what a finished sync covered. Built with the feature `chaos` only, and then it
+//! stands in for [`RealDir`] under that name.
 //!
-//! A process keeps its laboratory in the directory that `KUORUM_CHAOS_DIR` names; without it this is the plain disk. In it lie the
-//! `journal`, `removed` files that may have to come back, `faults` (what fails now, see [`Fault`]) and `boot-id`.
+//! A process keeps its laboratory in the directory that `KUORUM_CHAOS_DIR` names; without it this
+//! is the plain disk. In it lie the `journal`, `removed` files that may have to come back, `faults`
+//! (what fails now, see [`Fault`]) and `boot-id`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, File, OpenOptions};
@@ -31,7 +34,8 @@ const BOOT_ID: &str = "boot-id";
 /// A disk writes this much as a whole.
 const SECTOR: u64 = 512;
 
-/// One change, told before it is made, or one sync, told after it is done. Files and directories go by their inode: names change.
+/// One change, told before it is made, or one sync, told after it is done. Files and directories go
+/// by their inode: names change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Line {
     Made {
@@ -98,9 +102,10 @@ impl Line {
     }
 }
 
-/// Something that fails, or takes longer, for as long as its line stands in the file `faults`: `OPERATION PATH EFFECT`, where the
-/// operation is `read`, `write`, `sync` or `any`, PATH is part of the file's path (`*` for every file), and the effect `eio`, `enospc`,
-/// `short` (half of it is written, then an error) or `delay=MILLISECONDS`.
+/// Something that fails, or takes longer, for as long as its line stands in the file `faults`:
+/// `OPERATION PATH EFFECT`, where the operation is `read`, `write`, `sync` or `any`, PATH is part
+/// of the file's path (`*` for every file), and the effect `eio`, `enospc`, `short` (half of it is
+/// written, then an error) or `delay=MILLISECONDS`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     operation: String,
@@ -162,7 +167,8 @@ struct Journal {
 }
 
 impl Laboratory {
-    /// Opens the laboratory in `home`, made if need be; lines that no power cut could undo any more are dropped.
+    /// Opens the laboratory in `home`, made if need be; lines that no power cut could undo any more
+    /// are dropped.
     fn open(home: &Path) -> io::Result<Self> {
         let removed = home.join(REMOVED);
         fs::create_dir_all(&removed)?;
@@ -224,7 +230,8 @@ impl Laboratory {
         }
     }
 
-    /// Tells a change, then makes it: a process that dies between the two has told what it did not do, and undoing that is harmless.
+    /// Tells a change, then makes it: a process that dies between the two has told what it did not
+    /// do, and undoing that is harmless.
     fn change<R>(
         &self,
         line: impl FnOnce(&mut Journal) -> io::Result<Line>,
@@ -250,8 +257,9 @@ impl Laboratory {
         Ok(name)
     }
 
-    /// Runs a sync; what was told before it began is durable once it is done. One that is to fail says so once, as Linux does: what
-    /// could not be written is forgotten, and the next sync says yes although nothing has become durable.
+    /// Runs a sync; what was told before it began is durable once it is done. One that is to fail
+    /// says so once, as Linux does: what could not be written is forgotten, and the next sync says
+    /// yes although nothing has become durable.
     fn synced(
         &self,
         path: &Path,
@@ -359,7 +367,8 @@ impl ChaosDir {
         }
     }
 
-    /// The directory at `path`, watched from the laboratory in `home`, as a process does that begins now.
+    /// The directory at `path`, watched from the laboratory in `home`, as a process does that
+    /// begins now.
     ///
     /// # Errors
     /// When the laboratory cannot be opened.
@@ -602,7 +611,8 @@ pub struct ChaosFile {
 }
 
 impl ChaosFile {
-    /// The bytes from `at` on, as far as `len` and the file go, kept aside; `None` if there are none.
+    /// The bytes from `at` on, as far as `len` and the file go, kept aside; `None` if there are
+    /// none.
     fn save(
         &self,
         laboratory: &Laboratory,
@@ -725,8 +735,9 @@ pub struct PowerCut {
     pub torn: usize,
 }
 
-/// Takes away what a power cut may take from a process that has been killed: for every file some of the writes since its last
-/// sync, for every directory some of the names, by seed; with `everything`, all of them. The process must not run.
+/// Takes away what a power cut may take from a process that has been killed: for every file some of
+/// the writes since its last sync, for every directory some of the names, by seed; with
+/// `everything`, all of them. The process must not run.
 ///
 /// # Errors
 /// When the files cannot be changed.

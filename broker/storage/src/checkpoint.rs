@@ -1,4 +1,5 @@
-//! Small files that are replaced as a whole, and Kafka's text checkpoints of an offset per partition among them.
+//! Small files that are replaced as a whole, and Kafka's text checkpoints of an offset per
+//! partition among them.
 //! Law: after a power cut a file is the old one or the new one, never a mixture.
 
 use std::io;
@@ -54,7 +55,8 @@ pub fn offsets_from_text(text: &str) -> Option<Vec<OffsetLine>> {
     lines_of(text)?.into_iter().map(parse).collect()
 }
 
-/// The lines of a checkpoint of version 0, of `N` words each; `None` if they are not as many as it says.
+/// The lines of a checkpoint of version 0, of `N` words each; `None` if they are not as many as it
+/// says.
 pub(crate) fn lines_of<'a, const N: usize>(text: &'a str) -> Option<Vec<[&'a str; N]>> {
     let mut lines = text.lines();
     let version = lines.next()?.trim();

@@ -26,9 +26,11 @@ pub struct LogConfig {
     pub flush_messages: i64,
     /// `flush.ms`: age of the oldest unflushed record after which a flush is due.
     pub flush_ms: i64,
-    /// Whether `cleanup.policy` names `compact`: of the records with the same key the last one stays.
+    /// Whether `cleanup.policy` names `compact`: of the records with the same key the last one
+    /// stays.
     pub compact: bool,
-    /// `min.cleanable.dirty.ratio`, in millionths: the part of a log that is not compacted yet, above which it is time to.
+    /// `min.cleanable.dirty.ratio`, in millionths: the part of a log that is not compacted yet,
+    /// above which it is time to.
     pub min_dirty_ppm: u32,
     /// `min.compaction.lag.ms`: how long every record stays.
     pub min_compaction_lag_ms: i64,

@@ -1,6 +1,7 @@
-//! The one door to the disk: a directory, the files in it, and what it takes to make either durable.
-//! Law: positioned reads and writes only, no mmap; nothing here decides anything. [`RealDir`] is the disk, and
-//! [`crate::SimDir`] its lossy twin; both pass the same conformance suite.
+//! The one door to the disk: a directory, the files in it, and what it takes to make either
+//! durable.
+//! Law: positioned reads and writes only, no mmap; nothing here decides anything. [`RealDir`] is
+//! the disk, and [`crate::SimDir`] its lossy twin; both pass the same conformance suite.
 
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions};
@@ -17,7 +18,8 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use crate::open_files::{CachedFile, OpenFiles};
 
-/// The last part of a disk is for data: whoever reserves it ahead takes it from others, who would fail to write.
+/// The last part of a disk is for data: whoever reserves it ahead takes it from others, who would
+/// fail to write.
 const LEFT_TO_DATA: u64 = 16;
 
 /// So much is read at once of what is in memory.
@@ -43,7 +45,8 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
     fn path(&self) -> String;
     /// The directory called `name` inside this one.
     fn subdirectory(&self, name: &str) -> Self;
-    /// Makes the directory and those above it; `true` if it did not exist. Durable after `sync_parent`.
+    /// Makes the directory and those above it; `true` if it did not exist. Durable after
+    /// `sync_parent`.
     fn create(&self) -> io::Result<bool>;
     /// Whether the directory exists.
     fn exists(&self) -> io::Result<bool>;
@@ -59,8 +62,9 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
     fn remove_all(&self, name: &str) -> io::Result<()>;
     /// Renames a file or directory, replacing a file called `to`; durable after `sync`.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
-    /// Gives a file a second name, `as_name` in the directory `to`: the same bytes under both, until one of them is removed.
-    /// The name is durable after `to.sync`. Not every file system can.
+    /// Gives a file a second name, `as_name` in the directory `to`: the same bytes under both,
+    /// until one of them is removed. The name is durable after `to.sync`. Not every file system
+    /// can.
     fn link(&self, name: &str, to: &Self, as_name: &str) -> io::Result<()>;
     /// Makes the names in this directory durable.
     fn sync(&self) -> io::Result<()>;
@@ -86,19 +90,22 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
     }
 }
 
-/// A file that can be used until it is dropped, also when it was removed meanwhile: as long as it is in use, or holds changes
-/// that were not synced. Whether it holds a descriptor is its own business.
+/// A file that can be used until it is dropped, also when it was removed meanwhile: as long as it
+/// is in use, or holds changes that were not synced. Whether it holds a descriptor is its own
+/// business.
 pub trait DirFile: Send + Sync + Debug + 'static {
-    /// Reads at a position; fewer bytes than asked for only at the end or by the system's whim, 0 at the end.
+    /// Reads at a position; fewer bytes than asked for only at the end or by the system's whim, 0
+    /// at the end.
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize>;
-    /// The same, of what is in memory: fails with `WouldBlock` where it would have to wait for the disk.
+    /// The same, of what is in memory: fails with `WouldBlock` where it would have to wait for the
+    /// disk.
     fn read_at_once(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         self.read_at(buf, at)
     }
     /// Writes all of `buf` at a position, growing the file if need be.
     fn write_at(&self, buf: &[u8], at: u64) -> io::Result<()>;
-    /// As `write_at`, for bytes that are checked by whoever reads them and can be made again: nobody need hear that they were
-    /// lost.
+    /// As `write_at`, for bytes that are checked by whoever reads them and can be made again:
+    /// nobody need hear that they were lost.
     fn write_hint_at(&self, buf: &[u8], at: u64) -> io::Result<()> {
         self.write_at(buf, at)
     }
@@ -110,10 +117,12 @@ pub trait DirFile: Send + Sync + Debug + 'static {
     }
     /// Cuts or grows the file; new bytes are zero.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Makes everything written to the file so far durable, and its length. Never call it again after an error.
+    /// Makes everything written to the file so far durable, and its length. Never call it again
+    /// after an error.
     fn sync_data(&self) -> io::Result<()>;
-    /// Reserves space up to `len`, so that a later sync need not; refused where little is left. The file stays as long as it is:
-    /// whoever reads a log while it is being written finds its last batch at the end.
+    /// Reserves space up to `len`, so that a later sync need not; refused where little is left. The
+    /// file stays as long as it is: whoever reads a log while it is being written finds its last
+    /// batch at the end.
     fn allocate(&self, len: u64) -> io::Result<()>;
     /// When the file was last written to; `None` on a disk that keeps no times.
     fn modified(&self) -> io::Result<Option<Timestamp>>;

@@ -1,6 +1,6 @@
 //! A file of entries of one size in rising order: what both indexes are made of.
-//! Law: an index is a hint. It is written lazily and never waited for; whoever uses an entry verifies where it lands,
-//! and recovery writes anew what is missing.
+//! Law: an index is a hint. It is written lazily and never waited for; whoever uses an entry
+//! verifies where it lands, and recovery writes anew what is missing.
 
 use std::io;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! The leader epochs of one log, and the file that keeps them.
-//! Law: a restart believes the file of what lies below the recovery point, and the batches of the rest. So no flush waits for
-//! the file, and it is written before a recovery point passes what it lacks.
+//! Law: a restart believes the file of what lies below the recovery point, and the batches of the
+//! rest. So no flush waits for the file, and it is written before a recovery point passes what it
+//! lacks.
 
 use std::io;
 
@@ -20,7 +21,8 @@ pub(crate) struct EpochsFile {
     known: LeaderEpochs,
     /// What the file says of records below is true.
     true_below: Offset,
-    /// The recovery point that the log was opened with. A damaged log may end below, and grows under it.
+    /// The recovery point that the log was opened with. A damaged log may end below, and grows
+    /// under it.
     believed_below: Offset,
 }
 
@@ -71,7 +73,8 @@ impl EpochsFile {
         Ok(())
     }
 
-    /// Everything below `end` is flushed, and what of it a recovery point of before covers a restart asks the file about.
+    /// Everything below `end` is flushed, and what of it a recovery point of before covers a
+    /// restart asks the file about.
     pub(crate) fn flushed<D: Dir>(&mut self, dir: &D, end: Offset) -> io::Result<()> {
         self.write_below(dir, end.min(self.believed_below))
     }

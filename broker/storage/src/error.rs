@@ -1,6 +1,7 @@
 //! What can go wrong with a log, by what the caller can do about it.
-//! Law: an IO error is never retried; it becomes a [`StorageFailure`] that every later call repeats. Only what says nothing
-//! about a disk passes: it fails one request, and no directory goes offline for it.
+//! Law: an IO error is never retried; it becomes a [`StorageFailure`] that every later call
+//! repeats. Only what says nothing about a disk passes: it fails one request, and no directory goes
+//! offline for it.
 
 use std::io;
 use std::sync::Arc;
@@ -30,8 +31,8 @@ impl StorageFailure {
         }
     }
 
-    /// Whether this says nothing about the disk: the process or the system was short of something, or the file was removed on
-    /// purpose while somebody still used it.
+    /// Whether this says nothing about the disk: the process or the system was short of something,
+    /// or the file was removed on purpose while somebody still used it.
     pub fn is_passing(&self) -> bool {
         is_passing(&self.cause)
     }
@@ -98,7 +99,8 @@ pub enum AppendError {
         /// The batch's base offset.
         found: Offset,
     },
-    /// The batch is of an epoch newer than the one it was fetched under (KAFKA-18723), or older than the log's last.
+    /// The batch is of an epoch newer than the one it was fetched under (KAFKA-18723), or older
+    /// than the log's last.
     #[error("a batch of epoch {batch} does not belong after epoch {last} under epoch {current}")]
     WrongEpoch {
         /// The batch's leader epoch.

@@ -1,6 +1,6 @@
 //! Group commit: one flush covers everything appended before it began, for everybody who waits.
-//! Law: what a job covers is fixed under the log's lock before the first sync, and the syncs run without the lock. One
-//! flush of a log is under way at a time; a failed one is never repeated.
+//! Law: what a job covers is fixed under the log's lock before the first sync, and the syncs run
+//! without the lock. One flush of a log is under way at a time; a failed one is never repeated.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -30,7 +30,8 @@ impl<D: Dir> FlushJob<D> {
     /// Makes everything durable that was appended before the job was made. Needs no lock.
     ///
     /// # Errors
-    /// Whatever the disk says. Hand it to `Log::finish_flush`; running the job again proves nothing.
+    /// Whatever the disk says. Hand it to `Log::finish_flush`; running the job again proves
+    /// nothing.
     pub fn run(&self) -> io::Result<()> {
         self.dirty.sync(&self.dir)
     }
@@ -41,14 +42,17 @@ impl<D: Dir> FlushJob<D> {
     }
 }
 
-/// Something that can be dirty: begins a flush under its lock, runs it without, finishes it under the lock again.
+/// Something that can be dirty: begins a flush under its lock, runs it without, finishes it under
+/// the lock again.
 pub trait Flushable: Send + Sync + 'static {
-    /// One group commit. Called by a thread or a task of the flusher, never twice at once for one handle.
+    /// One group commit. Called by a thread or a task of the flusher, never twice at once for one
+    /// handle.
     fn flush(&self);
 }
 
-/// A few dedicated threads that run group commits, several at once, because a hundred syncs one after the other take a
-/// hundred times as long (docs/adr/0002-group-commit.md). A simulation lends it tasks instead, which live on its clock.
+/// A few dedicated threads that run group commits, several at once, because a hundred syncs one
+/// after the other take a hundred times as long (docs/adr/0002-group-commit.md). A simulation lends
+/// it tasks instead, which live on its clock.
 pub struct Flusher {
     /// One for each log directory: a disk that hangs keeps only its own threads.
     queues: Vec<Arc<Queue>>,
@@ -64,8 +68,8 @@ impl fmt::Debug for Flusher {
     }
 }
 
-/// What is submitted: says "I am dirty" as often as it likes, and is flushed once for all that was said before the
-/// flush began. A queue of handles is bounded by their number.
+/// What is submitted: says "I am dirty" as often as it likes, and is flushed once for all that was
+/// said before the flush began. A queue of handles is bounded by their number.
 #[derive(Clone)]
 pub struct FlushHandle {
     ticket: Arc<Ticket>,
@@ -165,7 +169,8 @@ impl Queue {
     }
 }
 
-/// What a flusher without threads of its own has to do: one task takes it, and may let time pass before each flush.
+/// What a flusher without threads of its own has to do: one task takes it, and may let time pass
+/// before each flush.
 pub struct Flushes {
     queue: Arc<Queue>,
 }
@@ -176,7 +181,8 @@ impl fmt::Debug for Flushes {
     }
 }
 
-/// A flush that was asked for and has not begun. Dropping it loses it, as the end of a process does.
+/// A flush that was asked for and has not begun. Dropping it loses it, as the end of a process
+/// does.
 pub struct DueFlush {
     ticket: Arc<Ticket>,
     queue: Arc<Queue>,
@@ -215,8 +221,9 @@ impl DueFlush {
 }
 
 impl Flusher {
-    /// Starts `threads` threads for each of so many directories, at least one. Each thread makes itself one of `essential` and keeps it for
-    /// as long as it works, so that somebody learns of its end: a log whose flush has panicked is never flushed again.
+    /// Starts `threads` threads for each of so many directories, at least one. Each thread makes
+    /// itself one of `essential` and keeps it for as long as it works, so that somebody learns of
+    /// its end: a log whose flush has panicked is never flushed again.
     ///
     /// # Errors
     /// If the system gives no thread.

@@ -1,5 +1,6 @@
 //! How much of a log is durable, and what the checkpoints on the disk may say of that.
-//! Law: nothing that a checkpoint may call flushed is cut away before the floor says that it no longer is.
+//! Law: nothing that a checkpoint may call flushed is cut away before the floor says that it no
+//! longer is.
 
 use std::io;
 
@@ -31,7 +32,8 @@ impl Flushed {
         self.told = self.told.max(end);
     }
 
-    /// Makes sure that no checkpoint calls anything at or above `end` flushed; durable when it returns.
+    /// Makes sure that no checkpoint calls anything at or above `end` flushed; durable when it
+    /// returns.
     pub(crate) fn lower_floor<D: Dir>(&mut self, dir: &D, end: Offset) -> io::Result<()> {
         if end < self.floor.map_or(self.told, |floor| floor.min(self.told)) {
             FLOOR.write(dir, end)?;

@@ -1,5 +1,6 @@
 //! Which leader epoch began at which offset (KIP-101), as one replica knows it.
-//! Law: pure. Epochs and start offsets both rise strictly from entry to entry; epoch 0 is an epoch like any other.
+//! Law: pure. Epochs and start offsets both rise strictly from entry to entry; epoch 0 is an epoch
+//! like any other.
 
 use std::ops::RangeInclusive;
 
@@ -59,7 +60,8 @@ impl LeaderEpochs {
         at.checked_sub(1).map(|at| self.entries[at])
     }
 
-    /// `epoch` begins at `start`: whatever stood at or after either is no longer true. Returns whether anything changed.
+    /// `epoch` begins at `start`: whatever stood at or after either is no longer true. Returns
+    /// whether anything changed.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if epoch.0 < 0 || start.0 < 0 {
             return false;
@@ -76,16 +78,16 @@ impl LeaderEpochs {
         true
     }
 
-    /// The log now ends at `end`: epochs that begin there or later are gone, also when no record was cut (KAFKA-10706).
-    /// Returns whether anything changed.
+    /// The log now ends at `end`: epochs that begin there or later are gone, also when no record
+    /// was cut (KAFKA-10706). Returns whether anything changed.
     pub fn truncate_from_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.start < end);
         self.entries.len() != before
     }
 
-    /// The log now begins at `start`: epochs that ended before it are gone, the one that covers it begins there.
-    /// Returns whether anything changed.
+    /// The log now begins at `start`: epochs that ended before it are gone, the one that covers it
+    /// begins there. Returns whether anything changed.
     pub fn truncate_from_start(&mut self, start: Offset) -> bool {
         let after = self.entries.partition_point(|entry| entry.start <= start);
         let Some(covering) = after.checked_sub(1) else {
@@ -107,8 +109,9 @@ impl LeaderEpochs {
         within
     }
 
-    /// Where `epoch` ends in this log, which ends at `log_end`: the largest known epoch that is not above it, and the
-    /// offset after its last record. `None` when nothing can be said: the epoch is above every one known, or negative.
+    /// Where `epoch` ends in this log, which ends at `log_end`: the largest known epoch that is not
+    /// above it, and the offset after its last record. `None` when nothing can be said: the epoch
+    /// is above every one known, or negative.
     ///
     /// | asked for | answer |
     /// |---|---|
@@ -164,7 +167,8 @@ impl LeaderEpochs {
     }
 }
 
-/// What `epoch` was before one of its bits flipped, if only one of the `possible` can have become it.
+/// What `epoch` was before one of its bits flipped, if only one of the `possible` can have become
+/// it.
 pub(crate) fn before_a_flip(
     epoch: LeaderEpoch,
     possible: RangeInclusive<LeaderEpoch>,

@@ -1,6 +1,8 @@
-//! One partition's log on disk: segments, indexes, epochs, producer state, group commit, and what a restart makes of them.
-//! Law: synchronous, no async runtime and no clock. Every byte passes through [`Dir`]; nothing is durable before a flush
-//! that began after it was written; an IO error is final for the log and for the directory it happened in.
+//! One partition's log on disk: segments, indexes, epochs, producer state, group commit, and what a
+//! restart makes of them.
+//! Law: synchronous, no async runtime and no clock. Every byte passes through [`Dir`]; nothing is
+//! durable before a flush that began after it was written; an IO error is final for the log and for
+//! the directory it happened in.
 
 #[cfg(feature = "mutations")]
 #[macro_use(without)]

@@ -1,6 +1,8 @@
-//! One partition's log: what it consists of, how it is opened and closed, and what it says of itself.
-//! Law: offsets have no gaps and epochs never go back. What is not flushed is not claimed. After an IO error every call
-//! answers with that error. The caller holds the lock; only [`FlushJob::run`](crate::FlushJob::run) works without it.
+//! One partition's log: what it consists of, how it is opened and closed, and what it says of
+//! itself.
+//! Law: offsets have no gaps and epochs never go back. What is not flushed is not claimed. After an
+//! IO error every call answers with that error. The caller holds the lock; only
+//! [`FlushJob::run`](crate::FlushJob::run) works without it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -50,7 +52,8 @@ pub struct Known {
     pub cleaned: Offset,
     /// The directory was closed in an orderly way.
     pub clean: bool,
-    /// The page cache can have lost nothing: the log was closed in an orderly way, or the kernel has not booted since it was written.
+    /// The page cache can have lost nothing: the log was closed in an orderly way, or the kernel
+    /// has not booted since it was written.
     pub same_boot: bool,
 }
 
@@ -92,8 +95,8 @@ pub struct Log<D: Dir> {
 }
 
 impl<D: Dir> Log<D> {
-    /// Opens the log in `dir`, which is created if need be. What is found is made durable before this returns, so the
-    /// flushed end is the end.
+    /// Opens the log in `dir`, which is created if need be. What is found is made durable before
+    /// this returns, so the flushed end is the end.
     ///
     /// # Errors
     /// `Storage` if the disk fails, `NewerVersion` if a newer program wrote a file of ours.
@@ -155,7 +158,8 @@ impl<D: Dir> Log<D> {
 
     /// The offset after the last record.
     pub fn end_offset(&self) -> Offset {
-        // A reset that failed half-way leaves no segment. The log has failed then, and may still be asked.
+        // A reset that failed half-way leaves no segment. The log has failed then, and may still be
+        // asked.
         self.segments
             .last()
             .map_or(self.start.at, |segment| segment.next)
@@ -244,7 +248,8 @@ impl<D: Dir> Log<D> {
         failure
     }
 
-    /// As [`Self::fail`], where nothing is half done: what says nothing about the disk fails this call, and the log goes on.
+    /// As [`Self::fail`], where nothing is half done: what says nothing about the disk fails this
+    /// call, and the log goes on.
     fn fail_or_pass(&mut self, what: &'static str, cause: io::Error) -> StorageFailure {
         match is_passing(&cause) {
             true => StorageFailure::new(self.dir.path(), what, cause),
@@ -259,8 +264,8 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// Flushes and trims everything, with a snapshot of the producers, so that the next opening reads next to nothing.
-    /// Answers with the end, which is the recovery point.
+    /// Flushes and trims everything, with a snapshot of the producers, so that the next opening
+    /// reads next to nothing. Answers with the end, which is the recovery point.
     ///
     /// # Errors
     /// `Storage`.
@@ -268,7 +273,8 @@ impl<D: Dir> Log<D> {
         self.usable()?;
         self.try_close()
             .map_err(|cause| self.fail("close", cause))?;
-        // One that was only raised so far: whoever opens the log next may have no leader to hear it from again.
+        // One that was only raised so far: whoever opens the log next may have no leader to hear it
+        // from again.
         self.advance_start(self.start.at)?;
         Ok(self.end_offset())
     }

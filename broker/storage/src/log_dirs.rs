@@ -1,7 +1,9 @@
-//! The log directories of one broker: whose they are, what lies in them, what is known of it, and which still work.
-//! Law: a directory is held by an exclusive lock. The mark of an orderly shutdown is deleted as soon as it is read
-//! (KAFKA-10471). What one start found wrong the next one finds again, until the controllers know of it. One directory's failure
-//! takes only its own partitions, and nothing moves elsewhere by itself.
+//! The log directories of one broker: whose they are, what lies in them, what is known of it, and
+//! which still work.
+//! Law: a directory is held by an exclusive lock. The mark of an orderly shutdown is deleted as
+//! soon as it is read (KAFKA-10471). What one start found wrong the next one finds again, until the
+//! controllers know of it. One directory's failure takes only its own partitions, and nothing moves
+//! elsewhere by itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -66,7 +68,8 @@ impl DirHealth {
         self.failure.lock().clone().map_or(Ok(()), Err)
     }
 
-    /// Takes the directory offline, for good, unless the failure says nothing about its disk. The first one is told.
+    /// Takes the directory offline, for good, unless the failure says nothing about its disk. The
+    /// first one is told.
     pub fn fail(&self, failure: &StorageFailure) {
         if failure.is_passing() {
             tracing::warn!(%failure, "something failed that a disk has no part in");
@@ -173,7 +176,8 @@ struct Directory<D: Dir> {
     unopened: Mutex<BTreeSet<String>>,
     /// How many partitions live here.
     partitions: AtomicU64,
-    /// What each checkpoint on the disk may name, by its file: a log that is made under such a name is not the one it tells of.
+    /// What each checkpoint on the disk may name, by its file: a log that is made under such a name
+    /// is not the one it tells of.
     told: Mutex<ToldBy>,
     _lock: Option<D::Lock>,
 }
@@ -184,7 +188,8 @@ type Told = BTreeSet<(String, PartitionIndex)>;
 type ToldBy = BTreeMap<&'static str, Told>;
 
 fn told_of(name: &str, lines: &[OffsetLine]) -> Told {
-    // Nothing is believed for the cleaner's sake: a name in its checkpoint may be that of an earlier topic.
+    // Nothing is believed for the cleaner's sake: a name in its checkpoint may be that of an
+    // earlier topic.
     let says_something = lines
         .iter()
         .filter(|(_, _, offset)| offset.0 > 0 && name != CLEANED);
@@ -205,8 +210,8 @@ pub struct PutAside {
 }
 
 impl<D: Dir> LogDirs<D> {
-    /// Opens, locks and reads `dirs`. A directory that is not formatted, foreign or locked refuses everything; one whose
-    /// disk fails is offline, and at least one must work.
+    /// Opens, locks and reads `dirs`. A directory that is not formatted, foreign or locked refuses
+    /// everything; one whose disk fails is offline, and at least one must work.
     ///
     /// # Errors
     /// `Locked`, `Unformatted`, `Foreign`, `Damaged`, `Doubled`; `Storage` if no directory works.
@@ -244,9 +249,10 @@ impl<D: Dir> LogDirs<D> {
         })
     }
 
-    /// The controllers know which of the logs found are not what they promised to be: from here on what is kept for the next start may
-    /// speak of the logs as they are now. Before that no checkpoint may be written, or a log that lost something would count as whole after
-    /// another restart.
+    /// The controllers know which of the logs found are not what they promised to be: from here on
+    /// what is kept for the next start may speak of the logs as they are now. Before that no
+    /// checkpoint may be written, or a log that lost something would count as whole after another
+    /// restart.
     pub fn settle(&self) {
         if self.settled.swap(true, Ordering::AcqRel) {
             return;
@@ -266,7 +272,8 @@ impl<D: Dir> LogDirs<D> {
         self.settled.load(Ordering::Acquire)
     }
 
-    /// Gives `dir`, which is made if need be, an identity. One that it has already stays, if it is this node's.
+    /// Gives `dir`, which is made if need be, an identity. One that it has already stays, if it is
+    /// this node's.
     ///
     /// # Errors
     /// `Foreign` if it has another identity; `Storage`.
@@ -310,8 +317,9 @@ impl<D: Dir> LogDirs<D> {
             .map(|directory| (directory.id, &directory.dir))
     }
 
-    /// Whether a log that was told to lie in this directory may be whole although it is not open: the directory has failed, or it may be
-    /// the one that could not be read when the others were opened.
+    /// Whether a log that was told to lie in this directory may be whole although it is not open:
+    /// the directory has failed, or it may be the one that could not be read when the others were
+    /// opened.
     pub fn may_be_offline(&self, directory: DirectoryId) -> bool {
         let mut known = self.directories().into_iter();
         match known.find(|(known, _)| *known == directory) {
@@ -332,7 +340,8 @@ impl<D: Dir> LogDirs<D> {
         self.directories.iter().filter_map(failed).collect()
     }
 
-    /// The directory at this path, and whether it still works; `None` if it could not be read when the others were opened.
+    /// The directory at this path, and whether it still works; `None` if it could not be read when
+    /// the others were opened.
     pub fn directory_at(&self, path: &str) -> Option<(DirectoryId, bool)> {
         let found = self
             .directories
@@ -341,8 +350,8 @@ impl<D: Dir> LogDirs<D> {
         Some((found.id, found.health.check().is_ok()))
     }
 
-    /// Where each working directory keeps what was set aside before a cut (see [`crate::salvage`]), whether it exists yet or
-    /// not.
+    /// Where each working directory keeps what was set aside before a cut (see [`crate::salvage`]),
+    /// whether it exists yet or not.
     pub fn salvage_dirs(&self) -> Vec<(DirectoryId, D)> {
         self.directories
             .iter()
@@ -361,8 +370,8 @@ impl<D: Dir> LogDirs<D> {
         self.directories.iter().all(|directory| directory.was_clean)
     }
 
-    /// Whether the page cache can have lost nothing: every directory was closed in an orderly way, or the kernel has not booted since
-    /// it was last used.
+    /// Whether the page cache can have lost nothing: every directory was closed in an orderly way,
+    /// or the kernel has not booted since it was last used.
     pub fn same_boot(&self) -> bool {
         self.directories.iter().all(|directory| directory.same_boot)
     }
@@ -387,7 +396,8 @@ impl<D: Dir> LogDirs<D> {
         Ok(opened)
     }
 
-    /// Says in which directory the log of a partition is to be made when it is. Kept in memory; whether it could be.
+    /// Says in which directory the log of a partition is to be made when it is. Kept in memory;
+    /// whether it could be.
     pub fn prefer(&self, topic: &str, partition: PartitionIndex, directory: DirectoryId) -> bool {
         let mut preferred = self.preferred.lock();
         let key = (topic.to_owned(), partition);
@@ -398,8 +408,9 @@ impl<D: Dir> LogDirs<D> {
         has_room
     }
 
-    /// Makes the directory of a new partition and opens its empty log: where it was said to be ([`Self::prefer`]), or else in the
-    /// working directory with the fewest. Both become durable with the log's first flush ([`Log::is_named`]).
+    /// Makes the directory of a new partition and opens its empty log: where it was said to be
+    /// ([`Self::prefer`]), or else in the working directory with the fewest. Both become durable
+    /// with the log's first flush ([`Log::is_named`]).
     ///
     /// # Errors
     /// `Storage`, also when no directory works.
@@ -472,8 +483,9 @@ impl<D: Dir> LogDirs<D> {
         Ok(dir)
     }
 
-    /// A directory of that name is there already: what is left of another topic goes, and what nobody knows the topic of
-    /// is set aside. The same topic's own log should have been opened, not made again.
+    /// A directory of that name is there already: what is left of another topic goes, and what
+    /// nobody knows the topic of is set aside. The same topic's own log should have been opened,
+    /// not made again.
     fn clear_the_way(
         &self,
         directory: &Directory<D>,
@@ -500,9 +512,10 @@ impl<D: Dir> LogDirs<D> {
         }
     }
 
-    /// The quick half of a deletion: takes the log's name away, so that a new log may have it. `None` if there is no such log, as
-    /// when a later topic of that name has taken it meanwhile. Whoever still has the log open can go on reading it, but must not
-    /// write. Whatever is not removed after that goes at the next start.
+    /// The quick half of a deletion: takes the log's name away, so that a new log may have it.
+    /// `None` if there is no such log, as when a later topic of that name has taken it meanwhile.
+    /// Whoever still has the log open can go on reading it, but must not write. Whatever is not
+    /// removed after that goes at the next start.
     ///
     /// # Errors
     /// `Storage`; the directory is then offline.
@@ -517,8 +530,9 @@ impl<D: Dir> LogDirs<D> {
         Ok(renamed.map(|name| PutAside { directory, name }))
     }
 
-    /// Takes a log's name away and keeps its files: nobody may have what is in them. Returns what the directory is called
-    /// from now on, `None` if there is no such log. Nothing of ours ever deletes it.
+    /// Takes a log's name away and keeps its files: nobody may have what is in them. Returns what
+    /// the directory is called from now on, `None` if there is no such log. Nothing of ours ever
+    /// deletes it.
     ///
     /// # Errors
     /// `Storage`; the directory is then offline.
@@ -631,8 +645,8 @@ impl<D: Dir> LogDirs<D> {
         self.checkpoint(directory, LOG_STARTS, starts)
     }
 
-    /// Writes `replication-offset-checkpoint` of one directory. A mark above the log's flushed end would call a torn end
-    /// damage: pass the lower of the two.
+    /// Writes `replication-offset-checkpoint` of one directory. A mark above the log's flushed end
+    /// would call a torn end damage: pass the lower of the two.
     ///
     /// # Errors
     /// `Storage`; the directory is then offline.
@@ -676,9 +690,10 @@ impl<D: Dir> LogDirs<D> {
         Ok(written.map_err(|cause| directory.fail("write a checkpoint", cause))?)
     }
 
-    /// Marks the directories as closed in an orderly way; every log must have been closed and every checkpoint written. A
-    /// directory that failed gets no mark. One that was marked before keeps its mark; another gets none if its logs were not all opened
-    /// (KAFKA-15375), or if the controllers never heard what was found in them.
+    /// Marks the directories as closed in an orderly way; every log must have been closed and every
+    /// checkpoint written. A directory that failed gets no mark. One that was marked before keeps
+    /// its mark; another gets none if its logs were not all opened (KAFKA-15375), or if the
+    /// controllers never heard what was found in them.
     ///
     /// # Errors
     /// `Storage`.
@@ -860,8 +875,9 @@ fn read_offsets<D: Dir>(dir: &D, name: &str) -> io::Result<Vec<OffsetLine>> {
     Ok(lines.unwrap_or_default())
 }
 
-/// Which of two logs of a partition is current nobody can say here, and a stale one must not lead: both are refused. One without records, left behind
-/// by a disk that failed as it was made, is ignored; and one whose topic nobody knows, as a power cut leaves it, is nobody's.
+/// Which of two logs of a partition is current nobody can say here, and a stale one must not lead:
+/// both are refused. One without records, left behind by a disk that failed as it was made, is
+/// ignored; and one whose topic nobody knows, as a power cut leaves it, is nobody's.
 fn without_doubles<D: Dir>(found: Vec<FoundLog<D>>) -> Result<Vec<FoundLog<D>>, LogDirsError> {
     let mut kept: Vec<FoundLog<D>> = Vec::with_capacity(found.len());
     let mut places = BTreeMap::new();

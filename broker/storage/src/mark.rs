@@ -1,6 +1,7 @@
-//! Single offsets that a log keeps beside its segments: where it begins, and what no longer counts as flushed.
-//! Law: a mark is whole or it is damaged, which its CRC tells, whatever version wrote it; what a damaged one means is for its
-//! reader to say.
+//! Single offsets that a log keeps beside its segments: where it begins, and what no longer counts
+//! as flushed.
+//! Law: a mark is whole or it is damaged, which its CRC tells, whatever version wrote it; what a
+//! damaged one means is for its reader to say.
 
 use std::io;
 
@@ -18,15 +19,15 @@ pub(crate) struct Mark {
     magic: &'static [u8; 4],
 }
 
-/// Takes back what a recovery-point checkpoint may still say: nothing at or above its offset counts as flushed, because
-/// the log was cut there after the checkpoint was written.
+/// Takes back what a recovery-point checkpoint may still say: nothing at or above its offset counts
+/// as flushed, because the log was cut there after the checkpoint was written.
 pub(crate) const FLOOR: Mark = Mark {
     name: "truncation-floor",
     magic: b"KUTF",
 };
 
-/// Where the log begins. It is raised before the segments below it are deleted, so a log whose first segment begins above
-/// it has lost one.
+/// Where the log begins. It is raised before the segments below it are deleted, so a log whose
+/// first segment begins above it has lost one.
 pub(crate) const START: Mark = Mark {
     name: "log-start",
     magic: b"KULS",
@@ -61,7 +62,8 @@ impl Mark {
         write_atomically(dir, self.name, &self.bytes(offset))
     }
 
-    /// Makes a mark where no sound one is: durable once the file and the directory are synced, damaged or absent before.
+    /// Makes a mark where no sound one is: durable once the file and the directory are synced,
+    /// damaged or absent before.
     pub(crate) fn create<D: Dir>(&self, dir: &D, offset: Offset) -> io::Result<()> {
         dir.create_file(self.name)?.write_at(&self.bytes(offset), 0)
     }
@@ -108,7 +110,8 @@ pub(crate) struct Start {
 }
 
 impl Start {
-    /// The log begins at `to`: durable when it returns. A mark that may not outlast a power cut is written again.
+    /// The log begins at `to`: durable when it returns. A mark that may not outlast a power cut is
+    /// written again.
     pub(crate) fn settle<D: Dir>(&mut self, dir: &D, to: Offset, outlasts: bool) -> io::Result<()> {
         if self.marked != to || !outlasts {
             START.write(dir, to)?;

@@ -1,5 +1,7 @@
-//! Where in a segment a batch lies: Kafka's `.index`, entries of (last offset of the batch − base, position), 4 bytes each.
-//! Law: a hint, see [`crate::entry_file`]. Position 0 never has an entry, so a zeroed file shows itself.
+//! Where in a segment a batch lies: Kafka's `.index`, entries of (last offset of the batch − base,
+//! position), 4 bytes each.
+//! Law: a hint, see [`crate::entry_file`]. Position 0 never has an entry, so a zeroed file shows
+//! itself.
 
 use std::io;
 use std::sync::Arc;
@@ -73,7 +75,8 @@ impl<F: DirFile> OffsetIndex<F> {
         })
     }
 
-    /// Whether the entries can be those of a log file of `log_size` bytes. `deep` looks at every one.
+    /// Whether the entries can be those of a log file of `log_size` bytes. `deep` looks at every
+    /// one.
     pub(crate) fn is_plausible(&self, log_size: u64, deep: bool) -> io::Result<bool> {
         let Some(last) = self.entries.last() else {
             return Ok(true);

@@ -1,6 +1,8 @@
-//! Which files of the disk are open: a bounded cache of descriptors that every log of the process shares.
-//! Law: a file keeps its descriptor for as long as it holds bytes that no sync has covered, or is synced before it gives it
-//! back: an error of the disk must reach whoever wrote. Using an open file takes no lock but its own.
+//! Which files of the disk are open: a bounded cache of descriptors that every log of the process
+//! shares.
+//! Law: a file keeps its descriptor for as long as it holds bytes that no sync has covered, or is
+//! synced before it gives it back: an error of the disk must reach whoever wrote. Using an open
+//! file takes no lock but its own.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -19,22 +21,26 @@ use crate::error::{Removed, is_removed, is_shortage};
 const SHARE: u64 = 4;
 /// [`OpenFiles::close_unused`] closes what was not used for so many of its rounds.
 const UNUSED_ROUNDS: u8 = 12;
-/// So many files are synced in one round at most, to be closed: each may take as long as the disk likes.
+/// So many files are synced in one round at most, to be closed: each may take as long as the disk
+/// likes.
 const SYNCS_PER_ROUND: usize = 256;
 /// So many are closed at once when the system has no descriptor left.
 const MADE_ROOM: usize = 16;
-/// How long to wait until somebody returns a descriptor, and how often, when there is nothing to close here.
+/// How long to wait until somebody returns a descriptor, and how often, when there is nothing to
+/// close here.
 const PAUSE: Duration = Duration::from_millis(10);
 const PAUSES: usize = 100;
 
-/// The cache. Files that are open because they wait for a sync, or are in use this moment, may exceed its bound.
+/// The cache. Files that are open because they wait for a sync, or are in use this moment, may
+/// exceed its bound.
 #[derive(Debug)]
 pub struct OpenFiles {
     limit: usize,
     ring: Mutex<Ring>,
 }
 
-/// The open files, and a hand that goes round them: whoever was not used since it came by last is closed.
+/// The open files, and a hand that goes round them: whoever was not used since it came by last is
+/// closed.
 #[derive(Debug, Default)]
 struct Ring {
     places: Vec<Option<Arc<Shared>>>,
@@ -52,7 +58,8 @@ struct Shared {
     /// Changes made so far, and how many of them a sync has covered.
     written: AtomicU64,
     synced: AtomicU64,
-    /// The error of a sync that failed, 0 if none has: the kernel says it once, and what it could not write stays lost.
+    /// The error of a sync that failed, 0 if none has: the kernel says it once, and what it could
+    /// not write stays lost.
     lost: AtomicI32,
 }
 
@@ -88,7 +95,8 @@ impl OpenFiles {
         })
     }
 
-    /// The cache of this process, as large as its limit on open files allows when the first log is opened.
+    /// The cache of this process, as large as its limit on open files allows when the first log is
+    /// opened.
     pub fn of_process() -> &'static Arc<Self> {
         static OURS: OnceLock<Arc<OpenFiles>> = OnceLock::new();
         OURS.get_or_init(|| {
@@ -107,7 +115,8 @@ impl OpenFiles {
         self.len() == 0
     }
 
-    /// Closes what nobody has used for a while. To be called every few seconds, by a thread that may wait for the disk.
+    /// Closes what nobody has used for a while. To be called every few seconds, by a thread that
+    /// may wait for the disk.
     pub fn close_unused(&self) {
         let unsynced = {
             let mut ring = self.ring.lock();
@@ -173,8 +182,8 @@ impl OpenFiles {
         }
     }
 
-    /// Does something that takes a descriptor. If the system has none left it closes files that are not in use, and tries
-    /// again: a process that is short of something says nothing about a disk.
+    /// Does something that takes a descriptor. If the system has none left it closes files that are
+    /// not in use, and tries again: a process that is short of something says nothing about a disk.
     pub(crate) fn patiently<R>(&self, mut take: impl FnMut() -> io::Result<R>) -> io::Result<R> {
         for _ in 0..PAUSES {
             match take() {
@@ -223,7 +232,8 @@ impl Ring {
         self.free.push(place);
     }
 
-    /// Goes so many steps, and closes up to `most` files that were not used the last `rounds` times it came by.
+    /// Goes so many steps, and closes up to `most` files that were not used the last `rounds` times
+    /// it came by.
     fn go_round(&mut self, steps: usize, most: usize, rounds: u8) -> Found {
         let mut found = Found::default();
         for _ in 0..steps {
@@ -271,7 +281,8 @@ impl Shared {
         self.synced.load(Ordering::Acquire) == self.written.load(Ordering::Acquire)
     }
 
-    /// What a failed sync could not write is lost: whoever comes next must not be told that all is well.
+    /// What a failed sync could not write is lost: whoever comes next must not be told that all is
+    /// well.
     fn check(&self) -> io::Result<()> {
         match self.lost.load(Ordering::Relaxed) {
             0 => Ok(()),
@@ -321,7 +332,8 @@ impl CachedFile {
         }
     }
 
-    /// Uses the file if it is open; to open it may have to wait for the disk, and then this fails with `WouldBlock`.
+    /// Uses the file if it is open; to open it may have to wait for the disk, and then this fails
+    /// with `WouldBlock`.
     pub(crate) fn with_open<R>(&self, act: impl FnOnce(&File) -> io::Result<R>) -> io::Result<R> {
         match self.shared.state.try_read().as_deref() {
             Some(State::Open { file, .. }) => {

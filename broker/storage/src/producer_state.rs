@@ -1,7 +1,9 @@
-//! Idempotent producers (KIP-98): what each wrote last, so that a retry is recognised and a gap refused.
-//! Law: pure, and part of the log: followers, recovery and truncation arrive at the same state by replaying the same
-//! batches. A batch is applied only after it was appended; after a truncation the state is loaded again, never patched.
-//! What a producer wrote is forgotten by when it was appended here, never by what its records say of their time.
+//! Idempotent producers (KIP-98): what each wrote last, so that a retry is recognised and a gap
+//! refused.
+//! Law: pure, and part of the log: followers, recovery and truncation arrive at the same state by
+//! replaying the same batches. A batch is applied only after it was appended; after a truncation
+//! the state is loaded again, never patched. What a producer wrote is forgotten by when it was
+//! appended here, never by what its records say of their time.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,8 +17,8 @@ use crate::transactions::{EndedTransaction, Transactions};
 pub const REMEMBERED_BATCHES: usize = 5;
 
 const MAGIC: &[u8; 4] = b"KUPS";
-/// Older ones are still read: 4, without the names of indexes, 3, without what coordinators have said, 2, whose checksum does not cover the
-/// version, and 1, without times of append.
+/// Older ones are still read: 4, without the names of indexes, 3, without what coordinators have
+/// said, 2, whose checksum does not cover the version, and 1, without times of append.
 const VERSION: u16 = 5;
 
 /// No coordinator has ended a transaction of a producer yet.
@@ -48,8 +50,9 @@ pub struct Producer {
     pub coordinator_epoch: i32,
     /// Timestamp of its last batch or marker.
     pub last_timestamp: Timestamp,
-    /// When its last batch or marker was appended, by the clock of this replica: not before it was, but later if that was
-    /// learnt from the log again. The time it is forgotten is counted from here.
+    /// When its last batch or marker was appended, by the clock of this replica: not before it was,
+    /// but later if that was learnt from the log again. The time it is forgotten is counted from
+    /// here.
     pub last_append: Timestamp,
     /// Where its open transaction began in this partition.
     pub open_transaction: Option<Offset>,
@@ -148,7 +151,8 @@ impl ProducerStates {
         open.filter_map(|(first, id)| Some((first, id, self.producers.get(&id)?)))
     }
 
-    /// Where the first transaction begins that is open, or whose marker is not below `high_watermark`: a replica may not have it.
+    /// Where the first transaction begins that is open, or whose marker is not below
+    /// `high_watermark`: a replica may not have it.
     pub fn first_unstable(&self, high_watermark: Offset) -> Option<Offset> {
         self.transactions.first_unstable(high_watermark)
     }
@@ -158,12 +162,14 @@ impl ProducerStates {
         self.transactions.settle(offset);
     }
 
-    /// The transactions that have ended since, and those that ended so shortly before that it may not be known for good.
+    /// The transactions that have ended since, and those that ended so shortly before that it may
+    /// not be known for good.
     pub(crate) fn ended(&self) -> impl ExactSizeIterator<Item = &EndedTransaction> {
         self.transactions.ended()
     }
 
-    /// Judges a batch that a client or a coordinator of groups sent, before it has an offset. The latter's have no sequence.
+    /// Judges a batch that a client or a coordinator of groups sent, before it has an offset. The
+    /// latter's have no sequence.
     ///
     /// # Errors
     /// `OutOfOrderSequence`, `InvalidProducerEpoch`, `InvalidTransactionState`.
@@ -193,7 +199,8 @@ impl ProducerStates {
                 }
                 Some(last.plus(1))
             }
-            // A marker may be all that is known: its transaction's batches may be gone, so any sequence is as good.
+            // A marker may be all that is known: its transaction's batches may be gone, so any
+            // sequence is as good.
             None if producer.marked => None,
             None => Some(Sequence(0)),
         };
@@ -209,8 +216,9 @@ impl ProducerStates {
         Ok(Verdict::New)
     }
 
-    /// Judges how a coordinator wants to end a transaction: `false` if its marker is here already. It may come again when the answer to the
-    /// first time was lost, and even after the next transaction has begun, which it must not end.
+    /// Judges how a coordinator wants to end a transaction: `false` if its marker is here already.
+    /// It may come again when the answer to the first time was lost, and even after the next
+    /// transaction has begun, which it must not end.
     ///
     /// # Errors
     /// `InvalidProducerEpoch`, `CoordinatorFenced`.
@@ -218,7 +226,8 @@ impl ProducerStates {
         let Some(producer) = self.producers.get(&end.producer_id) else {
             return Ok(true);
         };
-        // Until then records and marker have the same epoch, and nothing tells one transaction's marker from the next one's.
+        // Until then records and marker have the same epoch, and nothing tells one transaction's
+        // marker from the next one's.
         let has_own_epoch = end.transaction_version >= 2;
         let is_same_epoch = end.producer_epoch == producer.epoch;
         let is_open = producer.open_transaction.is_some();
@@ -256,8 +265,9 @@ impl ProducerStates {
         Some(self.transactions.ending(transaction, ending.0, ending.1))
     }
 
-    /// Takes note of a batch that is in the log, whatever it says: followers and recovery never refuse (KAFKA-6003). Of a control batch all of
-    /// it is needed, of others the header. `appended` is what the clock says, or said when it was appended.
+    /// Takes note of a batch that is in the log, whatever it says: followers and recovery never
+    /// refuse (KAFKA-6003). Of a control batch all of it is needed, of others the header.
+    /// `appended` is what the clock says, or said when it was appended.
     pub fn apply(&mut self, batch: &BatchView<'_>, appended: Timestamp) {
         let id = batch.producer_id();
         let marker = EndMarker::of(batch);
@@ -301,7 +311,8 @@ impl ProducerStates {
         });
     }
 
-    /// Forgets producers of which nothing was appended for `expiration_ms`, except those with an open transaction.
+    /// Forgets producers of which nothing was appended for `expiration_ms`, except those with an
+    /// open transaction.
     pub fn expire(&mut self, wall: Timestamp, expiration_ms: i64) {
         self.producers.retain(|_, producer| {
             producer.open_transaction.is_some()
@@ -309,7 +320,8 @@ impl ProducerStates {
         });
     }
 
-    /// The bytes of a `.snapshot` file. It also tells which `indexes` of aborted transactions there are, so that a missing one is noticed.
+    /// The bytes of a `.snapshot` file. It also tells which `indexes` of aborted transactions there
+    /// are, so that a missing one is noticed.
     pub fn to_snapshot(&self, indexes: &[Offset]) -> Vec<u8> {
         let mut body = Vec::new();
         body.extend_from_slice(&(self.producers.len() as u32).to_be_bytes());
@@ -350,8 +362,8 @@ impl ProducerStates {
         bytes
     }
 
-    /// Reads a `.snapshot` file, and which indexes there were. What an older version of it does not say of the time of an append counts as
-    /// `now`.
+    /// Reads a `.snapshot` file, and which indexes there were. What an older version of it does not
+    /// say of the time of an append counts as `now`.
     ///
     /// # Errors
     /// If a newer version wrote it, or it is damaged.

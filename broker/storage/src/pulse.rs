@@ -1,5 +1,6 @@
 //! Which operations of a disk are under way, for whoever watches that they end.
-//! Law: no clock. An operation has a number, and is old when the same number is seen again and again.
+//! Law: no clock. An operation has a number, and is old when the same number is seen again and
+//! again.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

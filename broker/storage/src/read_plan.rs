@@ -1,5 +1,6 @@
-//! A read in three steps: under the log's lock it is decided, from memory alone, what is to be read; without the lock it is read; and
-//! under the lock again the log says whether that is still what it has ([`Log::finish_read`]).
+//! A read in three steps: under the log's lock it is decided, from memory alone, what is to be
+//! read; without the lock it is read; and under the lock again the log says whether that is still
+//! what it has ([`Log::finish_read`]).
 //! Law: carrying out a plan touches the log's files and nothing else of it.
 //!
 //! [`Log::finish_read`]: crate::Log::finish_read
@@ -17,8 +18,8 @@ use crate::leader_epochs::LeaderEpochs;
 use crate::segment::{Extent, SegmentError};
 use crate::transactions::EndedTransaction;
 
-/// Whole batches from the one that contains `from`, none that reaches beyond `until`, about `max_bytes` of them; with `at_least_one` the
-/// first even if it alone is larger.
+/// Whole batches from the one that contains `from`, none that reaches beyond `until`, about
+/// `max_bytes` of them; with `at_least_one` the first even if it alone is larger.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted {
     pub(crate) from: Offset,

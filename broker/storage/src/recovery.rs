@@ -1,8 +1,9 @@
 //! What a restart finds in a log's directory, and what it makes of it.
-//! Law: what was known flushed is not read again, and is never cut away silently. Above it the log ends where sound
-//! batches end. Zeros are the end of a file, not damage. Offsets follow each other exactly and epochs never go back,
-//! because no CRC covers them. Bytes that are cut although sound ones may lie among them are set aside first. Where a log
-//! begins is what was noted before anything below was deleted, and never what is left of it.
+//! Law: what was known flushed is not read again, and is never cut away silently. Above it the log
+//! ends where sound batches end. Zeros are the end of a file, not damage. Offsets follow each other
+//! exactly and epochs never go back, because no CRC covers them. Bytes that are cut although sound
+//! ones may lie among them are set aside first. Where a log begins is what was noted before
+//! anything below was deleted, and never what is left of it.
 
 use std::io;
 
@@ -56,8 +57,8 @@ pub struct Recovery {
     pub torn: Option<Damage>,
     /// Set if data that had been claimed is damaged or missing: the replica is not intact.
     pub corruption: Option<Damage>,
-    /// The log was cut back to here after its checkpoints were written: what they claim beyond is of a history that is no
-    /// more, and says nothing of what lies there now.
+    /// The log was cut back to here after its checkpoints were written: what they claim beyond is
+    /// of a history that is no more, and says nothing of what lies there now.
     pub cut_back_to: Option<Offset>,
 }
 
@@ -105,7 +106,8 @@ struct Recoverer<'a, D: Dir> {
     /// Where the log's own mark says that it begins, if there is a sound one.
     marked_start: Option<Offset>,
     epochs: LeaderEpochs,
-    /// The same as their file tells them, which knows every batch below the recovery point. None if it tells nothing that fits.
+    /// The same as their file tells them, which knows every batch below the recovery point. None if
+    /// it tells nothing that fits.
     epochs_on_file: LeaderEpochs,
     epochs_lost: bool,
     /// Whether a flipped bit has been looked for already.
@@ -131,7 +133,8 @@ impl<D: Dir> Recoverer<'_, D> {
         let marked_start = match read_mark(dir, &START)? {
             Marked::At(start) => Some(start),
             Marked::Damaged => {
-                // There was one. The checkpoint is as old or older: at worst a log that is whole is copied anew.
+                // There was one. The checkpoint is as old or older: at worst a log that is whole is
+                // copied anew.
                 START.write(dir, known.log_start)?;
                 Some(known.log_start)
             }
@@ -214,7 +217,8 @@ impl<D: Dir> Recoverer<'_, D> {
         })
     }
 
-    /// Nothing that may be read is left, or nothing was there: the log begins at its start, with the producers that are known.
+    /// Nothing that may be read is left, or nothing was there: the log begins at its start, with
+    /// the producers that are known.
     fn begin_anew(&mut self, left: Vec<Segment<D>>) -> io::Result<Segment<D>> {
         let start = self.claims.start;
         if let Some(end) = left.last().map(|segment| segment.next) {
@@ -234,7 +238,8 @@ impl<D: Dir> Recoverer<'_, D> {
         Segment::create(self.dir, start, self.now)
     }
 
-    /// What was found may only be in the page cache: the log claims it from now on, so it is flushed first.
+    /// What was found may only be in the page cache: the log claims it from now on, so it is
+    /// flushed first.
     fn make_durable(&mut self, segments: &Segments<D>) -> io::Result<()> {
         let end = segments.active().next;
         if end <= self.claims.recovery_point {
@@ -261,7 +266,8 @@ impl<D: Dir> Recoverer<'_, D> {
     /// Opens the segments in order, until one does not follow the one before.
     fn open_segments(&mut self, entries: &[Entry]) -> io::Result<Vec<Segment<D>>> {
         let log_start = self.claims.start;
-        // What lies between a mark and a start that was only raised since still has to tell of its producers.
+        // What lies between a mark and a start that was only raised since still has to tell of its
+        // producers.
         let deleted_below = self.marked_start.unwrap_or(log_start);
         let mut bases = self.drop_below_start(&bases(entries), deleted_below)?;
         if self.marked_start.is_some()
@@ -342,7 +348,8 @@ fn tidy<D: Dir>(dir: &D) -> io::Result<Vec<Entry>> {
     Ok(kept)
 }
 
-/// A compacted segment was whole before it got its ending: it takes the place of the segments that it was made of.
+/// A compacted segment was whole before it got its ending: it takes the place of the segments that
+/// it was made of.
 fn finish_swaps<D: Dir>(dir: &D) -> io::Result<()> {
     let entries = dir.list()?;
     for entry in &entries {

@@ -1,5 +1,6 @@
 //! Which of the oldest segments retention no longer keeps, and why.
-//! Law: pure. The active segment stays, and so does every segment that reaches above the high watermark.
+//! Law: pure. The active segment stays, and so does every segment that reaches above the high
+//! watermark.
 
 use kuorum_protocol::{Offset, Timestamp};
 

@@ -1,7 +1,9 @@
-//! What an unclean election makes a replica cut off, kept aside until somebody has decided about it.
-//! Law: an item is there as a whole or not at all, and before the cut. It is made by names where that can be (a cut must not
-//! wait for a disk to copy gigabytes) and by a bounded copy where it cannot. Only whole batches, byte for byte, without a gap; what
-//! we have to say about them stands in a file of its own.
+//! What an unclean election makes a replica cut off, kept aside until somebody has decided about
+//! it.
+//! Law: an item is there as a whole or not at all, and before the cut. It is made by names where
+//! that can be (a cut must not wait for a disk to copy gigabytes) and by a bounded copy where it
+//! cannot. Only whole batches, byte for byte, without a gap; what we have to say about them stands
+//! in a file of its own.
 //!
 //! ```text
 //! <log directory>/salvage/<id>/item                      what it is: magic, version, JSON, CRC
@@ -105,8 +107,9 @@ pub struct Item {
     pub end_offset: Offset,
     /// Bytes of its batches.
     pub bytes: u64,
-    /// Everything that was cut from `first_offset` on is here. Otherwise a bound was reached, and what was copied by then is here; what
-    /// came later and needed no copying is in an item of its own.
+    /// Everything that was cut from `first_offset` on is here. Otherwise a bound was reached, and
+    /// what was copied by then is here; what came later and needed no copying is in an item of its
+    /// own.
     pub complete: bool,
     /// The epochs its records were written in, and where each begins.
     pub epochs: LeaderEpochs,
@@ -138,7 +141,8 @@ impl Item {
         }
     }
 
-    /// The end of the records from `first` on that it already holds: an offset and its epoch name one record only.
+    /// The end of the records from `first` on that it already holds: an offset and its epoch name
+    /// one record only.
     fn holds_until(&self, first: Offset, end: Offset, epochs: &LeaderEpochs) -> Offset {
         let until = self.end_offset.min(end);
         if !self.complete || self.first_offset > first || until <= first {
@@ -256,8 +260,8 @@ pub(crate) struct Source<'a, D: Dir> {
     pub(crate) may_copy: bool,
 }
 
-/// Makes an item of `source` in `into`, without the beginning that other items hold already. Where a bound leaves a gap, whole segments
-/// behind it become items of their own.
+/// Makes an item of `source` in `into`, without the beginning that other items hold already. Where
+/// a bound leaves a gap, whole segments behind it become items of their own.
 pub(crate) fn set_aside<D: Dir>(
     source: &Source<'_, D>,
     cause: &Cause<'_>,
@@ -345,7 +349,8 @@ fn try_set_aside<D: Dir>(
     Ok(Aside::Kept(item))
 }
 
-/// Gives a finished item its name, durably. Of another one that has it, only a beginning of the same records gives way.
+/// Gives a finished item its name, durably. Of another one that has it, only a beginning of the
+/// same records gives way.
 fn put_in_place<D: Dir>(
     into: &D,
     unfinished: &str,
@@ -370,7 +375,8 @@ fn put_in_place<D: Dir>(
     into.sync()
 }
 
-/// Gives an item that cannot be read another name, which nothing of ours ever removes: its own is needed.
+/// Gives an item that cannot be read another name, which nothing of ours ever removes: its own is
+/// needed.
 fn keep_unreadable<D: Dir>(dir: &D, name: &str) -> io::Result<()> {
     let mut number = 0;
     let kept = loop {
@@ -390,7 +396,8 @@ fn keep_unreadable<D: Dir>(dir: &D, name: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Puts the batches into `dir`, oldest first, until one cannot be kept. Answers with the segment behind it, if that can be.
+/// Puts the batches into `dir`, oldest first, until one cannot be kept. Answers with the segment
+/// behind it, if that can be.
 fn fill<D: Dir>(
     source: &Source<'_, D>,
     dir: &D,
@@ -443,7 +450,8 @@ fn link<D: Dir>(from: &D, segment: &Segment<D>, dir: &D) -> io::Result<Option<Pa
     }
 }
 
-/// Copies whole batches from the one that holds `first` on; answers with where they end. `None` if not one fits.
+/// Copies whole batches from the one that holds `first` on; answers with where they end. `None` if
+/// not one fits.
 fn copy<D: Dir>(
     segment: &Segment<D>,
     first: Offset,
@@ -488,7 +496,8 @@ fn copy<D: Dir>(
     Ok((bytes > 0).then_some((Part { name, bytes }, until)))
 }
 
-/// Every item in `dir`, in the order of the ids; those that cannot be read are told of and left alone.
+/// Every item in `dir`, in the order of the ids; those that cannot be read are told of and left
+/// alone.
 ///
 /// # Errors
 /// If the directory cannot be read.
@@ -531,8 +540,8 @@ fn find<D: Dir>(dir: &D, wanted: impl Fn(&ItemId) -> bool) -> io::Result<Vec<Ite
     Ok(found)
 }
 
-/// Removes what a process that ended too early has left: items that are not finished, and not wholly deleted ones. Called
-/// before any log is open.
+/// Removes what a process that ended too early has left: items that are not finished, and not
+/// wholly deleted ones. Called before any log is open.
 ///
 /// # Errors
 /// If the disk fails.
@@ -571,8 +580,9 @@ pub fn remove<D: Dir>(dir: &D, id: &ItemId) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Forgets the items of which nothing has been cut: their process ended between the two, and all of it still stands in
-/// `log`. It is set aside again when it is cut. Called when the log has been opened.
+/// Forgets the items of which nothing has been cut: their process ended between the two, and all of
+/// it still stands in `log`. It is set aside again when it is cut. Called when the log has been
+/// opened.
 ///
 /// # Errors
 /// If the disk fails.

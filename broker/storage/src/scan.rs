@@ -124,7 +124,8 @@ impl<'a, F: DirFile> Scan<'a, F> {
         }))
     }
 
-    /// All of the batch whose header was the last step, if it is a marker and sound: its header does not say how a transaction ended.
+    /// All of the batch whose header was the last step, if it is a marker and sound: its header
+    /// does not say how a transaction ended.
     pub(crate) fn marker(&mut self, header: &BatchHeader) -> io::Result<Option<BatchView<'_>>> {
         let size = header.size as usize;
         if !header.view().is_control() || size > HEADER_CHUNK {
@@ -170,7 +171,8 @@ pub(crate) struct Remainder {
     pub(crate) valid_batch: bool,
 }
 
-/// Looks at everything from `position` to `end`. A batch counts if its offset is at least `expected`.
+/// Looks at everything from `position` to `end`. A batch counts if its offset is at least
+/// `expected`.
 pub(crate) fn remainder<F: DirFile>(
     file: &F,
     position: u64,

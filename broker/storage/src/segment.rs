@@ -1,6 +1,7 @@
 //! One segment: a log file, its two indexes, and where it ends.
-//! Law: the log file holds batches and then zeros, nothing of ours. Bytes this process did not write are checked each
-//! time they are handed out; an index entry is believed only after a look at where it lands.
+//! Law: the log file holds batches and then zeros, nothing of ours. Bytes this process did not
+//! write are checked each time they are handed out; an index entry is believed only after a look at
+//! where it lands.
 
 use std::io;
 use std::sync::Arc;
@@ -120,7 +121,8 @@ impl<D: Dir> Segment<D> {
         Self::new(base, files, written)
     }
 
-    /// Nothing is known of its content yet: `size` is 0, `next` is the base, until batches are noted.
+    /// Nothing is known of its content yet: `size` is 0, `next` is the base, until batches are
+    /// noted.
     fn new(base: Offset, files: [D::File; 3], written: Timestamp) -> io::Result<Self> {
         let [log, offsets, times] = files.map(Arc::new);
         let allocated = log.len()?;
@@ -165,7 +167,8 @@ impl<D: Dir> Segment<D> {
         self.first_timestamp.or(highest)
     }
 
-    /// Takes note of a batch that stands at the end of what is known, and indexes it if it is time to.
+    /// Takes note of a batch that stands at the end of what is known, and indexes it if it is time
+    /// to.
     pub(crate) fn note(
         &mut self,
         batch: &BatchView<'_>,
@@ -240,7 +243,8 @@ impl<D: Dir> Segment<D> {
         self.log.write_at(bytes, self.size)
     }
 
-    /// Grows the file ahead of what is written. A file system that cannot, or has no room for it, does without.
+    /// Grows the file ahead of what is written. A file system that cannot, or has no room for it,
+    /// does without.
     fn preallocate(&mut self, end: u64, segment_bytes: u64) {
         let ahead = (end + self.step).min(segment_bytes.max(end));
         if self.log.allocate(ahead).is_ok() {
@@ -249,7 +253,8 @@ impl<D: Dir> Segment<D> {
         self.step = (self.step * 2).min(LARGEST_STEP);
     }
 
-    /// Forgets what is known from `position` on, where `next` is the next offset: a walk will note it anew.
+    /// Forgets what is known from `position` on, where `next` is the next offset: a walk will note
+    /// it anew.
     pub(crate) fn begin_at(&mut self, position: u64, next: Offset) -> io::Result<()> {
         self.size = position;
         self.next = next;
@@ -289,7 +294,8 @@ impl<D: Dir> Segment<D> {
             || age > config.segment_ms
     }
 
-    /// Nothing more will be appended: the file ends where its batches do, and the indexes are complete.
+    /// Nothing more will be appended: the file ends where its batches do, and the indexes are
+    /// complete.
     pub(crate) fn seal(&mut self) -> io::Result<()> {
         if let Some((timestamp, offset)) = self.max_timestamp {
             self.times.push(timestamp, offset)?;
@@ -345,7 +351,8 @@ impl<D: Dir> Segment<D> {
         Ok(())
     }
 
-    /// Finds the highest timestamp again: from the time index, and the batches after its last entry.
+    /// Finds the highest timestamp again: from the time index, and the batches after its last
+    /// entry.
     fn learn_timestamps(&mut self) -> Result<(), SegmentError> {
         self.learn_indexed_times();
         self.bytes_since_entry = self.size - self.offsets.last().map_or(0, |last| last.position);
@@ -375,7 +382,8 @@ impl<D: Dir> Segment<D> {
             .find(&*self.log, &**self.offsets.entries.file(), offset)
     }
 
-    /// The segment as one sees it who looks for `offset` later, without the log's lock. Reads nothing.
+    /// The segment as one sees it who looks for `offset` later, without the log's lock. Reads
+    /// nothing.
     pub(crate) fn extent(&self, offset: Offset) -> io::Result<Extent> {
         Ok(Extent {
             base: self.base,
@@ -431,7 +439,8 @@ impl<D: Dir> Segment<D> {
         }
     }
 
-    /// The first record with the highest timestamp of the batches at or after `from` and below `until`.
+    /// The first record with the highest timestamp of the batches at or after `from` and below
+    /// `until`.
     pub(crate) fn highest(
         &self,
         from: Offset,
@@ -518,7 +527,8 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
-    /// Where to begin a walk for `offset`: at the batch of an index entry if that is where it says, else at the start.
+    /// Where to begin a walk for `offset`: at the batch of an index entry if that is where it says,
+    /// else at the start.
     fn walk_from<F: DirFile>(&self, log: &F, index: &F, offset: Offset) -> io::Result<u64> {
         let Some(place) = self.hint.look(index, self.base, offset)? else {
             return Ok(0);
@@ -561,7 +571,8 @@ impl Extent {
         wanted: &Wanted,
         epochs: &LeaderEpochs,
     ) -> Result<Bytes, SegmentError> {
-        // A log has no gaps: a segment that reaches beyond `from` has the batch `from` is in, unless it is damaged.
+        // A log has no gaps: a segment that reaches beyond `from` has the batch `from` is in,
+        // unless it is damaged.
         let Some(first) = self.find(log, index, wanted.from)? else {
             return match self.next > wanted.from {
                 true => Err(SegmentError::Corrupt(wanted.from)),
@@ -610,7 +621,8 @@ impl Extent {
         Ok(BatchView::parse(&bytes).is_ok_and(|batch| batch.crc_is_valid()))
     }
 
-    /// How many of `bytes`, which stand at `position`, are whole and sound batches that end at or before `until`.
+    /// How many of `bytes`, which stand at `position`, are whole and sound batches that end at or
+    /// before `until`.
     fn good_prefix(&self, bytes: &[u8], position: u64, until: Offset) -> usize {
         let mut good = 0;
         let mut reached = None;
@@ -627,8 +639,8 @@ impl Extent {
     }
 }
 
-/// Gives batches the leader epochs they were written in. No checksum covers those, and a follower or a consumer that learnt a false one would
-/// find that its history is not the leader's.
+/// Gives batches the leader epochs they were written in. No checksum covers those, and a follower
+/// or a consumer that learnt a false one would find that its history is not the leader's.
 fn restore_epochs(mut bytes: &mut [u8], epochs: &LeaderEpochs) {
     while let Ok(mut batch) = BatchMut::parse(bytes) {
         let size = batch.view().size();

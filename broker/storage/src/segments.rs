@@ -1,5 +1,6 @@
 //! The segments of one log, oldest first: which one holds an offset, and which ones go.
-//! Law: there is always at least one, the last is the active one, and each begins at or after the end of the one before.
+//! Law: there is always at least one, the last is the active one, and each begins at or after the
+//! end of the one before.
 
 use std::io;
 
@@ -64,8 +65,9 @@ impl<D: Dir> Segments<D> {
         self.list.push(segment);
     }
 
-    /// Removes the files of the segments that begin at or after `base`, newest first, so that whatever of it survives a
-    /// power cut leaves a log without a hole. Removes all of them if `base` is that low.
+    /// Removes the files of the segments that begin at or after `base`, newest first, so that
+    /// whatever of it survives a power cut leaves a log without a hole. Removes all of them if
+    /// `base` is that low.
     pub(crate) fn remove_from(&mut self, dir: &D, base: Offset) -> io::Result<usize> {
         let mut removed = 0;
         while self.list.last().is_some_and(|segment| segment.base >= base) {
@@ -76,7 +78,8 @@ impl<D: Dir> Segments<D> {
         Ok(removed)
     }
 
-    /// Where the segments stand that begin at `bases`, one after the other, if all of them are here.
+    /// Where the segments stand that begin at `bases`, one after the other, if all of them are
+    /// here.
     pub(crate) fn position_of(&self, bases: &[Offset]) -> Option<usize> {
         let at = self.list.iter().position(|it| it.base == bases[0])?;
         let here = self.list[at..].iter().map(|it| it.base);
@@ -108,7 +111,8 @@ impl<D: Dir> Segments<D> {
     }
 }
 
-/// Removes a segment's three files, the log last: an index without a log is an orphan that opening removes.
+/// Removes a segment's three files, the log last: an index without a log is an orphan that opening
+/// removes.
 pub(crate) fn remove_files<D: Dir>(dir: &D, base: Offset) -> io::Result<()> {
     for extension in [INDEX, TIME_INDEX, LOG] {
         match dir.remove(&file_name(base, extension)) {

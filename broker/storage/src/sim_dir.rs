@@ -1,6 +1,8 @@
-//! The lossy twin of the disk, by seed: what was not synced may be gone after [`SimDir::crash`], or half there.
-//! Law: the same seed and the same calls give the same losses. File bytes survive a power cut by sectors, names by
-//! the order they were made in; only what `sync_data` (bytes and length) or `sync` (names) covered is certain.
+//! The lossy twin of the disk, by seed: what was not synced may be gone after [`SimDir::crash`], or
+//! half there.
+//! Law: the same seed and the same calls give the same losses. File bytes survive a power cut by
+//! sectors, names by the order they were made in; only what `sync_data` (bytes and length) or
+//! `sync` (names) covered is certain.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -327,7 +329,8 @@ impl SimDir {
         }
     }
 
-    /// The power goes and comes back: what was not synced is lost, kept or torn, by the seed. Open files are dead.
+    /// The power goes and comes back: what was not synced is lost, kept or torn, by the seed. Open
+    /// files are dead.
     pub fn crash(&self) {
         let mut disk = self.disk.lock();
         let disk = &mut *disk;
@@ -353,7 +356,8 @@ impl SimDir {
         disk.forget_unreachable();
     }
 
-    /// The process is killed: open files are dead and locks released, but the page cache keeps every byte and name.
+    /// The process is killed: open files are dead and locks released, but the page cache keeps
+    /// every byte and name.
     pub fn kill(&self) {
         let mut disk = self.disk.lock();
         disk.generation += 1;
@@ -384,7 +388,8 @@ impl SimDir {
         self.disk.lock().full = full;
     }
 
-    /// After this many more changes (writes, syncs, names) every call fails, until `crash` or `kill`.
+    /// After this many more changes (writes, syncs, names) every call fails, until `crash` or
+    /// `kill`.
     pub fn cut_power_after(&self, changes: u64) {
         self.disk.lock().fuse = Some(changes);
     }

@@ -9,7 +9,8 @@ use kuorum_protocol::record::{BatchView, EndMarker, batches};
 use crate::dir::Dir;
 use crate::log::Log;
 
-/// The batches whose records count for one who reads about `max_bytes` at a time, up to the last stable offset.
+/// The batches whose records count for one who reads about `max_bytes` at a time, up to the last
+/// stable offset.
 pub(crate) fn committed<D: Dir>(
     log: &Log<D>,
     high_watermark: Offset,

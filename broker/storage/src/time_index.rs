@@ -1,5 +1,6 @@
-//! How far a segment's timestamps had risen by which offset: Kafka's `.timeindex`, entries of (timestamp, 8 bytes; offset
-//! − base, 4 bytes). Every record before an entry's offset has a timestamp that is not above the entry's.
+//! How far a segment's timestamps had risen by which offset: Kafka's `.timeindex`, entries of
+//! (timestamp, 8 bytes; offset − base, 4 bytes). Every record before an entry's offset has a
+//! timestamp that is not above the entry's.
 //! Law: a hint, see [`crate::entry_file`].
 
 use std::io;
@@ -56,7 +57,8 @@ impl<F: DirFile> TimeIndex<F> {
         Ok(ends && (!deep || self.entries.all_rise(rises)?))
     }
 
-    /// The last entry whose timestamp is below `timestamp`: no record up to its offset can be the one looked for.
+    /// The last entry whose timestamp is below `timestamp`: no record up to its offset can be the
+    /// one looked for.
     pub(crate) fn last_before(&self, wanted: Timestamp) -> io::Result<Option<(Timestamp, Offset)>> {
         let after = self
             .entries

@@ -1,5 +1,7 @@
-//! The transactions of one log: those that are open, and those that have ended so late that not every replica may know it.
-//! Law: pure, and what a replay of the log's batches makes of them. How many have been settled is each replica's own affair.
+//! The transactions of one log: those that are open, and those that have ended so late that not
+//! every replica may know it.
+//! Law: pure, and what a replay of the log's batches makes of them. How many have been settled is
+//! each replica's own affair.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -71,14 +73,16 @@ impl Transactions {
         self.open.iter().map(|(first, id)| (*first, *id))
     }
 
-    /// Where the first transaction begins that is open, or whose marker is not below `high_watermark`.
+    /// Where the first transaction begins that is open, or whose marker is not below
+    /// `high_watermark`.
     pub(crate) fn first_unstable(&self, high_watermark: Offset) -> Option<Offset> {
         let known = self.ended.partition_point(|it| it.marker < high_watermark);
         let unsettled = self.ended.range(known..).map(|ended| ended.first);
         unsettled.chain(self.open.keys().next().copied()).min()
     }
 
-    /// Every replica knows of the markers below `offset`, and whoever reads this log again finds them.
+    /// Every replica knows of the markers below `offset`, and whoever reads this log again finds
+    /// them.
     pub(crate) fn settle(&mut self, offset: Offset) {
         let settled = self.ended.partition_point(|it| it.marker < offset);
         self.ended.drain(..settled);

@@ -14,7 +14,8 @@ pub(crate) enum Names {
     None,
     /// Those of files in the log's directory.
     Files,
-    /// The directory's own too, and what the files say that tell whose log it is and where it begins.
+    /// The directory's own too, and what the files say that tell whose log it is and where it
+    /// begins.
     Directory,
 }
 

@@ -1,5 +1,5 @@
-//! How long to wait before the next try: twice as long each time, up to a limit, with a little chance so that many who fail
-//! together do not come back together.
+//! How long to wait before the next try: twice as long each time, up to a limit, with a little
+//! chance so that many who fail together do not come back together.
 //! Law: pure; the caller brings the randomness.
 
 use std::time::Duration;

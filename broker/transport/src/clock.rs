@@ -1,6 +1,6 @@
 //! The one door to time and randomness of the shells.
-//! Law: pure code is handed a [`Now`]; only a shell asks for one, here. With [`Clock::seeded`] under a paused runtime the
-//! same seed gives the same readings.
+//! Law: pure code is handed a [`Now`]; only a shell asks for one, here. With [`Clock::seeded`]
+//! under a paused runtime the same seed gives the same readings.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -77,8 +77,8 @@ impl Clock {
         }
     }
 
-    /// Moves a seeded clock's wall time, as a step of the machine's clock would. Deadlines must not notice. The machine's own
-    /// clock is left alone.
+    /// Moves a seeded clock's wall time, as a step of the machine's clock would. Deadlines must not
+    /// notice. The machine's own clock is left alone.
     pub fn move_wall(&self, millis: i64) {
         if let Wall::Fixed(start) = &self.inner.wall {
             start.fetch_add(millis, Ordering::Relaxed);
@@ -130,8 +130,8 @@ impl Clock {
     }
 }
 
-/// The wall clock of the chaos build jumps by as many milliseconds as the file `clock-offset-ms` of `KUORUM_CHAOS_DIR` says. Deadlines
-/// and sessions must not notice.
+/// The wall clock of the chaos build jumps by as many milliseconds as the file `clock-offset-ms` of
+/// `KUORUM_CHAOS_DIR` says. Deadlines and sessions must not notice.
 #[cfg(feature = "chaos")]
 mod jump {
     use std::path::PathBuf;

@@ -1,6 +1,7 @@
-//! The outbound side: one connection on which many requests are under way at once, told apart by correlation id.
-//! Law: one task owns the socket; every call has a deadline, or a bound for the silence of the other side; a call that gives up leaves
-//! the connection usable.
+//! The outbound side: one connection on which many requests are under way at once, told apart by
+//! correlation id.
+//! Law: one task owns the socket; every call has a deadline, or a bound for the silence of the
+//! other side; a call that gives up leaves the connection usable.
 
 use std::collections::HashMap;
 use std::io;
@@ -32,8 +33,8 @@ const MAX_IN_FLIGHT: usize = 4096;
 /// The shortest answer: a correlation id.
 const LEAST_RESPONSE: usize = 4;
 
-/// The longest answer accepted: what the length field can say, for nobody knows how large the largest record is. Memory follows the bytes
-/// that come.
+/// The longest answer accepted: what the length field can say, for nobody knows how large the
+/// largest record is. Memory follows the bytes that come.
 const MAX_RESPONSE: usize = i32::MAX as usize;
 
 /// A request in parts, so that its records need not be copied.
@@ -142,7 +143,8 @@ impl Connection {
         Ok(Self::over(from, to, client_id))
     }
 
-    /// A connection over a socket that is open already, given as its two directions, which are used at the same time.
+    /// A connection over a socket that is open already, given as its two directions, which are used
+    /// at the same time.
     pub fn over<R, W>(from: R, to: W, client_id: Option<&str>) -> Self
     where
         R: AsyncRead + Unpin + Send + 'static,
@@ -196,8 +198,9 @@ impl Connection {
         self.ask(version, request, patience).await
     }
 
-    /// As [`Self::call`], for an answer of any size over a link of any speed: it must begin to come by `deadline`, and after that only
-    /// a silence of that length ends the wait. Any bytes count, so no other call should be under way.
+    /// As [`Self::call`], for an answer of any size over a link of any speed: it must begin to come
+    /// by `deadline`, and after that only a silence of that length ends the wait. Any bytes count,
+    /// so no other call should be under way.
     pub async fn call_while_heard<Q: RequestMessage>(
         &self,
         version: i16,
@@ -238,7 +241,8 @@ impl Connection {
             .await
     }
 
-    /// Asks which versions the other side serves. One that does not know version 3 says so in version 0 (KIP-511).
+    /// Asks which versions the other side serves. One that does not know version 3 says so in
+    /// version 0 (KIP-511).
     pub async fn api_versions(
         &self,
         request: &ApiVersionsRequest,
@@ -274,8 +278,8 @@ impl Connection {
             .map_err(|error| CallError::Encode(error.to_string().into()))
     }
 
-    /// Sends the frame that `encode` makes for a correlation id (length field included), and waits for the answer to it: a
-    /// frame without its length, from the correlation id on.
+    /// Sends the frame that `encode` makes for a correlation id (length field included), and waits
+    /// for the answer to it: a frame without its length, from the correlation id on.
     pub async fn exchange(
         &self,
         encode: impl FnOnce(i32) -> Result<Bytes, CallError>,
@@ -329,7 +333,8 @@ impl Connection {
         }
     }
 
-    /// Sends a frame that has no answer (Produce with acks=0). Returns when it waits its turn to be written.
+    /// Sends a frame that has no answer (Produce with acks=0). Returns when it waits its turn to be
+    /// written.
     pub async fn post(
         &self,
         encode: impl FnOnce(i32) -> Result<Bytes, CallError>,
@@ -496,7 +501,8 @@ mod tests {
         assert!(!watch.is_broken());
     }
 
-    /// A call whose answer has `length` bytes, of which ten come every second until `comes` of them are here.
+    /// A call whose answer has `length` bytes, of which ten come every second until `comes` of them
+    /// are here.
     async fn over_a_slow_link(length: i32, comes: usize) -> Result<Bytes, CallError> {
         let (near, mut far) = tokio::io::duplex(64);
         let (from, to) = tokio::io::split(near);

@@ -1,5 +1,6 @@
 //! File descriptors: as many as the system allows this process.
-//! Law: connections never take those that files need. A client that opens too many is turned away, and no disk is taken for broken.
+//! Law: connections never take those that files need. A client that opens too many is turned away,
+//! and no disk is taken for broken.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -31,7 +32,8 @@ pub fn for_connections() -> usize {
     usize::try_from(limit() / 2).unwrap_or(usize::MAX)
 }
 
-/// How many replicas a broker can carry. Only those in use hold files open, and of those the ones used last.
+/// How many replicas a broker can carry. Only those in use hold files open, and of those the ones
+/// used last.
 pub fn for_replicas() -> u32 {
     u32::try_from(limit() / 2).unwrap_or(u32::MAX)
 }

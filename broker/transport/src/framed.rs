@@ -1,5 +1,6 @@
 //! Frames: four bytes that say how long, then that many bytes.
-//! Law: memory follows the bytes that came, never the length that was announced; a reader at rest holds no buffer.
+//! Law: memory follows the bytes that came, never the length that was announced; a reader at rest
+//! holds no buffer.
 
 use std::io;
 
@@ -55,8 +56,8 @@ impl FrameReader {
         }
     }
 
-    /// The next frame without its length, or `None` when the other side has ended in good order. Dropping the future loses
-    /// nothing: what was read stays here.
+    /// The next frame without its length, or `None` when the other side has ended in good order.
+    /// Dropping the future loses nothing: what was read stays here.
     pub async fn next<R: AsyncRead + Unpin>(
         &mut self,
         from: &mut R,
@@ -66,7 +67,8 @@ impl FrameReader {
                 return Ok(Some(frame));
             }
             if self.buffer.is_empty() {
-                // At rest: a few bytes of the future wait for the next frame, no buffer on the heap. Small requests come whole.
+                // At rest: a few bytes of the future wait for the next frame, no buffer on the
+                // heap. Small requests come whole.
                 let mut first = [0_u8; SMALL];
                 let read = from.read(&mut first).await?;
                 if read == 0 {
@@ -130,8 +132,9 @@ impl FrameReader {
         Ok(Some(frame))
     }
 
-    /// Room grows with what has come, so a lie about the length costs the liar: what is reserved beyond it is never touched. A
-    /// step is sixteenfold at most, so a large frame is moved once or twice while it grows, and little of it.
+    /// Room grows with what has come, so a lie about the length costs the liar: what is reserved
+    /// beyond it is never touched. A step is sixteenfold at most, so a large frame is moved once or
+    /// twice while it grows, and little of it.
     fn room_wanted(&self) -> usize {
         let missing = match self.announced() {
             Some(length) => {
@@ -143,8 +146,8 @@ impl FrameReader {
     }
 }
 
-/// What somebody who does not speak Kafka speaks, by the first four bytes. As lengths of frames these are a few odd ones, all of hundreds
-/// of megabytes.
+/// What somebody who does not speak Kafka speaks, by the first four bytes. As lengths of frames
+/// these are a few odd ones, all of hundreds of megabytes.
 fn recognise(first: &[u8; LENGTH_SIZE]) -> Option<&'static str> {
     match first {
         b"GET " | b"POST" | b"PUT " | b"HEAD" | b"DELE" | b"OPTI" | b"PATC" | b"HTTP" | b"PRI " => {

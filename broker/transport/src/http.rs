@@ -1,6 +1,6 @@
 //! HTTP servers that a flood does not bring down, in controllers and brokers.
-//! Law: connections are counted, and one that asks nothing for ten seconds, or moves no byte for a minute, is closed; bodies
-//! and times are bounded by the routers.
+//! Law: connections are counted, and one that asks nothing for ten seconds, or moves no byte for a
+//! minute, is closed; bodies and times are bounded by the routers.
 
 use std::io;
 use std::net::SocketAddr;
@@ -58,7 +58,8 @@ pub async fn serve<L: Accepting>(
     }
 }
 
-/// How readiness is asked for: `?verbose` names each check, `?exclude=` leaves some out, by their names and commas.
+/// How readiness is asked for: `?verbose` names each check, `?exclude=` leaves some out, by their
+/// names and commas.
 #[derive(Debug, Default, Deserialize)]
 pub struct ReadyQuery {
     verbose: Option<String>,
@@ -88,7 +89,8 @@ impl ReadyQuery {
     }
 }
 
-/// A listener that has only so many connections open at once; the next one waits in the kernel's queue.
+/// A listener that has only so many connections open at once; the next one waits in the kernel's
+/// queue.
 #[derive(Debug)]
 struct Bounded<L> {
     listener: L,

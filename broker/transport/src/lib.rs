@@ -1,5 +1,6 @@
 //! Frames over TCP, in both directions, and the clock they are timed by.
-//! Law: knows no request's meaning. Everything that can grow has a bound, everything that waits has a deadline.
+//! Law: knows no request's meaning. Everything that can grow has a bound, everything that waits has
+//! a deadline.
 
 pub mod backoff;
 pub mod clock;

@@ -3,7 +3,8 @@
 
 use std::fs::{read_dir, read_to_string};
 
-/// The kernel counts time for programs in hundredths of a second on every Linux, whatever it does inside.
+/// The kernel counts time for programs in hundredths of a second on every Linux, whatever it does
+/// inside.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// What the kernel says of this process.

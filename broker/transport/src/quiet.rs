@@ -1,4 +1,5 @@
-//! One line where many would say the same: who misbehaves is named, and how often it was left unsaid.
+//! One line where many would say the same: who misbehaves is named, and how often it was left
+//! unsaid.
 //! Law: memory is fixed, whoever comes.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -8,7 +9,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Addresses and reasons share this many slots, so one noisy address does not hush the others, and no crowd makes this grow.
+/// Addresses and reasons share this many slots, so one noisy address does not hush the others, and
+/// no crowd makes this grow.
 const SLOTS: usize = 256;
 
 /// Lets one line through per address, reason and interval.
@@ -32,8 +34,8 @@ impl Quiet {
         }
     }
 
-    /// Whether to say `why` about `who` now; if so, how many such lines were left unsaid since the last one. Reasons that
-    /// differ only in their numbers are the same.
+    /// Whether to say `why` about `who` now; if so, how many such lines were left unsaid since the
+    /// last one. Reasons that differ only in their numbers are the same.
     pub(crate) fn may_speak(&self, who: IpAddr, why: &str, now: Instant) -> Option<u64> {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         let slot = &mut slots[slot_of(who, why)];

@@ -1,5 +1,6 @@
-//! The inbound side: accepts connections within a limit, and on each of them lets requests begin in order and answers leave
-//! in order. Only what a handler says may be waited for later (a Produce's wait for replication) overlaps what follows.
+//! The inbound side: accepts connections within a limit, and on each of them lets requests begin in
+//! order and answers leave in order. Only what a handler says may be waited for later (a Produce's
+//! wait for replication) overlaps what follows.
 //! Law: one task owns a connection, from its first byte to its last.
 //!
 //! ```text
@@ -44,14 +45,16 @@ pub trait Service: Send + Sync + 'static {
     /// A connection was accepted.
     fn connected(&self, peer: &Peer) -> Self::Session;
 
-    /// Handles one frame, the length field not included. The next frame of this connection waits until this is done.
+    /// Handles one frame, the length field not included. The next frame of this connection waits
+    /// until this is done.
     fn handle(
         &self,
         session: &mut Self::Session,
         frame: Bytes,
     ) -> impl Future<Output = Outcome> + Send;
 
-    /// How long the client may be silent after what it has asked so far, if not for as long as any other.
+    /// How long the client may be silent after what it has asked so far, if not for as long as any
+    /// other.
     fn patience(&self, _session: &Self::Session) -> Option<Duration> {
         None
     }
@@ -68,11 +71,13 @@ pub struct Peer {
     pub address: SocketAddr,
     /// The listener's name: `CLIENT` or `INTERNAL`.
     pub listener: Arc<str>,
-    /// The how manieth connection this is. A client that gives one up for another gets a higher number.
+    /// The how manieth connection this is. A client that gives one up for another gets a higher
+    /// number.
     pub number: u64,
 }
 
-/// An answer as it goes on the wire, its length field included, in as many pieces as it was made of.
+/// An answer as it goes on the wire, its length field included, in as many pieces as it was made
+/// of.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Response {
     pub parts: Vec<Bytes>,
@@ -97,7 +102,8 @@ pub type Pending = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 pub enum Outcome {
     /// The answer.
     Reply(Response),
-    /// The request has begun and has its place in the order; its answer comes later. May not end in another `Later`.
+    /// The request has begun and has its place in the order; its answer comes later. May not end in
+    /// another `Later`.
     Later(Pending),
     /// No answer is expected (acks=0).
     Silent,
@@ -179,8 +185,8 @@ impl<S: Service, L: Accepting> Server<S, L> {
         self.socket.local_addr()
     }
 
-    /// Accepts until `shutdown`, then lets connections finish what they began for at most `drain`, and returns when the
-    /// last one is gone.
+    /// Accepts until `shutdown`, then lets connections finish what they began for at most `drain`,
+    /// and returns when the last one is gone.
     pub async fn run(self, shutdown: CancellationToken) {
         let connections = TaskTracker::new();
         let limit = Arc::new(Semaphore::new(self.shared.config.max_connections));
@@ -316,7 +322,8 @@ async fn converse<S: Service>(
     let mut reader = FrameReader::new(LEAST_REQUEST, config.max_request_bytes);
     let mut answers: VecDeque<Slot> = VecDeque::new();
     loop {
-        // Phase one: nothing is being handled. Read the next frame while answers at the front become ready.
+        // Phase one: nothing is being handled. Read the next frame while answers at the front
+        // become ready.
         let patience = shared.service.patience(session);
         let patience = patience.unwrap_or(config.max_idle).min(config.max_idle);
         let frame = loop {
@@ -394,7 +401,8 @@ async fn converse<S: Service>(
     }
 }
 
-/// Waits for the answer at the front of the order; for ever if it is there already or there is none.
+/// Waits for the answer at the front of the order; for ever if it is there already or there is
+/// none.
 async fn front(answers: &mut VecDeque<Slot>) -> Outcome {
     match answers.front_mut() {
         Some(Slot::Waiting(pending)) => pending.await,
@@ -433,7 +441,8 @@ async fn send_ready(
     Ok(())
 }
 
-/// Gives outstanding answers the time a connection may be idle, at most, before the connection closes over an offence.
+/// Gives outstanding answers the time a connection may be idle, at most, before the connection
+/// closes over an offence.
 async fn flush_before_close(
     answers: &mut VecDeque<Slot>,
     to: &mut (impl AsyncWrite + Unpin),

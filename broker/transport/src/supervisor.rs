@@ -1,6 +1,6 @@
 //! Who owns the tasks without which a process is none, and ends the process with them.
-//! Law: an essential task or thread that ends before the process goes down is reported by name; the first report counts, and whoever
-//! runs the process waits for it and leaves.
+//! Law: an essential task or thread that ends before the process goes down is reported by name; the
+//! first report counts, and whoever runs the process waits for it and leaves.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -83,8 +83,8 @@ impl Supervisor {
         Self::dooming(std::env::var("KUORUM_PANIC").ok())
     }
 
-    /// One whose task of that name panics as soon as it begins. Only programs with assertions on can be told so, as those of tests
-    /// are; shipped ones are built without this.
+    /// One whose task of that name panics as soon as it begins. Only programs with assertions on
+    /// can be told so, as those of tests are; shipped ones are built without this.
     #[must_use]
     pub fn dooming(doomed: Option<String>) -> Self {
         #[cfg(not(debug_assertions))]
@@ -165,7 +165,8 @@ impl Supervisor {
         essential
     }
 
-    /// For what lives inside of somebody else's task, and may end with that: only its panic is reported.
+    /// For what lives inside of somebody else's task, and may end with that: only its panic is
+    /// reported.
     #[must_use]
     pub fn watch_errand(&self, what: &'static str) -> Essential {
         Essential {

@@ -1,6 +1,7 @@
-//! The one door to the network: every socket of the house comes from here, or from whoever hands in another [`Network`].
-//! Law: no other file of the house names `tokio::net`. What is done with a connection is compiled for its kind of socket, so
-//! that the choice costs nothing for each byte.
+//! The one door to the network: every socket of the house comes from here, or from whoever hands in
+//! another [`Network`].
+//! Law: no other file of the house names `tokio::net`. What is done with a connection is compiled
+//! for its kind of socket, so that the choice costs nothing for each byte.
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -93,8 +94,9 @@ pub async fn listen(address: &str) -> io::Result<TcpListener> {
     TcpListener::bind(address).await
 }
 
-/// Opens a connection to `host:port`, trying each address the name has, IPv4 first: `localhost` is often served only there.
-/// Small requests are not held back for company (TCP_NODELAY). "Connection refused" is told only if each of them refused.
+/// Opens a connection to `host:port`, trying each address the name has, IPv4 first: `localhost` is
+/// often served only there. Small requests are not held back for company (TCP_NODELAY). "Connection
+/// refused" is told only if each of them refused.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let mut candidates: Vec<SocketAddr> = lookup_host(address).await?.collect();
     candidates.sort_by_key(SocketAddr::is_ipv6);

@@ -1,4 +1,5 @@
-//! Stories of connections: the order of answers, what overlaps, what is refused, and how a server leaves.
+//! Stories of connections: the order of answers, what overlaps, what is refused, and how a server
+//! leaves.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -18,7 +19,8 @@ use tokio_util::sync::CancellationToken;
 /// How long a client may be silent that has said it would hurry.
 const HURRY: Duration = Duration::from_millis(30);
 
-/// A service whose requests say what is to become of them: `[verb, id, …]` after four bytes nobody reads.
+/// A service whose requests say what is to become of them: `[verb, id, …]` after four bytes nobody
+/// reads.
 #[derive(Clone, Default)]
 struct Scripted {
     state: Arc<Mutex<State>>,

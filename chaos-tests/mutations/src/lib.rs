@@ -1,5 +1,5 @@
-//! Rules of the product that a test may switch off, to prove that it would notice: in one thread for the simulation, in a whole process
-//! for the scenarios with real ones.
+//! Rules of the product that a test may switch off, to prove that it would notice: in one thread
+//! for the simulation, in a whole process for the scenarios with real ones.
 //! Law: without the feature `mutations` every rule holds and [`off`] is the constant `false`.
 //!
 //! The product never calls [`off`]. A rule is a function, and what takes its place is written above
@@ -28,9 +28,11 @@ pub enum Mutation {
     JoinIgnoresBrokerEpoch,
     /// Nobody looks again at the high watermark when the ISR has shrunk.
     ShrinkForgetsHighWatermark,
-    /// A new leader epoch does not send the follower back to truncating, and divergence is not looked for.
+    /// A new leader epoch does not send the follower back to truncating, and divergence is not
+    /// looked for.
     NoTruncation,
-    /// A follower cuts to its high watermark instead of to the boundary of the epochs (before KIP-101).
+    /// A follower cuts to its high watermark instead of to the boundary of the epochs (before
+    /// KIP-101).
     TruncateToHighWatermark,
     /// A fetch that is answered with a divergence still counts as progress (KAFKA-13141).
     DivergenceIsProgress,
@@ -40,7 +42,8 @@ pub enum Mutation {
     MetadataSettlesNothing,
     /// A proposal that was never answered is never sent again (KAFKA-14144).
     UnansweredIsForgotten,
-    /// Only a recent fetch with new data keeps a follower in sync, so idle partitions flap (KAFKA-7152).
+    /// Only a recent fetch with new data keeps a follower in sync, so idle partitions flap
+    /// (KAFKA-7152).
     IdleFollowersLeave,
     /// Consumers read up to the log end.
     ConsumersReadToLogEnd,
@@ -60,13 +63,15 @@ pub enum Mutation {
     NoTruncatingPhase,
     /// Out-of-sync followers are never removed.
     NeverShrinks,
-    /// A leader proposes a member that is fenced or shutting down (before KIP-841); the controllers refuse it.
+    /// A leader proposes a member that is fenced or shutting down (before KIP-841); the controllers
+    /// refuse it.
     LeavingIsProposed,
     /// Nobody minds that a new member of the ISR is fenced or shutting down.
     LeavingMayJoin,
     /// A broker that is shutting down hands nothing over.
     LeavingKeepsLeading,
-    /// A leader that is shutting down keeps members that are out, and nobody may join it to take over.
+    /// A leader that is shutting down keeps members that are out, and nobody may join it to take
+    /// over.
     LeavingLeaderKeepsTheDead,
     /// A broker that is shutting down is let go although leaders still wait for it.
     LetGoWhileCountedOn,
@@ -80,7 +85,8 @@ pub enum Mutation {
     DeposedControllerDecides,
     /// A controller that takes office does not know whom it has to miss (KIP-631).
     DeadBrokersForgotten,
-    /// A follower that must cut below its own log start keeps its start, and a hole where the leader has records.
+    /// A follower that must cut below its own log start keeps its start, and a hole where the
+    /// leader has records.
     CutStopsAtLogStart,
     /// A move completes as soon as one of those that are to stay is in sync.
     MoveCompletesTooSoon,
@@ -92,7 +98,8 @@ pub enum Mutation {
     DeletedWithoutSalvage,
     /// The high watermark is what the leader alone has: acks=all is no more than acks=1.
     LeaderAcknowledgesAlone,
-    /// A broker that comes back keeps the places of its replicas, whatever it has left of them (before KIP-858).
+    /// A broker that comes back keeps the places of its replicas, whatever it has left of them
+    /// (before KIP-858).
     WipedCountsAsIntact,
     /// A cut that takes no record leaves the epochs that begin where it cuts (KAFKA-10706).
     EmptyEpochsStay,
@@ -106,13 +113,16 @@ pub enum Mutation {
     SessionsByWallClock,
     /// A controller that nobody answers decides alone.
     OneControllerDecides,
-    /// What a crash left half-written at the end of a log stays there, and what comes next is written after it.
+    /// What a crash left half-written at the end of a log stays there, and what comes next is
+    /// written after it.
     TornTailStays,
-    /// A sync that failed is tried again. The kernel has forgotten by then what it could not write, and says yes.
+    /// A sync that failed is tried again. The kernel has forgotten by then what it could not write,
+    /// and says yes.
     FailedSyncIsRepeated,
     /// Who asks for a replay again gets another one, by another producer.
     ReplaysAreForgotten,
-    /// What a write of a group was to answer is answered although another coordinator leads by then (KAFKA-20634).
+    /// What a write of a group was to answer is answered although another coordinator leads by then
+    /// (KAFKA-20634).
     AnswerOutlivesCoordinator,
     /// Whoever once was a member may still commit.
     OldGenerationsCommit,
@@ -128,7 +138,8 @@ pub enum Mutation {
     LateEndsCount,
     /// What a transaction commits for a group counts at once, whatever becomes of the transaction.
     StagedOffsetsCount,
-    /// Who takes a partition over does not wait for transactions that may still commit offsets of it (before KIP-447).
+    /// Who takes a partition over does not wait for transactions that may still commit offsets of
+    /// it (before KIP-447).
     UnstableOffsetsTold,
     /// Whoever believes that it coordinates a group says at once where its consumers begin.
     OffsetsUnconfirmed,

@@ -1,5 +1,7 @@
-//! One broker process of the simulated world: all of `kuorum-broker`, from its log directories to its listeners.
-//! Law: nothing here stands in for the product but the doors: disk, network, clock, and the hands that flush.
+//! One broker process of the simulated world: all of `kuorum-broker`, from its log directories to
+//! its listeners.
+//! Law: nothing here stands in for the product but the doors: disk, network, clock, and the hands
+//! that flush.
 
 use std::future::pending;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,5 @@
-//! A client of the brokers: the product's own producer and consumer, and what only an administrator asks for.
+//! A client of the brokers: the product's own producer and consumer, and what only an administrator
+//! asks for.
 //! Law: it says what it was told and shown, and judges nothing.
 
 use std::sync::Arc;

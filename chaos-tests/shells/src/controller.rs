@@ -1,4 +1,5 @@
-//! One controller process of the simulated world: the rooms of production, wired as `Controller::start` does.
+//! One controller process of the simulated world: the rooms of production, wired as
+//! `Controller::start` does.
 //! Law: nothing here stands in for the product but the doors: disk, network, clock.
 
 use std::collections::BTreeMap;

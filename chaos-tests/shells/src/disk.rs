@@ -1,4 +1,5 @@
-//! The disk that forgets what was not synced, and one that lies about it, to show that the checks would notice.
+//! The disk that forgets what was not synced, and one that lies about it, to show that the checks
+//! would notice.
 
 use std::io;
 

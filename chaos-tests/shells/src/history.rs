@@ -1,6 +1,7 @@
 //! What was told, what was applied, and whether the two agree.
-//! Law: an entry that was applied anywhere is the same everywhere and for ever; what was acknowledged is in the log, once, in
-//! the order of the acknowledgements; under one controller epoch one controller is in office.
+//! Law: an entry that was applied anywhere is the same everywhere and for ever; what was
+//! acknowledged is in the log, once, in the order of the acknowledgements; under one controller
+//! epoch one controller is in office.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,6 +1,6 @@
 //! What producers were told and consumers saw, against what the logs hold in the end.
-//! Law: what was acknowledged is where it was said to be, once; what was refused is nowhere; what a consumer saw stays; what
-//! was acknowledged to one producer is in the order in which it was sent.
+//! Law: what was acknowledged is where it was said to be, once; what was refused is nowhere; what a
+//! consumer saw stays; what was acknowledged to one producer is in the order in which it was sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,8 @@ struct Sent {
     fate: Fate,
 }
 
-/// Everything that is known of the records of a run. A record's value is its producer's name, a slash, and a number that grows.
+/// Everything that is known of the records of a run. A record's value is its producer's name, a
+/// slash, and a number that grows.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     sent: BTreeMap<String, Sent>,

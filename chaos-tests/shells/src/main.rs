@@ -1,4 +1,5 @@
-//! `make sim-shells`: runs seeds of the shells under turmoil until all are done, and says how to see a failure again.
+//! `make sim-shells`: runs seeds of the shells under turmoil until all are done, and says how to
+//! see a failure again.
 
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -9,8 +10,8 @@ use clap::Parser;
 use kuorum_shell_tests::{Kind, Options, Outcome, Tally, run};
 use tracing_subscriber::EnvFilter;
 
-/// Seeded fuzzing of the shells on simulated disks and a simulated network: each seed once with the controllers alone, openraft included,
-/// and once with brokers and their clients.
+/// Seeded fuzzing of the shells on simulated disks and a simulated network: each seed once with the
+/// controllers alone, openraft included, and once with brokers and their clients.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// How many seeds to run.
@@ -19,7 +20,8 @@ struct Arguments {
     /// The first of them.
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// One seed to run again, with what was done to the cluster and when; RUST_LOG=info adds what the controllers say.
+    /// One seed to run again, with what was done to the cluster and when; RUST_LOG=info adds what
+    /// the controllers say.
     #[arg(long)]
     seed: Option<u64>,
     /// Seeds at once; as many as there are processors if left out.

@@ -1,5 +1,7 @@
-//! The other side of the doors to the network: requests go out, and listeners take them in, over turmoil's TCP.
-//! Law: HTTP and Kafka's protocol as in production, byte for byte; only the socket below them is another.
+//! The other side of the doors to the network: requests go out, and listeners take them in, over
+//! turmoil's TCP.
+//! Law: HTTP and Kafka's protocol as in production, byte for byte; only the socket below them is
+//! another.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,7 +32,8 @@ const CONNECT: Duration = Duration::from_millis(200);
 
 pub(crate) type Requests = SendRequest<Full<Bytes>>;
 
-/// Carries requests over turmoil, and keeps connections for the next one, as the clients of production do.
+/// Carries requests over turmoil, and keeps connections for the next one, as the clients of
+/// production do.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Roads {
     idle: Arc<Mutex<BTreeMap<String, Vec<Requests>>>>,
@@ -73,7 +76,8 @@ impl Roads {
         Ok(Response::from_parts(head, body))
     }
 
-    /// An answer whose body comes as it comes. Its connection is kept for the next request once it has ended.
+    /// An answer whose body comes as it comes. Its connection is kept for the next request once it
+    /// has ended.
     async fn stream(&self, request: Request<Vec<u8>>) -> Result<Response<carrier::Body>, Cause> {
         let (address, request) = addressed(request)?;
         let mut requests = self.way_to(&address).await?;
@@ -194,7 +198,8 @@ async fn connect(address: &str) -> io::Result<TcpStream> {
     match tokio::time::timeout(CONNECT, TcpStream::connect(address)).await? {
         Ok(stream) => Ok(stream),
         Err(error) => {
-            // turmoil refuses at once where a packet that is lost says nothing, and keeps the port for good.
+            // turmoil refuses at once where a packet that is lost says nothing, and keeps the port
+            // for good.
             tokio::time::sleep(CONNECT).await;
             Err(error)
         }

@@ -1,7 +1,7 @@
-//! A broker that only the controllers know, and that holds nothing: it registers, sends heartbeats, keeps a session open, follows the log, and passes on
-//! what its clients ask for.
-//! Law: it believes nothing it was not told. An attempt without an answer may have come to pass, so it asks again until
-//! somebody knows.
+//! A broker that only the controllers know, and that holds nothing: it registers, sends heartbeats,
+//! keeps a session open, follows the log, and passes on what its clients ask for.
+//! Law: it believes nothing it was not told. An attempt without an answer may have come to pass, so
+//! it asks again until somebody knows.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -184,7 +184,8 @@ impl Outsider {
             };
             let reply: Result<HeartbeatReply, Failed> = self.call(PATH_HEARTBEAT, &request).await;
             if let Err(Failed::Refused(error)) = reply {
-                // It was registered, and nobody else uses its number: who denies that has forgotten.
+                // It was registered, and nobody else uses its number: who denies that has
+                // forgotten.
                 self.violated("heartbeat", &error);
             }
         }

@@ -51,7 +51,8 @@ pub(crate) struct Topic {
     pub(crate) min_insync: i32,
 }
 
-/// Those that clients write to: what is acknowledged must last even where one replica may acknowledge alone.
+/// Those that clients write to: what is acknowledged must last even where one replica may
+/// acknowledge alone.
 pub(crate) const TOPICS: [Topic; 3] = [
     Topic {
         name: "three-of-which-two",
@@ -152,7 +153,8 @@ impl Plan {
         let trouble = millis(&mut random, 8_000, 16_000);
         let pause = millis(&mut random, 300, 1_500);
         let shuffled = random.random_bool(0.5);
-        // Half of the runs make snapshots so often, and keep so few entries, that members and followers need them.
+        // Half of the runs make snapshots so often, and keep so few entries, that members and
+        // followers need them.
         let snapshots = random.random_bool(0.5).then(|| {
             (
                 random.random_range(8..60_u64),

@@ -1,4 +1,5 @@
-//! What the brokers hold in the end: whether the replicas of each partition have come together, and whether they are the same.
+//! What the brokers hold in the end: whether the replicas of each partition have come together, and
+//! whether they are the same.
 //! Law: looks at the product's own logs, from outside and without changing anything.
 
 use std::collections::BTreeMap;

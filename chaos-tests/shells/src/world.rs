@@ -1,6 +1,7 @@
-//! One run: the cluster comes up, is hurt while it is asked for things, heals and must come together, loses its power
-//! everywhere, and is compared.
-//! Law: nothing waits without end. Whatever should happen and does not within its time is a violation of liveness.
+//! One run: the cluster comes up, is hurt while it is asked for things, heals and must come
+//! together, loses its power everywhere, and is compared.
+//! Law: nothing waits without end. Whatever should happen and does not within its time is a
+//! violation of liveness.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -33,8 +34,8 @@ const TICK: Duration = Duration::from_millis(2);
 const COMES_UP: Duration = Duration::from_secs(30);
 /// How long after the last fault everything must work again and agree.
 const COMES_TOGETHER: Duration = Duration::from_secs(40);
-/// How far a wall clock goes wrong: a record may be an hour ahead of its broker (`message.timestamp.after.max.ms`), and is
-/// refused beyond that, as it should be.
+/// How far a wall clock goes wrong: a record may be an hour ahead of its broker
+/// (`message.timestamp.after.max.ms`), and is refused beyond that, as it should be.
 const CLOCK_DRIFT: Duration = Duration::from_secs(50 * 60);
 /// The turn of messages when all is well.
 const CALM: Duration = Duration::from_millis(10);
@@ -231,7 +232,8 @@ impl Cluster {
             .collect()
     }
 
-    /// What is still missing before every replica has every record, and every consumer has read them.
+    /// What is still missing before every replica has every record, and every consumer has read
+    /// them.
     fn records_apart(&self) -> Option<String> {
         let brokers = self.brokers();
         let image = brokers.values().next()?.metadata.image();
@@ -640,7 +642,8 @@ impl<'a> World<'a> {
             }
             Fault::BadSync(id) => {
                 let machine = Machine::Broker(id);
-                // What a broker lacks when it registers counts as lost, by design; so it fails later.
+                // What a broker lacks when it registers counts as lost, by design; so it fails
+                // later.
                 let is_registered = {
                     let inner = self.cluster.inner.lock();
                     let running = inner.brokers.get(&id);

@@ -1,5 +1,5 @@
-//! Some seeds of the shells under turmoil, and what shows that a failure would be seen. `make sim-shells SEEDS=n` runs as
-//! many as one likes.
+//! Some seeds of the shells under turmoil, and what shows that a failure would be seen.
+//! `make sim-shells SEEDS=n` runs as many as one likes.
 
 use kuorum_shell_tests::{Kind, Lie, Options, Tally, run};
 
@@ -44,7 +44,8 @@ fn nothing_is_found_in_brokers() {
     assert!(total.cuts > 2 * seeds, "{total}");
 }
 
-/// A disk that says something is durable before it is: entries that were acknowledged are missed, and votes.
+/// A disk that says something is durable before it is: entries that were acknowledged are missed,
+/// and votes.
 #[test]
 fn what_is_acknowledged_before_it_is_flushed_is_missed() {
     for (kind, lie) in [

@@ -1,5 +1,6 @@
-//! What compaction takes: many updates of few keys, compacted while another topic is written to. It ends with an error if a limit is missed.
-//! The log lies on one broker; beside its speed stands how fast this machine reads a file that it has not read before.
+//! What compaction takes: many updates of few keys, compacted while another topic is written to. It
+//! ends with an error if a limit is missed. The log lies on one broker; beside its speed stands how
+//! fast this machine reads a file that it has not read before.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -146,7 +147,8 @@ async fn write_updates(bootstrap: &str, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// How long writes of the other topic take, 99 % of them in milliseconds, until `ended` says that this is enough.
+/// How long writes of the other topic take, 99 % of them in milliseconds, until `ended` says that
+/// this is enough.
 async fn latencies(
     bootstrap: &str,
     mut ended: impl AsyncFnMut(Duration) -> Result<bool>,

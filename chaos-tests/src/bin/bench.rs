@@ -1,5 +1,6 @@
-//! The end-to-end half of `make bench`: a real cluster of three nodes, each figure beside what this machine can do at most, measured in the
-//! same run. Usage: `bench DIRECTORY`; RDKAFKA_PERFORMANCE names librdkafka's producer, without which its rows are left out.
+//! The end-to-end half of `make bench`: a real cluster of three nodes, each figure beside what this
+//! machine can do at most, measured in the same run. Usage: `bench DIRECTORY`; RDKAFKA_PERFORMANCE
+//! names librdkafka's producer, without which its rows are left out.
 #![allow(clippy::print_stdout)] // the table is this program's purpose
 
 use std::path::{Path, PathBuf};
@@ -155,8 +156,9 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-/// A load and the machine's limit in turn. A disk can be three times as fast a second later, so it is the median of three rounds by their
-/// ratio, each beside what was measured just before it and just after.
+/// A load and the machine's limit in turn. A disk can be three times as fast a second later, so it
+/// is the median of three rounds by their ratio, each beside what was measured just before it and
+/// just after.
 fn beside(
     machine: &mut Machine,
     limit: &str,
@@ -176,7 +178,8 @@ fn beside(
     Ok(rounds.swap_remove(1))
 }
 
-/// A thousand topics in one request, as Kafka's clients send it, until a broker names a leader for each.
+/// A thousand topics in one request, as Kafka's clients send it, until a broker names a leader for
+/// each.
 async fn topics_at_once(cluster: &LocalCluster) -> Result<()> {
     const CREATE_TOPICS: i16 = 7;
     const METADATA: i16 = 12;
@@ -239,7 +242,8 @@ async fn topics_one_by_one(cluster: &LocalCluster) -> Result<()> {
     Ok(())
 }
 
-/// SIGKILL of a broker that holds a replica of `topic`, until its replicas are in sync again; beside it what it has read for that.
+/// SIGKILL of a broker that holds a replica of `topic`, until its replicas are in sync again;
+/// beside it what it has read for that.
 async fn restart(cluster: &LocalCluster, admin: &Admin, topic: &str) -> Result<()> {
     let broker = Process::Broker(1);
     cluster.kill(broker)?;
@@ -307,7 +311,8 @@ fn seconds(duration: Duration) -> String {
     format!("{:.2} s", duration.as_secs_f64())
 }
 
-/// What `limits` measures, just before a load and just after it. What it writes stays until the end of the run.
+/// What `limits` measures, just before a load and just after it. What it writes stays until the end
+/// of the run.
 struct Machine {
     program: PathBuf,
     folder: PathBuf,
@@ -412,7 +417,8 @@ impl Load {
         })
     }
 
-    /// The median time from handing a record over to its acknowledgement at 50 records a second, in milliseconds.
+    /// The median time from handing a record over to its acknowledgement at 50 records a second, in
+    /// milliseconds.
     fn latency(&self, topic: &str, folder: &Path) -> Result<f64> {
         let file = folder.join("latency.txt");
         let mut command = self.command(topic, 100, 500);

@@ -37,7 +37,8 @@ struct Arguments {
     /// Goes on with other seeds until so many minutes are over.
     #[arg(long, env = "MINUTES", default_value_t = 0)]
     minutes: u64,
-    /// Where reports are written: a file if one scenario is named and this ends in .html, else a folder.
+    /// Where reports are written: a file if one scenario is named and this ends in .html, else a
+    /// folder.
     #[arg(long, default_value = ".chaos-report")]
     report: PathBuf,
     /// Where clusters live while they are under test.
@@ -49,7 +50,8 @@ struct Arguments {
     /// Nodes share the loopback device, even where they could be hosts of their own.
     #[arg(long)]
     loopback: bool,
-    /// Runs each scenario once for every rule it guards, with that rule removed from the programs; each time it must fail.
+    /// Runs each scenario once for every rule it guards, with that rule removed from the programs;
+    /// each time it must fail.
     #[cfg(feature = "mutations")]
     #[arg(long)]
     mutations: bool,
@@ -80,7 +82,8 @@ fn main() -> Result<ExitCode> {
     run(&arguments)
 }
 
-/// A scenario that cannot fail proves nothing: each is run with the rules that it guards removed, one at a time.
+/// A scenario that cannot fail proves nothing: each is run with the rules that it guards removed,
+/// one at a time.
 #[cfg(feature = "mutations")]
 mod without {
     use std::process::{Command, ExitCode};

@@ -1,4 +1,5 @@
-//! `make demo`: 100,000 bank transfers with acks=all, and the leader of a partition killed half-way.
+//! `make demo`: 100,000 bank transfers with acks=all, and the leader of a partition killed
+//! half-way.
 #![allow(clippy::print_stdout)] // a person watches
 
 use std::process::ExitCode;
@@ -18,7 +19,8 @@ const TRANSFERS: u64 = 100_000;
 const RATE: u64 = 10_000;
 const PARTITIONS: i32 = 6;
 
-/// Writes 100,000 bank transfers with acks=all, kills the leader of a partition half-way, and counts what was lost.
+/// Writes 100,000 bank transfers with acks=all, kills the leader of a partition half-way, and
+/// counts what was lost.
 #[derive(Debug, Parser)]
 struct Arguments {
     #[command(flatten)]

@@ -1,5 +1,5 @@
-//! SIGTERM of a broker that leads everything, under 1,000 acks=all writes a second: no failed write, the slowest within
-//! 300 ms, the process gone within 10 s.
+//! SIGTERM of a broker that leads everything, under 1,000 acks=all writes a second: no failed
+//! write, the slowest within 300 ms, the process gone within 10 s.
 #![allow(clippy::print_stdout)] // a person watches
 
 use std::process::ExitCode;

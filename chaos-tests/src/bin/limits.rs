@@ -1,12 +1,15 @@
-//! What this machine can do at most, measured beside a benchmark in the same run, because a lone figure says nothing.
-//! Usage: `limits DIRECTORY NAME…`. Prints `name value unit`, a line each. The files stay until the caller removes the directory:
-//! memory that was given back a moment ago is cheaper to write to than what nobody has touched, and a log only grows into the latter.
+//! What this machine can do at most, measured beside a benchmark in the same run, because a lone
+//! figure says nothing.
+//! Usage: `limits DIRECTORY NAME…`. Prints `name value unit`, a line each. The files stay until the
+//! caller removes the directory: memory that was given back a moment ago is cheaper to write to
+//! than what nobody has touched, and a log only grows into the latter.
 //!
-//! - `append-hop`: a stream sent over three loopback connections and appended to three files, all at once: what replicating it
-//!   three times costs at the very least.
+//! - `append-hop`: a stream sent over three loopback connections and appended to three files, all
+//!   at once: what replicating it three times costs at the very least.
 //! - `flushed-append`: a stream appended to three files with an fdatasync after each chunk.
-//! - `fdatasync` and `round-trip`: the median of one small append made durable, and of one byte there and back, at 50 a second
-//!   like the load they stand beside: a processor or disk that has gone to sleep in between takes its time to wake.
+//! - `fdatasync` and `round-trip`: the median of one small append made durable, and of one byte
+//!   there and back, at 50 a second like the load they stand beside: a processor or disk that has
+//!   gone to sleep in between takes its time to wake.
 #![allow(clippy::print_stdout)] // the table is this program's purpose
 
 use std::fs::{File, OpenOptions};

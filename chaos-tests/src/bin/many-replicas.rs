@@ -1,5 +1,5 @@
-//! Usage: `many-replicas [PARTITIONS] [--open-files N]`: 10,000 partitions of three replicas under `ulimit -n 20000`, made,
-//! written to, stopped, killed, started and read, with what it takes.
+//! Usage: `many-replicas [PARTITIONS] [--open-files N]`: 10,000 partitions of three replicas under
+//! `ulimit -n 20000`, made, written to, stopped, killed, started and read, with what it takes.
 #![allow(clippy::print_stdout)] // a person watches
 
 use std::time::Duration;

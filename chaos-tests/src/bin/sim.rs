@@ -1,4 +1,5 @@
-//! `make sim`: runs seeds of the simulation until one shows a violation, and says how to see it again.
+//! `make sim`: runs seeds of the simulation until one shows a violation, and says how to see it
+//! again.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};

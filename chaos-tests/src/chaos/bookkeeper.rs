@@ -1,5 +1,7 @@
-//! Applications that consume, transform and produce with other people's clients: they book bank transfers, each in a process of its own.
-//! Law: whatever happens to one, it is for the others and for its successor to make good; nothing of it is asked here.
+//! Applications that consume, transform and produce with other people's clients: they book bank
+//! transfers, each in a process of its own.
+//! Law: whatever happens to one, it is for the others and for its successor to make good; nothing
+//! of it is asked here.
 
 use std::fs::File;
 use std::process::Stdio;

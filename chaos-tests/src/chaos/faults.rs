@@ -1,6 +1,8 @@
-//! What may happen to processes, hosts, disks and clocks. Each fault is noted in the history when it begins and when it ends.
-//! Law: processes are ended and started by the cluster's own script, hosts cut apart by [`Network`]; disks and clocks fail by the
-//! files that programs of the chaos build look at, but for a disk that is full: it is one.
+//! What may happen to processes, hosts, disks and clocks. Each fault is noted in the history when
+//! it begins and when it ends.
+//! Law: processes are ended and started by the cluster's own script, hosts cut apart by
+//! [`Network`]; disks and clocks fail by the files that programs of the chaos build look at, but
+//! for a disk that is full: it is one.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -195,7 +197,8 @@ impl Faults {
             .context("the nodes of this cluster are no hosts of their own")
     }
 
-    /// Takes node `id` out of the others' sight, and them out of its. Where nodes are no hosts its broker is paused instead.
+    /// Takes node `id` out of the others' sight, and them out of its. Where nodes are no hosts its
+    /// broker is paused instead.
     ///
     /// # Errors
     /// When that is refused.
@@ -236,8 +239,9 @@ impl Faults {
         blocking(|| self.cluster.wipe_broker(broker))
     }
 
-    /// The data of a stopped broker moves to a disk of its own, of so many MiB. Only inside the sandbox: the mount ends with it.
-    /// Nobody watches that disk: it forgets nothing and fails by no order.
+    /// The data of a stopped broker moves to a disk of its own, of so many MiB. Only inside the
+    /// sandbox: the mount ends with it. Nobody watches that disk: it forgets nothing and fails by
+    /// no order.
     ///
     /// # Errors
     /// When that disk cannot be made.
@@ -309,7 +313,8 @@ impl Faults {
         Ok(())
     }
 
-    /// The power of these processes goes: they are gone at the same moment, and with them what was not synced, as the seed decides.
+    /// The power of these processes goes: they are gone at the same moment, and with them what was
+    /// not synced, as the seed decides.
     ///
     /// # Errors
     /// When the programs are not those of the chaos build.
@@ -336,7 +341,8 @@ impl Faults {
         Ok(all)
     }
 
-    /// From now on the disk of a process fails as these lines say (`broker/storage/src/chaos_dir.rs`); with none it is well again.
+    /// From now on the disk of a process fails as these lines say
+    /// (`broker/storage/src/chaos_dir.rs`); with none it is well again.
     ///
     /// # Errors
     /// When the file cannot be written.

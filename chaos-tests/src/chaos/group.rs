@@ -1,5 +1,7 @@
-//! A consumer group while the cluster is being hurt: members that follow the protocol over real connections and read with this project's consumer.
-//! Law: one member, one task, one question at a time. What it is told and what it reads is noted; what is made of it, the checkers say.
+//! A consumer group while the cluster is being hurt: members that follow the protocol over real
+//! connections and read with this project's consumer.
+//! Law: one member, one task, one question at a time. What it is told and what it reads is noted;
+//! what is made of it, the checkers say.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +45,8 @@ struct Order {
 }
 
 impl Reader {
-    /// Joins the group and reads. `patience` is how long it waits for an answer that waits for nobody else.
+    /// Joins the group and reads. `patience` is how long it waits for an answer that waits for
+    /// nobody else.
     #[must_use]
     pub fn begin(
         bootstrap: &str,

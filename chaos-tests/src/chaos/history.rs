@@ -1,4 +1,5 @@
-//! What happened in a run, in the order in which it was noticed: the one thing that checkers and the report look at.
+//! What happened in a run, in the order in which it was noticed: the one thing that checkers and
+//! the report look at.
 //! Law: an outcome is never guessed: a write that timed out is unknown. One line of JSON an entry.
 
 use std::fs::File;
@@ -146,7 +147,8 @@ pub enum Event {
     },
 }
 
-/// What happens to accounts. Each transfer is booked twice: what one account loses another one gets.
+/// What happens to accounts. Each transfer is booked twice: what one account loses another one
+/// gets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "happened", rename_all = "snake_case")]
 pub enum Booking {
@@ -165,7 +167,8 @@ pub enum Booking {
         sides: usize,
         outcome: Outcome,
     },
-    /// At the end: so far the transfers of another topic's partition are consumed, as it is committed.
+    /// At the end: so far the transfers of another topic's partition are consumed, as it is
+    /// committed.
     Consumed {
         from: Arc<str>,
         partition: i32,
@@ -173,7 +176,8 @@ pub enum Booking {
     },
 }
 
-/// What happens in a consumer group. Who a member is follows from its name; it reads under the same one.
+/// What happens in a consumer group. Who a member is follows from its name; it reads under the same
+/// one.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "happened", rename_all = "snake_case")]
 pub enum Membership {
@@ -199,7 +203,8 @@ pub enum Membership {
     },
     /// A member wants no partitions any more, or is dead.
     Left { member: Arc<str> },
-    /// A member is told by a broker that it is none. It had partitions, and that same broker took it for a member at `heard`.
+    /// A member is told by a broker that it is none. It had partitions, and that same broker took
+    /// it for a member at `heard`.
     Expelled {
         member: Arc<str>,
         broker: i32,

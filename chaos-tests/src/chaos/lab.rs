@@ -1,5 +1,6 @@
 //! A cluster under test, from its first process to the verdict: the place where a scenario happens.
-//! Law: it always ends the same way: everything is mended, read from the beginning, stopped, and its disks compared.
+//! Law: it always ends the same way: everything is mended, read from the beginning, stopped, and
+//! its disks compared.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -68,7 +69,8 @@ pub struct Ended {
 }
 
 impl Lab {
-    /// Brings up a new cluster. `set` is what its processes are configured with beside the defaults.
+    /// Brings up a new cluster. `set` is what its processes are configured with beside the
+    /// defaults.
     ///
     /// # Errors
     /// When it does not come up.
@@ -134,8 +136,8 @@ impl Lab {
         self.history.note(Event::Step { text: text.into() });
     }
 
-    /// Makes a topic with min.insync.replicas=2 unless told otherwise, and watches it: its partitions, a reader and a client that
-    /// asks for its end.
+    /// Makes a topic with min.insync.replicas=2 unless told otherwise, and watches it: its
+    /// partitions, a reader and a client that asks for its end.
     ///
     /// # Errors
     /// When it is refused.
@@ -235,7 +237,8 @@ impl Lab {
         Waiting::at(&address, stream, self.history.clone()).await
     }
 
-    /// From here on records of this partition may be lost, acknowledged or not: an unclean election is coming.
+    /// From here on records of this partition may be lost, acknowledged or not: an unclean election
+    /// is coming.
     pub fn may_lose(&self, topic: &str, partition: i32, from: i64, until: i64) {
         lock(&self.allowed).push(Loss {
             topic: topic.into(),

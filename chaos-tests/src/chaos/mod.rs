@@ -1,7 +1,9 @@
-//! Real processes, hurt on purpose: six nouns. A [`laboratory`](lab) is a cluster under test; a [`workload`] writes and reads; [`faults`]
-//! and the [`network`] hurt it; the [`history`] notes what was told and seen; [`checkers`] hold the history against what was promised;
-//! the [`report`] shows it all on one page. [`scenarios`] are what is done, by name.
-//! Law: a scenario states which rule it guards, waits for conditions and never for time to pass, and leaves nothing behind.
+//! Real processes, hurt on purpose: six nouns. A [`laboratory`](lab) is a cluster under test; a
+//! [`workload`] writes and reads; [`faults`] and the [`network`] hurt it; the [`history`] notes
+//! what was told and seen; [`checkers`] hold the history against what was promised; the [`report`]
+//! shows it all on one page. [`scenarios`] are what is done, by name.
+//! Law: a scenario states which rule it guards, waits for conditions and never for time to pass,
+//! and leaves nothing behind.
 
 pub mod bookkeeper;
 pub mod checkers;

@@ -1,5 +1,7 @@
-//! A machine within the machine: the harness starts itself again in namespaces of its own for processes, mounts and the network.
-//! Law: whatever ends the harness, a kill included, the kernel then ends everything inside: no process, host or mount is left behind.
+//! A machine within the machine: the harness starts itself again in namespaces of its own for
+//! processes, mounts and the network.
+//! Law: whatever ends the harness, a kill included, the kernel then ends everything inside: no
+//! process, host or mount is left behind.
 
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
@@ -19,7 +21,8 @@ const UNSHARE: [&str; 7] = [
     "--propagation=private",
 ];
 
-/// The shell that is process 1 inside: it gives the place a loopback device and a `/run` of its own, and buries orphans.
+/// The shell that is process 1 inside: it gives the place a loopback device and a `/run` of its
+/// own, and buries orphans.
 const INIT: &str = "mount -t tmpfs none /run && ip link set lo up && \"$0\" \"$@\"";
 
 /// Whether this harness is inside.
@@ -28,7 +31,8 @@ pub fn inside() -> bool {
     std::env::var_os(INSIDE).is_some()
 }
 
-/// Whether this process may make such a place: as root, or as a user who may become root of a namespace.
+/// Whether this process may make such a place: as root, or as a user who may become root of a
+/// namespace.
 fn prefix() -> Option<&'static [&'static str]> {
     let ways: [&[&str]; 2] = [&[], &["--user", "--map-root-user"]];
     ways.into_iter().find(|way| {
@@ -48,7 +52,8 @@ fn prefix() -> Option<&'static [&'static str]> {
     })
 }
 
-/// Starts this program again inside, and does not return; returns if that is not possible here, or this is inside already.
+/// Starts this program again inside, and does not return; returns if that is not possible here, or
+/// this is inside already.
 ///
 /// # Errors
 /// When it was possible a moment ago and is not now.

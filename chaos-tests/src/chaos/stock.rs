@@ -1,6 +1,7 @@
-//! Other people's producers beside our own: each is a process of its own, which streams with its own defaults and says what became of every
-//! record.
-//! Law: an outcome is what the client was told. What it was not told, or told as an error, is unknown.
+//! Other people's producers beside our own: each is a process of its own, which streams with its
+//! own defaults and says what became of every record.
+//! Law: an outcome is what the client was told. What it was not told, or told as an error, is
+//! unknown.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -33,7 +34,8 @@ pub struct Kind {
     settings: &'static str,
     /// Whether what it sends again may be there twice.
     pub idempotent: bool,
-    /// What it waits for by its own documentation, with a request in flight to a broker that says nothing any more; in milliseconds.
+    /// What it waits for by its own documentation, with a request in flight to a broker that says
+    /// nothing any more; in milliseconds.
     pub in_flight: &'static str,
     /// The same, when it has just connected to that broker.
     pub connected: &'static str,
@@ -70,8 +72,8 @@ pub const ALL: &[Kind] = &[
     JAVA,
 ];
 
-/// librdkafka before it gave up brokers that metadata no longer names. Newer ones (2.16) may then wait for a dead group coordinator in the
-/// middle of a transaction.
+/// librdkafka before it gave up brokers that metadata no longer names. Newer ones (2.16) may then
+/// wait for a dead group coordinator in the middle of a transaction.
 pub const OLDER_LIBRDKAFKA: Kind = Kind {
     name: "older librdkafka",
     client: "older-librdkafka",
@@ -181,7 +183,8 @@ pub struct Stream<'a> {
     pub rate: u64,
 }
 
-/// What the single record of a fresh producer is called in the history: each producer is a stream of its own.
+/// What the single record of a fresh producer is called in the history: each producer is a stream
+/// of its own.
 #[must_use]
 pub fn fresh(stream: &str, id: u64) -> String {
     format!("{stream}, fresh {id}")

@@ -1,4 +1,5 @@
-//! What the controllers say of the partitions while a run goes on, and what every process has written into its log.
+//! What the controllers say of the partitions while a run goes on, and what every process has
+//! written into its log.
 //! Law: it only looks. What it could not see is not there.
 
 use std::path::Path;
@@ -257,7 +258,8 @@ fn fnv(bytes: &[u8]) -> u64 {
     })
 }
 
-/// What every running process makes of the metadata log; nothing from a process that does not tell it.
+/// What every running process makes of the metadata log; nothing from a process that does not tell
+/// it.
 ///
 /// # Errors
 /// When the brokers cannot be listed.

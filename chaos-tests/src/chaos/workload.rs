@@ -1,5 +1,6 @@
 //! Who writes and who reads while the cluster is being hurt, with this project's own client.
-//! Law: every write ends in the history, as acknowledged, failed or unknown; every read does, with the epoch it was written under.
+//! Law: every write ends in the history, as acknowledged, failed or unknown; every read does, with
+//! the epoch it was written under.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -169,8 +170,8 @@ async fn write_all(
     Ok(())
 }
 
-/// A client with one connection, to one broker, which waits there for its answer whatever becomes of the broker: as other
-/// clients do whose request is under way.
+/// A client with one connection, to one broker, which waits there for its answer whatever becomes
+/// of the broker: as other clients do whose request is under way.
 #[derive(Debug)]
 pub struct Waiting {
     connection: Connection,
@@ -394,7 +395,8 @@ pub fn follow(
     Ok(Following { stop, task })
 }
 
-/// Reads what transactions have booked, from the beginning on, and notes whenever it has all that is decided of a partition.
+/// Reads what transactions have booked, from the beginning on, and notes whenever it has all that
+/// is decided of a partition.
 ///
 /// # Errors
 /// When the consumer cannot be made.

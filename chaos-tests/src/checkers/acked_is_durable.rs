@@ -1,5 +1,6 @@
-//! What was acknowledged with acks=all is in every replica at the end, at the offset it was acknowledged with;
-//! an idempotent producer's records are there once and in the order it sent them.
+//! What was acknowledged with acks=all is in every replica at the end, at the offset it was
+//! acknowledged with; an idempotent producer's records are there once and in the order it sent
+//! them.
 
 use std::collections::BTreeMap;
 

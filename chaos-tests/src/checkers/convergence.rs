@@ -1,5 +1,5 @@
-//! Once healed, every partition has a leader, all replicas in sync, the same end everywhere, and all of it
-//! visible; no move is under way, and nobody has a log who is no replica.
+//! Once healed, every partition has a leader, all replicas in sync, the same end everywhere, and
+//! all of it visible; no move is under way, and nobody has a log who is no replica.
 
 use super::{Checker, State, Verdict};
 

@@ -1,5 +1,5 @@
-//! An unclean election by the topic's setting takes no replica whose log began with nothing while another may have more: all
-//! others would cut what they have.
+//! An unclean election by the topic's setting takes no replica whose log began with nothing while
+//! another may have more: all others would cut what they have.
 
 use super::{Checker, Event, Verdict};
 

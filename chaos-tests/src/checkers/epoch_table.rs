@@ -1,5 +1,5 @@
-//! What a leader says of the end of an epoch is true of everything that was visible, and a caller with another
-//! leader epoch than the leader's is told so.
+//! What a leader says of the end of an epoch is true of everything that was visible, and a caller
+//! with another leader epoch than the leader's is told so.
 
 use kuorum_protocol::ErrorCode;
 
@@ -45,7 +45,8 @@ impl Checker for EpochTable {
                 "the current epoch ends at {end}, the log at {log_end}"
             )),
             (None, Ok(Some((_, end)))) => {
-                // Where the first visible record of a later epoch lies, or where the log starts if that is later.
+                // Where the first visible record of a later epoch lies, or where the log starts if
+                // that is later.
                 let next = epochs.iter().find(|(known, _)| known > asked);
                 let earliest = next
                     .map_or(*committed_end, |(_, start)| *start)

@@ -73,7 +73,8 @@ pub enum Event {
         answered_under: LeaderEpoch,
         offset: Offset,
         value: u64,
-        /// Which consumer, if it is one that reads everything in order and compares epochs (KIP-320).
+        /// Which consumer, if it is one that reads everything in order and compares epochs
+        /// (KIP-320).
         consumer: Option<usize>,
     },
     /// A consumer that compares epochs was told that the history it has read ends at `to`.
@@ -93,7 +94,8 @@ pub enum Event {
         gives_up: Vec<(Offset, Logged)>,
         /// Whether the topic's policy, or somebody by hand, allowed it.
         allowed: bool,
-        /// If the leader has nothing, and nobody asked for it by hand: replicas that were in sync once and have records.
+        /// If the leader has nothing, and nobody asked for it by hand: replicas that were in sync
+        /// once and have records.
         passed_over: Vec<BrokerId>,
     },
     /// A leader deleted records by request.

@@ -1,5 +1,5 @@
-//! When a leader and the active controller die together, the next controller misses the broker all the same, and
-//! somebody takes over.
+//! When a leader and the active controller die together, the next controller misses the broker all
+//! the same, and somebody takes over.
 
 use super::{Checker, Event, Verdict};
 

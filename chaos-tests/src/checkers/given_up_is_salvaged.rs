@@ -1,6 +1,7 @@
-//! What an unclean election gives up is not lost: a replica sets aside exactly what it cuts off, once; and at the end every
-//! record that was ever visible, and was not deleted by request, is in the log or set aside on some broker. Whose disk was
-//! taken away, or would not take it, has nothing to set aside.
+//! What an unclean election gives up is not lost: a replica sets aside exactly what it cuts off,
+//! once; and at the end every record that was ever visible, and was not deleted by request, is in
+//! the log or set aside on some broker. Whose disk was taken away, or would not take it, has
+//! nothing to set aside.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -119,8 +120,8 @@ fn epoch_at(epochs: &[(LeaderEpoch, Offset)], offset: Offset) -> Option<LeaderEp
         .map(|(epoch, _)| *epoch)
 }
 
-/// Whether the right thing became of a cut. What this broker has set aside before reaches to `before`: only so far may
-/// the beginning of an item be missing, and at rest it must be there.
+/// Whether the right thing became of a cut. What this broker has set aside before reaches to
+/// `before`: only so far may the beginning of an item be missing, and at rest it must be there.
 fn judge(
     first: Offset,
     end: Offset,

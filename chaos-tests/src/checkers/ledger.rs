@@ -1,12 +1,14 @@
 //! What was ever visible, and what unclean elections took back of it.
-//! Law: what an unclean election abandons is no promise any more; everything before it is one for ever.
+//! Law: what an unclean election abandons is no promise any more; everything before it is one for
+//! ever.
 
 use kuorum_protocol::{LeaderEpoch, Offset};
 
 use super::Logged;
 use super::state::epoch_at;
 
-/// The unclean elections of one partition: the leader epoch each began, and how much of the history it kept.
+/// The unclean elections of one partition: the leader epoch each began, and how much of the history
+/// it kept.
 #[derive(Clone, Debug, Default)]
 pub struct Cuts(Vec<(LeaderEpoch, Offset)>);
 
@@ -16,7 +18,8 @@ impl Cuts {
         self.0.push((leader_epoch, keeps));
     }
 
-    /// Up to where what a leader of `epoch` says still holds: as much as every later unclean election has kept.
+    /// Up to where what a leader of `epoch` says still holds: as much as every later unclean
+    /// election has kept.
     #[must_use]
     pub fn firm_below(&self, epoch: LeaderEpoch) -> Offset {
         self.0
@@ -40,7 +43,8 @@ impl Cuts {
     }
 }
 
-/// Everything that was ever visible in one partition, by offset; without what unclean elections have abandoned.
+/// Everything that was ever visible in one partition, by offset; without what unclean elections
+/// have abandoned.
 #[derive(Debug, Default)]
 pub struct Ledger {
     records: Vec<Logged>,
@@ -73,8 +77,9 @@ impl Ledger {
         &self.cuts
     }
 
-    /// How much of it a replica with these epochs, whose log lies in `[start, end)`, holds. What it has deleted at its
-    /// start it once held, unless that is of a later epoch than what it has there.
+    /// How much of it a replica with these epochs, whose log lies in `[start, end)`, holds. What it
+    /// has deleted at its start it once held, unless that is of a later epoch than what it has
+    /// there.
     #[must_use]
     pub fn held_by(&self, epochs: &[(LeaderEpoch, Offset)], end: Offset, start: Offset) -> Offset {
         let mut held = self.end().min(end);
@@ -94,7 +99,8 @@ impl Ledger {
         held
     }
 
-    /// An unclean election began `leader_epoch` and kept what lies before `keeps`: the rest is no more.
+    /// An unclean election began `leader_epoch` and kept what lies before `keeps`: the rest is no
+    /// more.
     pub fn abandon(&mut self, leader_epoch: LeaderEpoch, keeps: Offset) {
         self.cuts.add(leader_epoch, keeps);
         self.records.truncate(usize::try_from(keeps.0).unwrap_or(0));

@@ -1,5 +1,5 @@
-//! Below the lower of their high watermarks two replicas have the same history; at rest they are the same, record
-//! by record.
+//! Below the lower of their high watermarks two replicas have the same history; at rest they are
+//! the same, record by record.
 
 use kuorum_protocol::{LeaderEpoch, Offset};
 
@@ -71,7 +71,8 @@ fn matches_below_high_watermark(
         .log_start
         .max(other.log_start)
         .max(partition.deleted_below);
-    // A replica that has not yet come to the history of the last unclean election agrees with it only so far.
+    // A replica that has not yet come to the history of the last unclean election agrees with it
+    // only so far.
     let cuts = partition.committed.cuts();
     let end = [one, other]
         .iter()

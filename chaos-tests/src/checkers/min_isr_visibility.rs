@@ -1,5 +1,5 @@
-//! Nothing becomes visible while fewer than min.insync.replicas are in sync, and whatever becomes visible lies,
-//! as durably as it counts, on that many replicas.
+//! Nothing becomes visible while fewer than min.insync.replicas are in sync, and whatever becomes
+//! visible lies, as durably as it counts, on that many replicas.
 
 use super::{Checker, Event, Verdict};
 

@@ -1,10 +1,12 @@
-//! What must hold while the simulated cluster is being hurt, and after it has healed: one property, one file.
-//! Law: a checker sees what happened and how things stand; it never touches the cluster. Letters and numbers are
-//! the rows of the replication section of the project's correctness notes.
+//! What must hold while the simulated cluster is being hurt, and after it has healed: one property,
+//! one file.
+//! Law: a checker sees what happened and how things stand; it never touches the cluster. Letters
+//! and numbers are the rows of the replication section of the project's correctness notes.
 //!
-//! An unclean election may lose what the elected leader did not have at that moment, and nothing else. From then on
-//! that end of the history is abandoned: what leaders of earlier epochs said or say of it is no promise, and is shown
-//! only to the checkers that ask for it. All that lies before is held to the same rules as ever.
+//! An unclean election may lose what the elected leader did not have at that moment, and nothing
+//! else. From then on that end of the history is abandoned: what leaders of earlier epochs said or
+//! say of it is no promise, and is shown only to the checkers that ask for it. All that lies before
+//! is held to the same rules as ever.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -50,8 +52,9 @@ pub type PartitionNumber = usize;
 /// The value of a record that was deleted before anybody saw it.
 pub const NOT_SEEN: u64 = u64::MAX;
 
-/// Properties that no single rule, switched off, is sure to break first. That they refuse is shown by histories (`tests.rs`), of all others by
-/// the simulation without the rule (`tests/mutations.rs`).
+/// Properties that no single rule, switched off, is sure to break first. That they refuse is shown
+/// by histories (`tests.rs`), of all others by the simulation without the rule
+/// (`tests/mutations.rs`).
 pub const SHOWN_BY_HISTORIES: &[&str] = &[
     "acked-is-durable",
     "log-matching",
@@ -88,7 +91,8 @@ pub trait Checker: fmt::Debug {
     /// Its name, as reports show it.
     fn name(&self) -> &'static str;
 
-    /// Whether it is also to see what leaders say of an end of the history that an unclean election has abandoned.
+    /// Whether it is also to see what leaders say of an end of the history that an unclean election
+    /// has abandoned.
     fn sees_abandoned(&self) -> bool {
         false
     }

@@ -1,6 +1,7 @@
-//! A replica leaves with a move only when all that are to stay are in sync, or when the move is taken back to the
-//! replicas there were, one of whom has all there is. Either way it leaves with a new leader epoch, and wholly. Who is in
-//! sync and shuts down may leave the ISR in that very moment: it has all there is.
+//! A replica leaves with a move only when all that are to stay are in sync, or when the move is
+//! taken back to the replicas there were, one of whom has all there is. Either way it leaves with a
+//! new leader epoch, and wholly. Who is in sync and shuts down may leave the ISR in that very
+//! moment: it has all there is.
 
 use kuorum_metadata::image::PartitionImage;
 use kuorum_protocol::BrokerId;

@@ -1,4 +1,5 @@
-//! Whatever was lost on the way, once the cluster has healed every ISR is full again and every produce ends.
+//! Whatever was lost on the way, once the cluster has healed every ISR is full again and every
+//! produce ends.
 
 use super::{Checker, Event, Verdict};
 

@@ -1,5 +1,6 @@
-//! What idempotence knows of a producer is part of the log: a producer whose records were all acknowledged with acks=all
-//! is never told that its sequence does not fit, whoever leads; unless an unclean election has given records up.
+//! What idempotence knows of a producer is part of the log: a producer whose records were all
+//! acknowledged with acks=all is never told that its sequence does not fit, whoever leads; unless
+//! an unclean election has given records up.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! A broker is let go only when it leads nothing and no live leader counts on it; in a healthy cluster that is
-//! soon, and nobody who writes has to wait for it.
+//! A broker is let go only when it leads nothing and no live leader counts on it; in a healthy
+//! cluster that is soon, and nobody who writes has to wait for it.
 
 use super::{Checker, Event, Verdict};
 

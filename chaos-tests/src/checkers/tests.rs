@@ -1,5 +1,6 @@
-//! For each property that no single rule, switched off, is sure to break first: histories that it must refuse, and alone; and
-//! their likes that all accept. A property nobody can break proves nothing.
+//! For each property that no single rule, switched off, is sure to break first: histories that it
+//! must refuse, and alone; and their likes that all accept. A property nobody can break proves
+//! nothing.
 
 use std::sync::Arc;
 
@@ -71,7 +72,8 @@ impl History {
         self
     }
 
-    /// An unclean election kept `keeps` of it; since then broker 1 leads in epoch 6, and the logs hold these.
+    /// An unclean election kept `keeps` of it; since then broker 1 leads in epoch 6, and the logs
+    /// hold these.
     fn cut(self, keeps: i64, records: &[(i32, u64)]) -> Self {
         self.with(|history| {
             history.events.push(Event::UncleanElection {

@@ -1,5 +1,5 @@
-//! A leader that may lack records is elected only where the topic's own policy, or somebody by hand, says
-//! so.
+//! A leader that may lack records is elected only where the topic's own policy, or somebody by
+//! hand, says so.
 
 use super::{Checker, Event, Verdict};
 

@@ -1,5 +1,5 @@
-//! A broker in the simulation: a disk that outlives processes, and the process of the moment. Its replicas are the set that runs in production; what
-//! they ask for happens here as events.
+//! A broker in the simulation: a disk that outlives processes, and the process of the moment. Its
+//! replicas are the set that runs in production; what they ask for happens here as events.
 
 mod fetcher;
 mod hosted;
@@ -65,7 +65,8 @@ pub(super) struct Process {
     news: Option<MetadataDelta>,
     replicas: ReplicaSet<Hands>,
     opened: Opened,
-    /// Replicas of which it found nothing although there had been something, or that never had anything, until they are in sync.
+    /// Replicas of which it found nothing although there had been something, or that never had
+    /// anything, until they are in sync.
     began_empty: BTreeSet<PartitionNumber>,
     parked: BTreeMap<Token, Parked>,
     next_token: Token,

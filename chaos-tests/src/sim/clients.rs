@@ -1,4 +1,5 @@
-//! Producers and consumers: they know what metadata told them, try again, and never know more than they were answered.
+//! Producers and consumers: they know what metadata told them, try again, and never know more than
+//! they were answered.
 
 use std::time::Duration;
 
@@ -33,7 +34,8 @@ enum Client {
         /// The leader epochs of what it has read, and where each began.
         epochs: Vec<(LeaderEpoch, Offset)>,
     },
-    /// Reads anywhere from anyone, under the epoch that one believes in: what a zombie may show must be true too.
+    /// Reads anywhere from anyone, under the epoch that one believes in: what a zombie may show
+    /// must be true too.
     Wanderer {
         partition: PartitionNumber,
         attempt: u64,
@@ -206,7 +208,8 @@ impl World {
         };
         let late = elapsed >= producer.since + delivery_timeout;
         if producer.outstanding.is_some() && late {
-            // Nobody will ever know what became of it; an idempotent producer must not go on from there.
+            // Nobody will ever know what became of it; an idempotent producer must not go on from
+            // there.
             producer.outstanding = None;
             producer.last_answer = Some(Err(ErrorCode::RequestTimedOut));
             if producer.idempotence.is_some() {
@@ -268,8 +271,8 @@ impl World {
         }
     }
 
-    /// The outcome is unknown or bad: an idempotent producer sends the same again, another gives up what it sent. Both ask
-    /// again who leads.
+    /// The outcome is unknown or bad: an idempotent producer sends the same again, another gives up
+    /// what it sent. Both ask again who leads.
     fn produce_unknown(&mut self, client: usize, error: ErrorCode, pause: Duration) {
         let Some(producer) = self.clients.producer(client) else {
             return;
@@ -305,8 +308,8 @@ impl World {
                 self.plan_in(pause, Happening::Produce { client });
             }
             Err(code @ (ErrorCode::OutOfOrderSequenceNumber | ErrorCode::InvalidProducerEpoch)) => {
-                // Records acknowledged by the leader alone, or given up by an unclean election, are gone: begin anew,
-                // as another producer.
+                // Records acknowledged by the leader alone, or given up by an unclean election, are
+                // gone: begin anew, as another producer.
                 let (partition, acks) = (producer.partition, producer.acks);
                 producer.outstanding = None;
                 producer.begin_anew(fresh_id);
@@ -537,7 +540,8 @@ impl World {
             else {
                 return;
             };
-            // As a follower does: back to where its own history and the leader's part, perhaps in several steps.
+            // As a follower does: back to where its own history and the leader's part, perhaps in
+            // several steps.
             let newer = epochs.iter().find(|(known, _)| *known > epoch);
             let own_end = newer.map_or(*position, |(_, start)| *start);
             let to = own_end.min(end).min(*position);

@@ -1,7 +1,8 @@
-//! The controllers as a linear log: each decision is the product of `control`, each batch is applied to one image, and
-//! brokers see the log later. What Raft does is assumed; that it may be away for a while, and come back under another
-//! epoch with everything forgotten that was not recorded, is not. Nor is that one who has left office does not know it
-//! yet: for a while he goes on deciding, from what he knew, and the log must show that he no longer counts.
+//! The controllers as a linear log: each decision is the product of `control`, each batch is
+//! applied to one image, and brokers see the log later. What Raft does is assumed; that it may be
+//! away for a while, and come back under another epoch with everything forgotten that was not
+//! recorded, is not. Nor is that one who has left office does not know it yet: for a while he goes
+//! on deciding, from what he knew, and the log must show that he no longer counts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -114,8 +115,8 @@ impl Controller {
         self.former = None;
     }
 
-    /// The one who believes to be in office decides about an ISR. What he proposes goes into the log, and he is answered
-    /// for by nobody: he learns from the log that it did not count.
+    /// The one who believes to be in office decides about an ISR. What he proposes goes into the
+    /// log, and he is answered for by nobody: he learns from the log that it did not count.
     pub(super) fn former_alters(&mut self, request: &AlterPartitionRequest) {
         let Some(former) = &self.former else {
             return;

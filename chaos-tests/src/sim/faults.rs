@@ -1,6 +1,6 @@
 //! The weather: what goes wrong, when, and for how long.
-//! Law: nothing is done here that could excuse a loss. A disk, or a page cache that was counted on, is taken away only from a
-//! member whose place in the ISR somebody else can take.
+//! Law: nothing is done here that could excuse a loss. A disk, or a page cache that was counted on,
+//! is taken away only from a member whose place in the ISR somebody else can take.
 
 use std::time::Duration;
 
@@ -186,7 +186,8 @@ impl World {
                 .partition(*topic, *index)
                 .is_some_and(|partition| {
                     let others = partition.isr.iter().filter(|broker| **broker != victim);
-                    // Somebody alive and in sync must remain, or the partition would wait for a disk that is gone.
+                    // Somebody alive and in sync must remain, or the partition would wait for a
+                    // disk that is gone.
                     others.filter(|broker| self.nodes[*broker].is_up()).count() > 0
                 })
         });
@@ -250,7 +251,8 @@ impl World {
                 .map(|entry| (entry.epoch, entry.start))
                 .collect(),
         });
-        // What a leader deletes whom an unclean election has replaced counts as far as that election has kept it.
+        // What a leader deletes whom an unclean election has replaced counts as far as that
+        // election has kept it.
         let firm = self.ledgers[number].cuts().firm_below(epoch);
         self.deleted[number] = self.deleted[number].max(start.min(firm));
         Some(start)
@@ -316,7 +318,8 @@ impl World {
         self.plan_in(delay, Happening::HurtMove { partition: number });
     }
 
-    /// The worst moment of a move: who is being added dies, the controllers change, somebody thinks better of it.
+    /// The worst moment of a move: who is being added dies, the controllers change, somebody thinks
+    /// better of it.
     pub(super) fn hurt_move(&mut self, number: PartitionNumber) {
         let (topic, index) = self.partitions[number];
         let adding = match self.controller.image().partition(topic, index) {
@@ -338,7 +341,8 @@ impl World {
         }
     }
 
-    /// Asks for other replicas, the preferred leader first, or to take a move back; whether that was granted.
+    /// Asks for other replicas, the preferred leader first, or to take a move back; whether that
+    /// was granted.
     pub(super) fn reassign(
         &mut self,
         number: PartitionNumber,

@@ -1,10 +1,13 @@
-//! A world of its own for consumer groups: the coordinator's real state machine on a simulated partition, and members that follow the protocol.
-//! Law: as in the other world, one thread, one queue, one seed. What happened is judged by the very checkers that judge real processes.
+//! A world of its own for consumer groups: the coordinator's real state machine on a simulated
+//! partition, and members that follow the protocol.
+//! Law: as in the other world, one thread, one queue, one seed. What happened is judged by the very
+//! checkers that judge real processes.
 //!
-//! Brokers are killed, stand still, or are cut off from the others while members still reach them; leadership moves without a reason; a broker
-//! hears late who leads. Questions and answers are lost, or arrive after who asked has given up. Members die, stand still and leave. Then everything
-//! heals, and every record must be read and committed. In half of the worlds members commit in transactions, and each record must be processed
-//! in exactly one that counts.
+//! Brokers are killed, stand still, or are cut off from the others while members still reach them;
+//! leadership moves without a reason; a broker hears late who leads. Questions and answers are
+//! lost, or arrive after who asked has given up. Members die, stand still and leave. Then
+//! everything heals, and every record must be read and committed. In half of the worlds members
+//! commit in transactions, and each record must be processed in exactly one that counts.
 
 mod coordinators;
 pub mod orders;
@@ -96,7 +99,8 @@ struct Client {
 }
 
 struct Asked {
-    /// The transaction that it commits in, what that has processed, and whether its offsets are part of it yet.
+    /// The transaction that it commits in, what that has processed, and whether its offsets are
+    /// part of it yet.
     transaction: Option<(Producer, Processed, bool)>,
     question: u64,
     ask: Ask,

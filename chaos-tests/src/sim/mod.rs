@@ -1,10 +1,10 @@
-//! The seeded simulation: brokers' partitions, replication and the controllers' decisions, the very types that run in
-//! production, on simulated disks, under a simulated network and clock.
-//! Law: one thread, one queue, one seed. Nothing here reads a real clock or asks for real chance, so a seed replays a run
-//! event by event.
+//! The seeded simulation: brokers' partitions, replication and the controllers' decisions, the very
+//! types that run in production, on simulated disks, under a simulated network and clock.
+//! Law: one thread, one queue, one seed. Nothing here reads a real clock or asks for real chance,
+//! so a seed replays a run event by event.
 //!
-//! A run has four acts: the cluster comes up; it is loaded and hurt; it heals and must come together again; it is
-//! left alone, probed, and compared record by record.
+//! A run has four acts: the cluster comes up; it is loaded and hurt; it heals and must come
+//! together again; it is left alone, probed, and compared record by record.
 
 mod broker;
 mod clients;
@@ -126,8 +126,8 @@ pub struct Outcome {
     pub seed: u64,
     pub plan: String,
     pub tally: Tally,
-    /// A hash of every event of the run: when, to whom, what came of it, and how much chance was used. Two runs of one
-    /// seed have the same.
+    /// A hash of every event of the run: when, to whom, what came of it, and how much chance was
+    /// used. Two runs of one seed have the same.
     pub digest: u64,
     pub violation: Option<Violation>,
     /// The last events before the end, with `Options::trace`.

@@ -1,5 +1,5 @@
-//! Who says what to whom, and how long it takes: messages are late, lost, overtake each other and arrive twice, and
-//! links are cut in one direction or both.
+//! Who says what to whom, and how long it takes: messages are late, lost, overtake each other and
+//! arrive twice, and links are cut in one direction or both.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,8 +28,8 @@ pub(super) enum Peer {
 pub(super) struct Envelope {
     pub(super) from: Peer,
     pub(super) to: Peer,
-    /// The run of the process it is meant for, if only that one may read it: an answer comes over the connection its
-    /// question went out on.
+    /// The run of the process it is meant for, if only that one may read it: an answer comes over
+    /// the connection its question went out on.
     pub(super) to_run: Option<u64>,
     pub(super) message: Message,
 }

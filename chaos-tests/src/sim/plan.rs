@@ -1,4 +1,5 @@
-//! Everything a seed decides before the first event: the cluster's shape, its settings, and how rough the weather is.
+//! Everything a seed decides before the first event: the cluster's shape, its settings, and how
+//! rough the weather is.
 //! Law: a plan follows from its seed alone.
 
 use std::fmt;
@@ -203,7 +204,8 @@ impl Plan {
         plan
     }
 
-    /// A plan for a story: three brokers, nothing that goes wrong by itself, and nobody who writes unasked.
+    /// A plan for a story: three brokers, nothing that goes wrong by itself, and nobody who writes
+    /// unasked.
     #[must_use]
     pub fn calm(seed: u64, topics: &[Topic]) -> Self {
         Self {

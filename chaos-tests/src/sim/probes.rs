@@ -184,7 +184,8 @@ impl World {
         self.await_convergence("a broker that had shut down did not come back");
     }
 
-    /// The only one in sync is told to shut down. It goes on until another has caught up, and hands over.
+    /// The only one in sync is told to shut down. It goes on until another has caught up, and hands
+    /// over.
     fn probe_shutdown_of_the_only_one(&mut self) {
         let Some(leader) = self.leader_of(0) else {
             return;
@@ -227,7 +228,8 @@ impl World {
         node.run() == run && node.is_up()
     }
 
-    /// A leader and the active controller die together, and the broker's host says that nobody listens there.
+    /// A leader and the active controller die together, and the broker's host says that nobody
+    /// listens there.
     fn probe_failover(&mut self) {
         let Some(leader) = self.leader_of(0) else {
             return;
@@ -250,7 +252,8 @@ impl World {
         self.await_convergence("a broker that had died with the controller did not come back");
     }
 
-    /// Nothing is written, nothing is broken; that another controller takes office is nobody's business.
+    /// Nothing is written, nothing is broken; that another controller takes office is nobody's
+    /// business.
     fn stay_idle(&mut self) {
         self.checkers.event(&Event::Quiet(true));
         let span = self.plan.replica_lag_time_max * 4 + self.plan.session_timeout;

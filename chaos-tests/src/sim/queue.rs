@@ -1,4 +1,5 @@
-//! Simulated time: events in the order they are due, and among equals in the order they were planned.
+//! Simulated time: events in the order they are due, and among equals in the order they were
+//! planned.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -87,7 +88,8 @@ impl<E> Queue<E> {
         Some(due.event)
     }
 
-    /// Puts off, by what `by` says of each, some of what is planned; the order among the rest stays.
+    /// Puts off, by what `by` says of each, some of what is planned; the order among the rest
+    /// stays.
     pub(super) fn put_off(&mut self, mut by: impl FnMut(&E) -> Duration) {
         let mut planned = std::mem::take(&mut self.heap).into_vec();
         planned.sort_by_key(|due| due.0.number);

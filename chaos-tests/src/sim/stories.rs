@@ -1,5 +1,5 @@
-//! Runs that are told instead of drawn: each step is asked for by name, between the steps things take their course, and
-//! every checker looks on as ever.
+//! Runs that are told instead of drawn: each step is asked for by name, between the steps things
+//! take their course, and every checker looks on as ever.
 
 use std::time::Duration;
 
@@ -42,7 +42,8 @@ impl Story {
         self.world.run_for(span);
     }
 
-    /// One batch of so many records, acks=all. The offset of the first, or why it was not acknowledged in time.
+    /// One batch of so many records, acks=all. The offset of the first, or why it was not
+    /// acknowledged in time.
     ///
     /// # Errors
     /// The last answer, or `RequestTimedOut` if there was none.
@@ -63,7 +64,8 @@ impl Story {
                 .run_until(left, |world| world.is_answered(client));
             match self.world.last_answer(client) {
                 None => return Err(ErrorCode::RequestTimedOut),
-                // What it knew of its sequence is gone with an unclean election: the same as another producer.
+                // What it knew of its sequence is gone with an unclean election: the same as
+                // another producer.
                 Some(Err(ErrorCode::OutOfOrderSequenceNumber)) if !left.is_zero() => {}
                 Some(answer) => return answer,
             }

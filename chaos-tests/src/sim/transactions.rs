@@ -1,10 +1,12 @@
-//! A world of its own for transactions: the coordinator's real state machine on a simulated partition, partitions with leaders that ask it,
-//! and producers that follow the protocol.
+//! A world of its own for transactions: the coordinator's real state machine on a simulated
+//! partition, partitions with leaders that ask it, and producers that follow the protocol.
 //! Law: as in the other worlds, one thread, one queue, one seed.
 //!
-//! Coordinators change without a reason, and the old one hears of it late. Questions and answers are lost, or arrive after who asked has asked
-//! again. Producers stand still for longer than their transactions may take, and others take over their ids. Then everything heals. What a
-//! transaction has written must count everywhere or nowhere, as its producer was told, and nothing may stay open.
+//! Coordinators change without a reason, and the old one hears of it late. Questions and answers
+//! are lost, or arrive after who asked has asked again. Producers stand still for longer than their
+//! transactions may take, and others take over their ids. Then everything heals. What a transaction
+//! has written must count everywhere or nowhere, as its producer was told, and nothing may stay
+//! open.
 
 mod coordinator;
 mod partitions;
@@ -56,7 +58,8 @@ enum Event {
         of: usize,
         want: Want,
     },
-    /// The leader of a partition has heard whether the transaction may write there. Meanwhile so many have ended.
+    /// The leader of a partition has heard whether the transaction may write there. Meanwhile so
+    /// many have ended.
     Verified {
         of: Asker,
         verdict: Result<(), ErrorCode>,
@@ -388,7 +391,8 @@ impl World {
         let client = &self.clients[of];
         let waits = self.asked[of].as_ref();
         if client.version < RAISES_EPOCHS && waits.is_none_or(|asked| asked.question != question) {
-            // In the first version nothing tells what is late from what is next: that is why there is another (KAFKA-17754).
+            // In the first version nothing tells what is late from what is next: that is why there
+            // is another (KAFKA-17754).
             return;
         }
         match want {
@@ -435,7 +439,8 @@ impl World {
         epoch
     }
 
-    /// A leader asks the coordinator whether the partition is part of the transaction, or makes it so.
+    /// A leader asks the coordinator whether the partition is part of the transaction, or makes it
+    /// so.
     fn verify(&mut self, of: Asker) {
         let Written { id, producer, .. } = of.written.clone();
         if of.written.adds {
@@ -469,7 +474,8 @@ impl World {
         let known = &mut self.partitions[of.partition as usize];
         let told = match verdict {
             Err(error) => Err(error),
-            // The transaction may have been the one that has just ended. With an epoch of its own it would be known by that.
+            // The transaction may have been the one that has just ended. With an epoch of its own
+            // it would be known by that.
             Ok(()) if !of.written.adds && known.markers(of.written.producer) != of.markers => {
                 Err(ErrorCode::TransactionAbortable)
             }

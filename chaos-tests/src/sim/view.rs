@@ -118,7 +118,8 @@ fn living(broker: BrokerId, hosted: &Replica, durability: Durability) -> Replica
     }
 }
 
-/// What will be left of the replicas of a process that is about to end, and of whose logs only what is flushed counts if the power goes.
+/// What will be left of the replicas of a process that is about to end, and of whose logs only what
+/// is flushed counts if the power goes.
 pub(super) fn remains(node: &Node, power_cut: bool) -> BTreeMap<PartitionNumber, ReplicaState> {
     let replicas = node.replicas().into_iter();
     let left = replicas.map(|hosted| {
@@ -136,8 +137,8 @@ pub(super) fn remains(node: &Node, power_cut: bool) -> BTreeMap<PartitionNumber,
 }
 
 impl World {
-    /// How many replicas have everything below `end`, as durably as it counts. One whose disk was taken away counts for a
-    /// leader who does not know yet: it had it when it said so.
+    /// How many replicas have everything below `end`, as durably as it counts. One whose disk was
+    /// taken away counts for a leader who does not know yet: it had it when it said so.
     pub(super) fn holders(
         &mut self,
         leader: BrokerId,
@@ -157,7 +158,8 @@ impl World {
         let state = self.state(false);
         let partition = &state.partitions[number];
         let is_replica = |broker: &BrokerId| partition.decided.replicas.contains(broker);
-        // Whom a move has just taken away still counts for a leader who does not know it: it had what it said.
+        // Whom a move has just taken away still counts for a leader who does not know it: it had
+        // what it said.
         let left = counted
             .iter()
             .filter(|broker| **broker != leader && !is_replica(broker))

@@ -297,7 +297,8 @@ impl World {
         self.run_until(span, |_| false);
     }
 
-    /// Lets things happen until `done`, for `span` at most, or until a violation. Whether `done` was reached.
+    /// Lets things happen until `done`, for `span` at most, or until a violation. Whether `done`
+    /// was reached.
     pub(super) fn run_until(
         &mut self,
         span: Duration,
@@ -456,8 +457,9 @@ impl World {
                         old.isr, new.isr
                     )
                 });
-                // Whoever was in the ELR is elected from there, and needs nobody's leave. Two whose sessions end in one tick are
-                // fenced one after the other, and the second may have been elected in between.
+                // Whoever was in the ELR is elected from there, and needs nobody's leave. Two whose
+                // sessions end in one tick are fenced one after the other, and the second may have
+                // been elected in between.
                 let image = self.controller.image();
                 let not_admissible = new
                     .isr
@@ -586,7 +588,8 @@ impl World {
         });
     }
 
-    /// Who has records, and might have led instead of one whose log began with nothing and still is empty.
+    /// Who has records, and might have led instead of one whose log began with nothing and still is
+    /// empty.
     fn passed_over(
         &mut self,
         number: PartitionNumber,
@@ -663,7 +666,8 @@ impl World {
         }
     }
 
-    /// A host that can be reached and whose process is gone refuses connections; a paused process does not.
+    /// A host that can be reached and whose process is gone refuses connections; a paused process
+    /// does not.
     fn look_for_missing(&mut self, now: Now) {
         for (broker, epoch) in self.controller.missing(now) {
             let (here, there) = (Peer::Controller, Peer::Broker(broker));
@@ -826,7 +830,8 @@ impl World {
         }
     }
 
-    /// Mixes an event into the digest: when it happens, to whom, and how much chance has been used so far.
+    /// Mixes an event into the digest: when it happens, to whom, and how much chance has been used
+    /// so far.
     fn digest_event(&mut self, happening: &Happening) {
         let whom = match (happening, process_of(happening)) {
             (Happening::Deliver(envelope), _) => {

@@ -1,5 +1,6 @@
 //! The admin API, asked over HTTP.
-//! Law: one deadline for all tries. What may have been carried out is not asked for twice, unless asking twice is harmless.
+//! Law: one deadline for all tries. What may have been carried out is not asked for twice, unless
+//! asking twice is harmless.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -16,7 +17,8 @@ use crate::waiting::SILENCE;
 
 /// How long to wait between tries when nobody says.
 const PAUSE: Duration = Duration::from_millis(300);
-/// How long one controller may take over an answer before the next one is asked too; four times as long each time around.
+/// How long one controller may take over an answer before the next one is asked too; four times as
+/// long each time around.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// How long a controller has to show that it is there.
 const ALIVE: Duration = Duration::from_secs(1);
@@ -109,8 +111,8 @@ impl Admin {
         read(self.ask(Method::DELETE, path, None::<&()>).await?).await
     }
 
-    /// Opens the stream of events at `path` after one that is known, at the controller whose turn it is or the next that
-    /// can. Only the beginning has a deadline.
+    /// Opens the stream of events at `path` after one that is known, at the controller whose turn
+    /// it is or the next that can. Only the beginning has a deadline.
     pub(crate) async fn stream(
         &self,
         path: &str,
@@ -188,8 +190,8 @@ impl Admin {
                         tries.hint()
                     )));
                 }
-                // One that is paused takes the connection and never answers: only one that shows to be alive is asked. Each
-                // has its share of the time that is left.
+                // One that is paused takes the connection and never answers: only one that shows to
+                // be alive is asked. Each has its share of the time that is left.
                 let share = left / u32::try_from(self.addresses.len() - at).unwrap_or(1);
                 if let Err(error) = self.greet(address, share).await {
                     tries.note(at, Outcome::of(&error));
@@ -253,7 +255,8 @@ impl Admin {
         }
     }
 
-    /// Says once whom the command tries, and how that goes: after a second, or as soon as it is clear that nobody listens.
+    /// Says once whom the command tries, and how that goes: after a second, or as soon as it is
+    /// clear that nobody listens.
     fn explain(&self, tries: &Tries, told: &mut bool) {
         let left = self.deadline.saturating_duration_since(Instant::now());
         if *told || !(tries.nobody() || self.timeout.saturating_sub(left) >= SILENCE) {
@@ -308,8 +311,8 @@ impl Outcome {
     }
 }
 
-/// The last that came of asking each controller. Its display is for the person who waited: what a controller said, or else
-/// what happened at every address.
+/// The last that came of asking each controller. Its display is for the person who waited: what a
+/// controller said, or else what happened at every address.
 #[derive(Debug)]
 struct Tries<'a> {
     outcomes: Vec<(&'a str, Outcome)>,
@@ -522,7 +525,8 @@ mod tests {
         let quorum = || Outcome::Answer("no majority of the controllers is up".to_owned());
         let reset = || Outcome::HungUp("connection reset".to_owned());
         let silent = || Outcome::Silence("no answer within 3s".to_owned());
-        // (what came of it at a, b and c, whether nobody is there, whether it is no admin API, what is said)
+        // (what came of it at a, b and c, whether nobody is there, whether it is no admin API, what
+        // is said)
         let rows = [
             (
                 [refused(), refused(), refused()],
@@ -573,7 +577,8 @@ mod tests {
         }
     }
 
-    /// Somebody who takes every connection and hangs up, until the seventh, from which on it answers.
+    /// Somebody who takes every connection and hangs up, until the seventh, from which on it
+    /// answers.
     #[tokio::test]
     async fn connections_that_are_reset_are_tried_again_until_the_time_is_up() {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};

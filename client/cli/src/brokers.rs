@@ -1,6 +1,6 @@
 //! `kuorum brokers`: who is there, and who is to lead nothing for a while.
-//! Law: draining moves leadership within the ISR and nothing else; it lasts until it is ended. A broker is forgotten only
-//! when somebody says so.
+//! Law: draining moves leadership within the ISR and nothing else; it lasts until it is ended. A
+//! broker is forgotten only when somebody says so.
 
 use clap::Subcommand;
 use kuorum_admin_api::{Broker, BrokerState};

@@ -1,6 +1,6 @@
 //! `kuorum configs`: settings, with the options of kafka-configs.
-//! Law: asked over the admin API, or over Kafka's protocol if `--bootstrap-server` is given or one broker is meant; the
-//! answer is the same.
+//! Law: asked over the admin API, or over Kafka's protocol if `--bootstrap-server` is given or one
+//! broker is meant; the answer is the same.
 
 use std::collections::BTreeMap;
 
@@ -31,8 +31,9 @@ const BROKER: i8 = 4;
 /// Show and change settings, with the options of kafka-configs
 #[derive(Debug, Args)]
 pub(crate) struct Configs {
-    /// Ask brokers over Kafka's protocol instead of controllers over HTTP. The settings of one broker are always asked so,
-    /// at the profile's brokers, KUORUM_BOOTSTRAP or the local cluster if this is not said
+    /// Ask brokers over Kafka's protocol instead of controllers over HTTP. The settings of one
+    /// broker are always asked so, at the profile's brokers, KUORUM_BOOTSTRAP or the local cluster
+    /// if this is not said
     #[arg(long, value_name = "HOST:PORT")]
     bootstrap_server: Option<String>,
     /// Whose settings

@@ -22,14 +22,15 @@ use crate::{Bootstrap, Global, time, waiting};
 /// How long one wait for records takes; then it is looked whether the end is reached.
 const POLL: Duration = Duration::from_millis(250);
 
-/// How long brokers may say that there is no such topic before they are believed: one that was just made is new to some.
+/// How long brokers may say that there is no such topic before they are believed: one that was just
+/// made is new to some.
 const TO_BE_KNOWN: Duration = Duration::from_secs(1);
 
 /// How long the ends of all partitions are waited for before those that are known are read.
 const AT_ONCE: Duration = Duration::from_secs(1);
 
-/// Read records until you stop it; with --timeout until none came for so long (exit code 0; 3 if -c or -e asked for more; 4 if
-/// a partition could not be read)
+/// Read records until you stop it; with --timeout until none came for so long (exit code 0; 3 if -c
+/// or -e asked for more; 4 if a partition could not be read)
 #[derive(Debug, Args)]
 pub(crate) struct Consume {
     #[command(flatten)]
@@ -40,9 +41,9 @@ pub(crate) struct Consume {
     /// The topic, said in another way
     #[arg(short, long)]
     topic: Option<String>,
-    /// Read as a member of this consumer group, from where it has come to. Where it has not read yet, it begins with the first
-    /// record, or with --from-end at the end. What was written to stdout is committed every 5 seconds, when partitions go to
-    /// another member, and at the end
+    /// Read as a member of this consumer group, from where it has come to. Where it has not read
+    /// yet, it begins with the first record, or with --from-end at the end. What was written to
+    /// stdout is committed every 5 seconds, when partitions go to another member, and at the end
     #[arg(short = 'G', visible_short_alias = 'g', long, conflicts_with_all = ["partition", "offset", "from_time"])]
     group: Option<String>,
     /// The partitions; all by default
@@ -57,18 +58,20 @@ pub(crate) struct Consume {
     /// Begin with this offset; -5 begins with the last five records of each partition
     #[arg(long, group = "start", allow_negative_numbers = true)]
     offset: Option<i64>,
-    /// Begin at a time: seconds or milliseconds since 1970, 2026-01-31T12:00:00Z, or 10m for ten minutes ago
+    /// Begin at a time: seconds or milliseconds since 1970, 2026-01-31T12:00:00Z, or 10m for ten
+    /// minutes ago
     #[arg(long, group = "start", value_name = "TIME", allow_hyphen_values = true)]
     from_time: Option<String>,
-    /// Stop at what is now the end, as the leaders tell it: a broker that was frozen and goes on tells its old end until it
-    /// has heard that somebody else leads, some tens of milliseconds later
+    /// Stop at what is now the end, as the leaders tell it: a broker that was frozen and goes on
+    /// tells its old end until it has heard that somebody else leads, some tens of milliseconds
+    /// later
     #[arg(short, long)]
     exit: bool,
     /// Stop after so many records
     #[arg(short, long, alias = "max-messages")]
     count: Option<u64>,
-    /// How a record is written: %t topic, %p partition, %o offset, %k key, %s value, %T timestamp, %h headers, %K and %S
-    /// lengths; \n, \t, \xNN
+    /// How a record is written: %t topic, %p partition, %o offset, %k key, %s value, %T timestamp,
+    /// %h headers, %K and %S lengths; \n, \t, \xNN
     #[arg(short, long, default_value = "%s\\n")]
     format: String,
     /// Pass over the records of open and aborted transactions
@@ -158,8 +161,8 @@ impl Consume {
         }
     }
 
-    /// Reads these partitions. With --exit those come first whose ends are known at once, and the others if their leaders answer in
-    /// time.
+    /// Reads these partitions. With --exit those come first whose ends are known at once, and the
+    /// others if their leaders answer in time.
     async fn read_all(
         &self,
         consumer: &mut Consumer,
@@ -244,7 +247,8 @@ impl Consume {
             .or_else(|| self.exit.then(|| global.timeout()))
     }
 
-    /// What it means that no record came for so long, with so many still to come of those asked for.
+    /// What it means that no record came for so long, with so many still to come of those asked
+    /// for.
     fn idle(&self, silent: &str, limit: Duration, left: u64) -> Result<(), Failure> {
         let mut message = format!("no record came for {limit:?}");
         match (self.exit, self.count) {

@@ -29,7 +29,8 @@ pub(crate) struct DumpLog {
     /// Also the records
     #[arg(long)]
     records: bool,
-    /// Read records as entries of the controllers' metadata log; by default that depends on the directory's name
+    /// Read records as entries of the controllers' metadata log; by default that depends on the
+    /// directory's name
     #[arg(long)]
     metadata: bool,
 }

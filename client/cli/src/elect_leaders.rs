@@ -1,5 +1,6 @@
 //! `kuorum elect-leaders`: preferred leaders, or unclean ones.
-//! Law: an unclean election may lose acknowledged records, so it is asked for partition by partition.
+//! Law: an unclean election may lose acknowledged records, so it is asked for partition by
+//! partition.
 
 use clap::{Args, ValueEnum};
 use kuorum_admin_api::{
@@ -16,10 +17,12 @@ use crate::time;
 /// Elect preferred leaders, or unclean ones
 #[derive(Debug, Args)]
 pub(crate) struct ElectLeaders {
-    /// preferred: the first replica, if it is in sync; unclean: any live replica of a leaderless partition
+    /// preferred: the first replica, if it is in sync; unclean: any live replica of a leaderless
+    /// partition
     #[arg(long = "type", value_enum)]
     kind: Kind,
-    /// The topic, together with --partition; preferred leaders are elected for all topics by default
+    /// The topic, together with --partition; preferred leaders are elected for all topics by
+    /// default
     #[arg(long, requires = "partition")]
     topic: Option<String>,
     /// The partitions of the topic, separated by commas

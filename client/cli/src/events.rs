@@ -1,5 +1,6 @@
 //! `kuorum events`: what happened in the cluster, and what happens.
-//! Law: following goes on at another controller after the last event seen; what could not be had is said, never passed over.
+//! Law: following goes on at another controller after the last event seen; what could not be had is
+//! said, never passed over.
 
 mod fold;
 
@@ -36,11 +37,12 @@ pub(crate) struct Events {
     /// Go on and show events as they happen
     #[arg(short, long)]
     follow: bool,
-    /// Only events of these kinds, separated by commas: leader_changed, isr_shrunk, broker_fenced, …
+    /// Only events of these kinds, separated by commas: leader_changed, isr_shrunk, broker_fenced,
+    /// …
     #[arg(long = "type", value_name = "KINDS")]
     kind: Option<String>,
-    /// Only events about this topic. Of internal topics, what many partitions go through at once is one line unless they are
-    /// named here
+    /// Only events about this topic. Of internal topics, what many partitions go through at once is
+    /// one line unless they are named here
     #[arg(short, long)]
     topic: Option<String>,
     /// Only events about this partition of the topic
@@ -58,7 +60,8 @@ pub(crate) struct Events {
     /// Only events after the one with this id
     #[arg(long, value_name = "ID", allow_negative_numbers = true, value_parser = clap::value_parser!(i64).range(0..))]
     after: Option<i64>,
-    /// Show at most so many, the newest ones; 50 by default, and all of them with --since or --after
+    /// Show at most so many, the newest ones; 50 by default, and all of them with --since or
+    /// --after
     #[arg(short = 'n', long)]
     last: Option<usize>,
 }
@@ -229,7 +232,8 @@ fn show(line: &Line, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// Shows events as they happen, until the process is ended or no controller can be reached for the timeout.
+/// Shows events as they happen, until the process is ended or no controller can be reached for the
+/// timeout.
 async fn follow(
     global: &Global,
     query: &EventQuery,

@@ -117,7 +117,8 @@ impl Format {
     }
 }
 
-/// What separates a key from its value: the text itself, but for `\t`, `\0` and `\xNN`, which shells pass on as they are typed.
+/// What separates a key from its value: the text itself, but for `\t`, `\0` and `\xNN`, which
+/// shells pass on as they are typed.
 pub(crate) fn separator(text: &str) -> Result<Bytes, String> {
     let mut separator = Vec::new();
     let mut rest = text;
@@ -154,7 +155,8 @@ fn shown(char: Option<char>) -> String {
     char.map(String::from).unwrap_or_default()
 }
 
-/// The record as one line of JSON. Bytes that are no text are written in hex, under a name that says so.
+/// The record as one line of JSON. Bytes that are no text are written in hex, under a name that
+/// says so.
 pub(crate) fn to_json(record: &ConsumerRecord) -> Value {
     let mut object = Map::new();
     object.insert("topic".to_owned(), json!(&*record.topic));

@@ -1,5 +1,6 @@
 //! `kuorum groups`: who reads in a consumer group, and how far.
-//! Law: what a running consumer relies on is left alone. Offsets are reset, and groups deleted, only when nobody is in them.
+//! Law: what a running consumer relies on is left alone. Offsets are reset, and groups deleted,
+//! only when nobody is in them.
 
 mod asked;
 mod description;
@@ -59,7 +60,8 @@ pub(crate) struct Delete {
     yes: bool,
 }
 
-/// Why somebody is in a group whose process is not there any more. Members may ask for other sessions, and brokers do not tell clients.
+/// Why somebody is in a group whose process is not there any more. Members may ask for other
+/// sessions, and brokers do not tell clients.
 const ENDED: &str = "One that was killed counts until its session ends: for up to 45 s by default";
 
 /// How many members are named in an error.

@@ -1,6 +1,6 @@
 //! `kuorum`, the tool: records in and out, and everything an operator asks of a cluster.
-//! Law: every call has a deadline. Answers go to stdout, notes to stderr, and the exit code says what happened: 0 done,
-//! 1 usage, 2 refused, 3 unreachable or out of time, 4 done in part.
+//! Law: every call has a deadline. Answers go to stdout, notes to stderr, and the exit code says
+//! what happened: 0 done, 1 usage, 2 refused, 3 unreachable or out of time, 4 done in part.
 
 mod admin;
 mod bench;
@@ -52,8 +52,9 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// What every command takes.
 #[derive(Clone, Debug, Args)]
 struct Global {
-    /// Where the controllers serve the admin API; several separated by commas, of which any that answers is enough.
-    /// By default those of the profile or KUORUM_ADMIN, or else localhost:9132 to 9134
+    /// Where the controllers serve the admin API; several separated by commas, of which any that
+    /// answers is enough. By default those of the profile or KUORUM_ADMIN, or else localhost:9132
+    /// to 9134
     #[arg(long, global = true)]
     admin: Option<String>,
     /// The cluster to talk to, by its name in the profile file; or set KUORUM_PROFILE
@@ -61,8 +62,8 @@ struct Global {
     profile: Option<String>,
     #[arg(skip)]
     target: Target,
-    /// Seconds after which the command gives up, 30 by default; what follows the cluster (consume without -e, events
-    /// --follow) goes on until it is stopped
+    /// Seconds after which the command gives up, 30 by default; what follows the cluster (consume
+    /// without -e, events --follow) goes on until it is stopped
     #[arg(long, global = true, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
     timeout: Option<u64>,
     /// How answers are written
@@ -163,7 +164,8 @@ fn main() -> ExitCode {
                 error.remove(ContextKind::Suggested);
                 error.remove(ContextKind::SuggestedArg);
             }
-            // Clap writes help to stdout and mistakes to stderr; if neither can be written there is nobody to tell.
+            // Clap writes help to stdout and mistakes to stderr; if neither can be written there is
+            // nobody to tell.
             let _ = error.print();
             if let Some(tip) = tip {
                 output::note(tip);

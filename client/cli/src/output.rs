@@ -1,6 +1,6 @@
 //! How answers are written.
-//! Law: stdout carries the answer and nothing else; a reader that stops reading ends the command quietly. Names that users
-//! chose never steer the terminal.
+//! Law: stdout carries the answer and nothing else; a reader that stops reading ends the command
+//! quietly. Names that users chose never steer the terminal.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
@@ -23,8 +23,8 @@ pub(crate) enum Output {
     Json,
 }
 
-/// The text with its control characters as escapes: `\r`, `\u{1b}`. Names of groups and clients may hold any, and the terminal
-/// would obey them.
+/// The text with its control characters as escapes: `\r`, `\u{1b}`. Names of groups and clients may
+/// hold any, and the terminal would obey them.
 pub(crate) fn visible(text: &str) -> Cow<'_, str> {
     if !text.contains(char::is_control) {
         return text.into();
@@ -39,8 +39,8 @@ pub(crate) fn visible(text: &str) -> Cow<'_, str> {
     visible.into()
 }
 
-/// Writes to stderr. A message may have several lines, so a name in it that may hold a line break has to be
-/// [`visible`] already.
+/// Writes to stderr. A message may have several lines, so a name in it that may hold a line break
+/// has to be [`visible`] already.
 pub(crate) fn note(text: &str) {
     let lines: Vec<_> = text.split('\n').map(visible).collect();
     // Without stderr there is nobody to tell.
@@ -55,7 +55,8 @@ pub(crate) fn written(result: io::Result<()>) -> Result<(), Failure> {
     }
 }
 
-/// Waits until whoever reads stdout through a pipe is gone. A command that waits for more to write would not notice otherwise.
+/// Waits until whoever reads stdout through a pipe is gone. A command that waits for more to write
+/// would not notice otherwise.
 pub(crate) async fn unread() {
     reader_gone(&io::stdout()).await;
 }
@@ -109,7 +110,8 @@ pub(crate) fn table(
     exactly(&lines.join("\n"))
 }
 
-/// A name that a row of a table has room for: of a very long one the beginning and the end, which tell it from others.
+/// A name that a row of a table has room for: of a very long one the beginning and the end, which
+/// tell it from others.
 pub(crate) fn shortened(name: &str) -> String {
     const MOST: usize = 48;
     let letters: Vec<char> = name.chars().collect();
@@ -145,7 +147,8 @@ pub(crate) fn or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// Asks a person a question that `yes` answers; without a terminal nobody is asked and the answer is no.
+/// Asks a person a question that `yes` answers; without a terminal nobody is asked and the answer
+/// is no.
 pub(crate) fn confirmed(question: &str, yes: bool) -> Result<(), Failure> {
     if yes {
         return Ok(());

@@ -1,6 +1,7 @@
 //! `kuorum produce`: lines become records.
-//! Law: lines of one key, or of one partition, are written in their order; a line that was not acknowledged is said so. What
-//! editors add to a text is no part of a record, and what is no text stays byte for byte.
+//! Law: lines of one key, or of one partition, are written in their order; a line that was not
+//! acknowledged is said so. What editors add to a text is no part of a record, and what is no text
+//! stays byte for byte.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
@@ -49,17 +50,19 @@ pub(crate) struct Produce {
     /// The partition; by default the key decides
     #[arg(short, long)]
     partition: Option<i32>,
-    /// What separates the key from the value in a line, \t for a tab and \xNN for any byte; without it lines have no key
+    /// What separates the key from the value in a line, \t for a tab and \xNN for any byte; without
+    /// it lines have no key
     #[arg(short, short_alias = 'K', long, value_parser = separator)]
     key_separator: Option<Bytes>,
     /// The file to read lines from; stdin by default
     #[arg(short, long)]
     file: Option<PathBuf>,
-    /// Take lines byte for byte. Without it a byte order mark, the CR of CRLF and blank lines at the end are no part of the
-    /// records, and UTF-16 is refused
+    /// Take lines byte for byte. Without it a byte order mark, the CR of CRLF and blank lines at
+    /// the end are no part of the records, and UTF-16 is refused
     #[arg(long)]
     raw: bool,
-    /// Who must have a record before it counts: all, 1 or 0 (all: on the disks of the replicas in sync)
+    /// Who must have a record before it counts: all, 1 or 0 (all: on the disks of the replicas in
+    /// sync)
     #[arg(long, default_value = "all")]
     acks: String,
     /// none, gzip, snappy, lz4 or zstd
@@ -163,7 +166,8 @@ impl Produce {
                                 refused = !matches!(error, ProduceError::RecordTooLarge { .. });
                                 self.count(Err(error), &mut tally, &progress, global.output)?;
                                 if refused {
-                                    // What refuses one record refuses all: there is no topic, no memory, no producer.
+                                    // What refuses one record refuses all: there is no topic, no
+                                    // memory, no producer.
                                     break;
                                 }
                             }
@@ -217,7 +221,8 @@ impl Produce {
         Ok(sent)
     }
 
-    /// Whether the topic is not there yet. A second look keeps one that was made a moment ago from being taken for new.
+    /// Whether the topic is not there yet. A second look keeps one that was made a moment ago from
+    /// being taken for new.
     async fn is_new(&self, cluster: &Cluster, patience: Duration) -> Result<bool, ProduceError> {
         let request = MetadataRequest {
             topics: Some(vec![MetadataRequestTopic {

@@ -40,7 +40,8 @@ pub(crate) struct Targets {
     brokers: Vec<i32>,
 }
 
-// The group names its members: one of the struct's own would have all of its arguments in it, also --throttle.
+// The group names its members: one of the struct's own would have all of its arguments in it, also
+// --throttle.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("what").required(true).multiple(true).args(["topics", "file", "partition"])))]
 pub(crate) struct Run {
@@ -53,7 +54,8 @@ pub(crate) struct Run {
     /// A plan: what plan -o json wrote, or the JSON of kafka-reassign-partitions
     #[arg(long)]
     file: Option<PathBuf>,
-    /// One partition and its replicas, the preferred leader first: payments:0=4,5,6; may be repeated
+    /// One partition and its replicas, the preferred leader first: payments:0=4,5,6; may be
+    /// repeated
     #[arg(long, value_parser = assignment, conflicts_with = "file")]
     partition: Vec<PartitionAssignment>,
     /// Bytes a second that copying may cost each broker, in each direction

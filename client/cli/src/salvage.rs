@@ -1,4 +1,5 @@
-//! `kuorum salvage`: what unclean elections made replicas cut off, looked at, taken out, and brought back.
+//! `kuorum salvage`: what unclean elections made replicas cut off, looked at, taken out, and
+//! brought back.
 //! Law: an export is whole or not there. A replay may be asked for as often as one likes.
 
 use std::fs::{self, File};

@@ -1,5 +1,6 @@
 //! Moments on the command line.
-//! Law: pure. A time since 1970 in any usual unit, `2026-01-31T12:00:00Z`, or how long ago: `10m`. What has no zone is in UTC.
+//! Law: pure. A time since 1970 in any usual unit, `2026-01-31T12:00:00Z`, or how long ago: `10m`.
+//! What has no zone is in UTC.
 
 use kuorum_admin_api::moment::{self, MILLISECONDS, SECONDS};
 
@@ -74,8 +75,8 @@ fn to_the_second(ms: i64) -> String {
     )
 }
 
-/// The date that lies so many days after 1970-01-01; the inverse of [`days`]. Years are counted from March, so that a leap day is a year's last; 146,097
-/// days are 400 years.
+/// The date that lies so many days after 1970-01-01; the inverse of [`days`]. Years are counted
+/// from March, so that a leap day is a year's last; 146,097 days are 400 years.
 fn date_of(day: i64) -> (i64, i64, i64) {
     let day = day + 719_468;
     let (era, day) = (day.div_euclid(146_097), day.rem_euclid(146_097));
@@ -168,8 +169,8 @@ fn minutes_east(zone: &str) -> Option<i64> {
     (number / 100 < 24 && number % 100 < 60).then_some(sign * (number / 100 * 60 + number % 100))
 }
 
-/// Days from 1970-01-01 to a date of the Gregorian calendar. Years are taken to begin in March, so that the leap day is
-/// their last.
+/// Days from 1970-01-01 to a date of the Gregorian calendar. Years are taken to begin in March, so
+/// that the leap day is their last.
 fn days(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;

@@ -322,7 +322,8 @@ fn cause_of(cause: String, unclean: Option<bool>) -> String {
     }
 }
 
-/// Says what settings that were just accepted do not do; `replicas` is how many each partition has, if that is known.
+/// Says what settings that were just accepted do not do; `replicas` is how many each partition has,
+/// if that is known.
 pub(crate) fn note_of_settings(set: &BTreeMap<String, String>, replicas: Option<usize>) {
     for text in notes_of_settings(set, replicas) {
         note(&format!("note: {text}"));
@@ -350,7 +351,8 @@ fn capped(min_isr: usize, replicas: usize) -> Option<String> {
     })
 }
 
-/// What the columns are, and a row for each partition. Only the logs of topics that are compacted are dirty.
+/// What the columns are, and a row for each partition. Only the logs of topics that are compacted
+/// are dirty.
 fn rows(
     partitions: &[Partition],
     is_compacted: bool,
@@ -454,7 +456,8 @@ pub(crate) fn source(source: ConfigSource) -> &'static str {
     }
 }
 
-/// What decides over loss and availability is shown wherever it comes from; of the rest what somebody has set.
+/// What decides over loss and availability is shown wherever it comes from; of the rest what
+/// somebody has set.
 const ALWAYS_SHOWN: [&str; 3] = [
     ACKS_DURABILITY,
     "min.insync.replicas",
@@ -479,7 +482,8 @@ fn settings(configs: &[ConfigEntry], replicas: usize) -> Vec<String> {
     always.chain(survival).chain(others.map(line)).collect()
 }
 
-/// What a record of this topic survives that acks=all has acknowledged, where a partition has as few as `replicas`.
+/// What a record of this topic survives that acks=all has acknowledged, where a partition has as
+/// few as `replicas`.
 fn surviving(configs: &[ConfigEntry], replicas: usize) -> Option<String> {
     let unclean = value(configs, "unclean.leader.election.enable") == Some("true");
     let min_isr = min_isr(configs).min(replicas);

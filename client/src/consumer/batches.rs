@@ -1,6 +1,6 @@
 //! What a consumer makes of the bytes it has fetched.
-//! Law: pure. Markers and aborted records are passed over, and the position moves past them all the same.
-//! Batches are decompressed one at a time, when their records are wanted.
+//! Law: pure. Markers and aborted records are passed over, and the position moves past them all the
+//! same. Batches are decompressed one at a time, when their records are wanted.
 
 use std::collections::BTreeSet;
 use std::fmt;

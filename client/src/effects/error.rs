@@ -1,13 +1,14 @@
 //! Why an effect did not happen.
-//! Law: whatever is said here, the effect and its event id are both kept or both not. The same call again finds out.
+//! Law: whatever is said here, the effect and its event id are both kept or both not. The same call
+//! again finds out.
 
 use thiserror::Error;
 
 use super::{BoxError, EventIdError};
 use crate::consumer::TopicPartition;
 
-/// Why an effect did not happen. Nothing of it is kept, unless the store was lost while the transaction ended: then all
-/// of it may be. Calling again is right in both cases.
+/// Why an effect did not happen. Nothing of it is kept, unless the store was lost while the
+/// transaction ended: then all of it may be. Calling again is right in both cases.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -36,7 +37,8 @@ pub enum DedupError {
     /// Others held what was needed for too long.
     #[error("the store is busy: {0}")]
     Busy(#[source] BoxError),
-    /// The record lies before the position of its partition and its event id is not known: it might have been done.
+    /// The record lies before the position of its partition and its event id is not known: it might
+    /// have been done.
     #[error(
         "{partition} is done up to {position}, but the event id of record {offset} is not known: \
          ids are kept for less time than records are read again, or records are not worked on in order \

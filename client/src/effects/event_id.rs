@@ -1,5 +1,6 @@
 //! What an event is recognised by.
-//! Law: set once, where the event arises, and the same on every retry. A place in a log and a time are no names.
+//! Law: set once, where the event arises, and the same on every retry. A place in a log and a time
+//! are no names.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use crate::producer::ProducerRecord;
 /// The longest, in bytes.
 const LONGEST: usize = 255;
 
-/// The name of an event: 1 to 255 bytes of text without control characters. In a record it is the text of the header
-/// `event-id`, for clients of all languages.
+/// The name of an event: 1 to 255 bytes of text without control characters. In a record it is the
+/// text of the header `event-id`, for clients of all languages.
 ///
 /// ```
 /// use kuorum_client::{EventId, ProducerRecord};
@@ -25,7 +26,8 @@ const LONGEST: usize = 255;
 /// # Ok::<(), kuorum_client::EventIdError>(())
 /// ```
 ///
-/// An offset or the time of receipt is another one when the event is sent again, so none of them becomes an id:
+/// An offset or the time of receipt is another one when the event is sent again, so none of them
+/// becomes an id:
 ///
 /// ```compile_fail,E0277
 /// # use kuorum_client::{ConsumerRecord, EventId};
@@ -77,7 +79,8 @@ impl EventId {
         Ok(Self(text.into()))
     }
 
-    /// A new one, for a source that has no name for its events. Make it before the first try, and keep it for the next.
+    /// A new one, for a source that has no name for its events. Make it before the first try, and
+    /// keep it for the next.
     pub fn random() -> Self {
         Uuid::new_v4().into()
     }
@@ -121,7 +124,8 @@ impl fmt::Display for EventId {
 }
 
 impl ProducerRecord {
-    /// The same with this event id and no other. Whoever sends the event again sends it with the same id.
+    /// The same with this event id and no other. Whoever sends the event again sends it with the
+    /// same id.
     #[must_use]
     pub fn with_event_id(mut self, id: &EventId) -> Self {
         self.headers.retain(|(name, _)| name != EventId::HEADER);

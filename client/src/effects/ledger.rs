@@ -20,7 +20,8 @@ pub(super) fn partitions(events: &[(EventId, Source)]) -> BTreeSet<&TopicPartiti
         .collect()
 }
 
-/// Which events are done now, and the positions that move with them. `new` are the ids that nobody had noted before.
+/// Which events are done now, and the positions that move with them. `new` are the ids that nobody
+/// had noted before.
 pub(super) fn weigh(
     events: &[(EventId, Source)],
     mut new: HashSet<String>,
@@ -56,8 +57,8 @@ pub(super) fn weigh(
     Ok((outcomes, moved))
 }
 
-/// How many ids may be forgotten in a transaction that notes `new` ones: more than come, so that the store shrinks, and
-/// few, so that nobody waits for it.
+/// How many ids may be forgotten in a transaction that notes `new` ones: more than come, so that
+/// the store shrinks, and few, so that nobody waits for it.
 pub(super) fn forgotten_with(new: usize) -> usize {
     2 * new + 8
 }
@@ -68,7 +69,8 @@ mod tests {
 
     #[test]
     fn positions_move_with_events_and_never_pass_one_that_is_not_done() {
-        // Known ids, the position before; events by id and offset; which are done now, and the position after.
+        // Known ids, the position before; events by id and offset; which are done now, and the
+        // position after.
         type Row<'a> = (
             &'a str,
             Option<i64>,

@@ -1,5 +1,6 @@
 //! Effects that happen once, however often their events are delivered.
-//! Law: an effect, the id of its event and the event's offset are written in one transaction, or none of them is.
+//! Law: an effect, the id of its event and the event's offset are written in one transaction, or
+//! none of them is.
 
 mod deduplicated;
 mod error;
@@ -73,8 +74,9 @@ pub enum Done {
 /// }
 /// ```
 ///
-/// Ids are forgotten after the time that the store was opened with. It must be longer than events may be delivered
-/// again: as long as their topic keeps them (`retention.ms`), if somebody may read it all anew.
+/// Ids are forgotten after the time that the store was opened with. It must be longer than events
+/// may be delivered again: as long as their topic keeps them (`retention.ms`), if somebody may read
+/// it all anew.
 pub trait DedupStore: Send + Sync {
     /// What an effect writes through. Dropped, it leaves nothing.
     type Transaction: Send;
@@ -91,7 +93,8 @@ pub trait DedupStore: Send + Sync {
         transaction: Self::Transaction,
     ) -> impl Future<Output = Result<(), DedupError>> + Send;
 
-    /// The next offset of each partition that was read as [`Source::InOrder`]: where to begin after a restart.
+    /// The next offset of each partition that was read as [`Source::InOrder`]: where to begin after
+    /// a restart.
     fn positions(
         &self,
     ) -> impl Future<Output = Result<BTreeMap<TopicPartition, i64>, DedupError>> + Send;
@@ -108,7 +111,8 @@ pub trait DedupStore: Send + Sync {
     /// [`DedupError`]. With `Box<dyn Error>` the compiler cannot prove that the future is `Send`.
     ///
     /// # Errors
-    /// If the effect returns one or panics, or the store fails. The event may then be handled again.
+    /// If the effect returns one or panics, or the store fails. The event may then be handled
+    /// again.
     #[allow(
         async_fn_in_trait,
         reason = "with a store that is named, the compiler sees whether it is Send"
@@ -124,8 +128,9 @@ pub trait DedupStore: Send + Sync {
         Ok(self.once_all(&event, effect).await?[0])
     }
 
-    /// The same for many events in one transaction, which costs little more than one event. The effect gets the places
-    /// of those in `events` that were not done before; it is not called if there are none.
+    /// The same for many events in one transaction, which costs little more than one event. The
+    /// effect gets the places of those in `events` that were not done before; it is not called if
+    /// there are none.
     ///
     /// # Errors
     /// As [`once`](Self::once). Then nothing is kept of any of them.

@@ -11,8 +11,8 @@ use super::{DedupError, DedupStore, Done, EventId, Source};
 use crate::consumer::TopicPartition;
 
 sql_store! {
-    /// Effects in the tables of a PostgreSQL database, beside those of the application. Clones and processes
-    /// may share it.
+    /// Effects in the tables of a PostgreSQL database, beside those of the application. Clones and
+    /// processes may share it.
     ///
     /// ```no_run
     /// # async fn example(record: kuorum_client::ConsumerRecord) -> Result<(), Box<dyn std::error::Error>> {

@@ -1,9 +1,10 @@
-//! Effects, ids and positions in an embedded sled database, which is the application's own small key-value store.
+//! Effects, ids and positions in an embedded sled database, which is the application's own small
+//! key-value store.
 //! Law: one transaction at a time, and `Ok` means synced.
 //!
-//! sled calls a write flushed that is in the page cache, keeps large values in files that it does not sync, and takes a
-//! snapshot that was never finished for one. So the file is synced here, values are limited, and what is unfinished is
-//! removed.
+//! sled calls a write flushed that is in the page cache, keeps large values in files that it does
+//! not sync, and takes a snapshot that was never finished for one. So the file is synced here,
+//! values are limited, and what is unfinished is removed.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{self, File};
@@ -81,7 +82,8 @@ pub struct SledTransaction {
 }
 
 impl SledStore {
-    /// Opens the store in a directory, which is made if it is not there. Event ids are kept for `retention`.
+    /// Opens the store in a directory, which is made if it is not there. Event ids are kept for
+    /// `retention`.
     ///
     /// # Errors
     /// If another process has it open, or it cannot be read.

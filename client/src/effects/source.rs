@@ -13,15 +13,17 @@ use crate::consumer::{ConsumerRecord, TopicPartition};
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// The store does, in the transaction of the effect, and [`positions`](super::DedupStore::positions) says where to
-    /// begin after a restart. For records of a partition that are worked on one after the other.
+    /// The store does, in the transaction of the effect, and
+    /// [`positions`](super::DedupStore::positions) says where to begin after a restart. For records
+    /// of a partition that are worked on one after the other.
     InOrder {
         /// The partition.
         partition: TopicPartition,
         /// The record's place in it.
         offset: i64,
     },
-    /// The consumer group does, by its committed offsets. Records of a partition may be worked on at the same time.
+    /// The consumer group does, by its committed offsets. Records of a partition may be worked on
+    /// at the same time.
     Group,
 }
 

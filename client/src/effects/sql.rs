@@ -1,5 +1,7 @@
-//! What SQLite and PostgreSQL have in common: the order of steps in a transaction, and what their errors mean.
-//! Law: ids are noted before anything else, so that of two transactions with one id the second waits for the first.
+//! What SQLite and PostgreSQL have in common: the order of steps in a transaction, and what their
+//! errors mean.
+//! Law: ids are noted before anything else, so that of two transactions with one id the second
+//! waits for the first.
 
 use super::{BoxError, DedupError, EventId, Source};
 
@@ -34,8 +36,9 @@ macro_rules! sql_store {
         }
 
         impl $store {
-            /// Opens the store in the database of a pool, and makes its tables if they are not there. `group` keeps
-            /// apart what several applications have done with the same events. Event ids are kept for `retention`.
+            /// Opens the store in the database of a pool, and makes its tables if they are not
+            /// there. `group` keeps apart what several applications have done with the same events.
+            /// Event ids are kept for `retention`.
             ///
             /// # Errors
             /// If the database cannot be reached, or a newer version has written the tables.
@@ -125,7 +128,8 @@ macro_rules! sql_store {
         ///     sqlx::query(sql).execute(&mut **transaction).await.map(drop)
         /// }
         /// ```
-        // A type without a lifetime: with one, the compiler cannot tell that a handler may go to other threads.
+        // A type without a lifetime: with one, the compiler cannot tell that a handler may go to
+        // other threads.
         #[derive(Debug)]
         pub struct $transaction(sqlx::Transaction<'static, $database>);
 

@@ -20,7 +20,8 @@ fn json(ids: Vec<String>) -> String {
 }
 
 sql_store! {
-    /// Effects in the tables of a SQLite database, beside those of the application. Clones share it.
+    /// Effects in the tables of a SQLite database, beside those of the application. Clones share
+    /// it.
     ///
     /// ```no_run
     /// # async fn example(record: kuorum_client::ConsumerRecord) -> Result<(), Box<dyn std::error::Error>> {

@@ -1,6 +1,6 @@
 //! Who reads what: the leader of a group shares its partitions out.
-//! Law: pure, and the same for the same members whoever leads. Under the cooperative protocol nobody gets what another
-//! member still holds: it has to be given back first.
+//! Law: pure, and the same for the same members whoever leads. Under the cooperative protocol
+//! nobody gets what another member still holds: it has to be given back first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,8 +46,8 @@ fn subscribers<'a>(members: &[Member], counts: &'a Counts) -> BTreeMap<&'a str, 
         .collect()
 }
 
-/// Neighbouring partitions of each topic to each subscriber, the first of them one more if it does not come out even.
-/// Static members come first, by their names: a restart changes nothing.
+/// Neighbouring partitions of each topic to each subscriber, the first of them one more if it does
+/// not come out even. Static members come first, by their names: a restart changes nothing.
 fn range(members: &[Member], counts: &Counts) -> Vec<BTreeSet<TopicPartition>> {
     let mut shares = vec![BTreeSet::new(); members.len()];
     for (topic, mut who) in subscribers(members, counts) {
@@ -109,7 +109,8 @@ fn cooperative_sticky(members: &[Member], counts: &Counts) -> Vec<BTreeSet<Topic
     shares.of
 }
 
-/// Who says that it holds a partition. The newest generation is believed; if two of one generation say so, neither is.
+/// Who says that it holds a partition. The newest generation is believed; if two of one generation
+/// say so, neither is.
 #[derive(Clone, Copy, Debug)]
 enum Holder {
     One { member: usize, generation: i32 },
@@ -150,8 +151,8 @@ impl Shares {
             .min_by_key(|member| (self.of[*member].len(), *member))
     }
 
-    /// Moves single partitions from who has more to who has less, until no move makes two shares more even. Each move
-    /// makes the sum of the squares smaller, so there is an end.
+    /// Moves single partitions from who has more to who has less, until no move makes two shares
+    /// more even. Each move makes the sum of the squares smaller, so there is an end.
     fn even_out(&mut self, subscribers: &BTreeMap<&str, Vec<usize>>) {
         loop {
             let mut moved = false;

@@ -36,7 +36,8 @@ const LOOK_FOR_TOPIC: Duration = Duration::from_secs(5);
 const UNRECORDED_IDS: u32 = 3;
 
 impl Settings {
-    /// Whether partitions are kept while the group shares them out anew. As in Java, all strategies must be for it.
+    /// Whether partitions are kept while the group shares them out anew. As in Java, all strategies
+    /// must be for it.
     fn is_cooperative(&self) -> bool {
         self.strategies
             .iter()

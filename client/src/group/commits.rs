@@ -43,7 +43,8 @@ pub(super) struct Commits {
 }
 
 impl Commits {
-    /// Takes offsets that are not committed yet. What was wanted before of the same partitions is forgotten.
+    /// Takes offsets that are not committed yet. What was wanted before of the same partitions is
+    /// forgotten.
     pub(super) fn want(&mut self, positions: Positions) -> Number {
         self.last += 1;
         for (partition, position) in positions {
@@ -108,7 +109,8 @@ impl Commits {
         self.outcome = outcome;
     }
 
-    /// The topics of the next request, if there is something to ask and no other request is under way.
+    /// The topics of the next request, if there is something to ask and no other request is under
+    /// way.
     pub(super) fn send(&mut self) -> Option<Vec<OffsetCommitRequestTopic>> {
         if self.wanted.is_empty() || self.under_way.is_some() {
             return None;
@@ -150,7 +152,8 @@ impl Commits {
         self.settle(code);
     }
 
-    /// Nothing of what is wanted or under way can be committed any more, and nothing is known of the coordinator's offsets.
+    /// Nothing of what is wanted or under way can be committed any more, and nothing is known of
+    /// the coordinator's offsets.
     pub(super) fn give_up(&mut self, code: ErrorCode) {
         let failed = !self.is_idle();
         self.wanted.clear();

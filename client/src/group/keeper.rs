@@ -1,6 +1,7 @@
-//! The task that keeps a member in its group: it asks what the membership wants to know and brings the answers back.
-//! Law: it ends by itself once the member has left. Whoever waits long at the coordinator (joining, syncing) has a connection
-//! of its own, because a broker answers in the order of the questions.
+//! The task that keeps a member in its group: it asks what the membership wants to know and brings
+//! the answers back.
+//! Law: it ends by itself once the member has left. Whoever waits long at the coordinator (joining,
+//! syncing) has a connection of its own, because a broker answers in the order of the questions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -140,8 +141,8 @@ impl Shared {
         answer
     }
 
-    /// Asks the coordinator something that may wait for other members, on a connection of its own. Who coordinates is looked
-    /// after meanwhile: one that is frozen would be waited for in vain.
+    /// Asks the coordinator something that may wait for other members, on a connection of its own.
+    /// Who coordinates is looked after meanwhile: one that is frozen would be waited for in vain.
     async fn wait_for<Q: RequestMessage>(
         &self,
         request: &Q,

@@ -30,7 +30,8 @@ enum Standing {
 }
 
 impl GroupMetadata {
-    /// For an application that is no member and chooses its partitions itself. Nothing keeps two of them apart.
+    /// For an application that is no member and chooses its partitions itself. Nothing keeps two of
+    /// them apart.
     pub fn new(group_id: impl Into<String>) -> Self {
         Self {
             group: group_id.into(),

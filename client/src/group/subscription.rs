@@ -1,5 +1,7 @@
-//! What members of a group tell each other through the coordinator: what they subscribe to and hold, and what they get.
-//! Law: Kafka's formats. A newer version is read as far as this one is known; its fields only follow the older ones.
+//! What members of a group tell each other through the coordinator: what they subscribe to and
+//! hold, and what they get.
+//! Law: Kafka's formats. A newer version is read as far as this one is known; its fields only
+//! follow the older ones.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -43,7 +45,8 @@ impl Subscription {
         Ok(out.finish())
     }
 
-    /// Reads any member's. One of version 0 or 1 tells its generation, if at all, in the notes of its strategy.
+    /// Reads any member's. One of version 0 or 1 tells its generation, if at all, in the notes of
+    /// its strategy.
     pub(super) fn decode(bytes: &Bytes) -> Result<Self, WireError> {
         let mut input = Decoder::new(bytes.clone());
         let version = version(&mut input)?;

@@ -1,6 +1,6 @@
 //! Brings records from the group to the workers, and commits what is done.
-//! Law: the consumer is polled whatever the workers do. Only while partitions are given back it waits for them, and not
-//! for long.
+//! Law: the consumer is polled whatever the workers do. Only while partitions are given back it
+//! waits for them, and not for long.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +31,8 @@ const ASK_REPLAYED: Duration = Duration::from_secs(2);
 
 /// What was asked while records went on.
 enum Heard {
-    /// What is known of a partition from before. The number tells which assignment it was asked for.
+    /// What is known of a partition from before. The number tells which assignment it was asked
+    /// for.
     Known(TopicPartition, u64, Known, Kept),
     /// How far the dead letters of partitions were replayed.
     Replayed(Vec<(TopicPartition, i64)>),

@@ -1,6 +1,6 @@
 //! Records that could not be handled, in a topic of their own.
-//! Law: a record is set aside when the broker has acknowledged it there. Which keys are set aside is read from there
-//! too, so that it outlives whoever wrote it.
+//! Law: a record is set aside when the broker has acknowledged it there. Which keys are set aside
+//! is read from there too, so that it outlives whoever wrote it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -20,9 +20,10 @@ use crate::producer::{Producer, ProducerRecord};
 const PATIENCE: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(100);
 
-/// A topic for records that could not be handled, each with headers that say where it comes from and why it is there
-/// (`__kuorum.errors.topic`, `.partition`, `.epoch`, `.offset`, `.message`, `.tries`, `.since`). It should have as many
-/// partitions as the topic that is read: the records of a partition go to the one of the same number.
+/// A topic for records that could not be handled, each with headers that say where it comes from
+/// and why it is there (`__kuorum.errors.topic`, `.partition`, `.epoch`, `.offset`, `.message`,
+/// `.tries`, `.since`). It should have as many partitions as the topic that is read: the records of
+/// a partition go to the one of the same number.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -39,8 +40,8 @@ pub struct DeadLetters {
 }
 
 impl DeadLetters {
-    /// Sends with this producer, which needs `acks=all`, the default. The later records of a key are handled as if
-    /// nothing had happened.
+    /// Sends with this producer, which needs `acks=all`, the default. The later records of a key
+    /// are handled as if nothing had happened.
     pub fn new(producer: Arc<Producer>, topic: impl Into<Arc<str>>) -> Self {
         Self {
             producer,
@@ -49,8 +50,9 @@ impl DeadLetters {
         }
     }
 
-    /// Sends the later records of a key after the one that failed, so that whoever replays it overtakes nobody. `group`
-    /// is the consumer group that replays: when it has committed all of a key, that key is handled as usual again.
+    /// Sends the later records of a key after the one that failed, so that whoever replays it
+    /// overtakes nobody. `group` is the consumer group that replays: when it has committed all of a
+    /// key, that key is handled as usual again.
     ///
     /// A key that gets records more often than `group` commits stays with `group`.
     #[must_use]

@@ -1,6 +1,7 @@
-//! What is known of a partition from before it was assigned: which records failed, and which keys are set aside.
-//! Law: a partition is not read before this is known. A record that a store has is handled also if the log has deleted
-//! it.
+//! What is known of a partition from before it was assigned: which records failed, and which keys
+//! are set aside.
+//! Law: a partition is not read before this is known. A record that a store has is handled also if
+//! the log has deleted it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use crate::consumer::{ConsumerRecord, TopicPartition};
 /// Records that failed in an earlier assignment, by offset.
 pub(super) type Kept = BTreeMap<i64, ConsumerRecord>;
 
-/// Hands in the kept records that stand before an offset to which the log has come: it has deleted them.
+/// Hands in the kept records that stand before an offset to which the log has come: it has deleted
+/// them.
 pub(super) fn recall(
     kept: &mut BTreeMap<TopicPartition, Kept>,
     plan: &mut Plan<ConsumerRecord>,
@@ -106,7 +108,8 @@ mod tests {
     use super::super::{MemoryRetries, OrderedProcessor};
     use super::*;
 
-    /// The process before this one has failed at 3, 7 and 9. Since then somebody has done 3, and the log has deleted 7.
+    /// The process before this one has failed at 3, 7 and 9. Since then somebody has done 3, and
+    /// the log has deleted 7.
     #[test]
     fn a_record_that_failed_outlives_the_process_and_the_log() {
         let at = TopicPartition::new("payments", 0);

@@ -1,7 +1,7 @@
-//! Records of a group handled by many workers at once, each key in the order of the log, also when records fail and
-//! partitions move.
-//! Law: an offset is committed when its record and all before it are done or set aside. Whoever takes over repeats
-//! records and skips none.
+//! Records of a group handled by many workers at once, each key in the order of the log, also when
+//! records fail and partitions move.
+//! Law: an offset is committed when its record and all before it are done or set aside. Whoever
+//! takes over repeats records and skips none.
 
 mod feed;
 mod letters;
@@ -49,7 +49,8 @@ pub type BoxError = Box<dyn Error + Send + Sync>;
 /// How often a record is tried before it becomes a dead letter, if nothing else is said.
 const TRIES: u32 = 5;
 
-/// What happens when a record cannot be handled. It is tried again in any case, after a wait that grows.
+/// What happens when a record cannot be handled. It is tried again in any case, after a wait that
+/// grows.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -60,14 +61,14 @@ const TRIES: u32 = 5;
 pub enum FailurePolicy {
     /// The later records of its partition wait until it is done.
     StopAndRetry,
-    /// The same, and the record is kept in a store with the number of its tries: a process that is started again goes
-    /// on counting, and the record is still there when the log has deleted it.
+    /// The same, and the record is kept in a store with the number of its tries: a process that is
+    /// started again goes on counting, and the record is still there when the log has deleted it.
     PausePartition(Arc<dyn RetryStore>),
     /// The later records of its key wait until it is done. All others go on.
     #[default]
     PauseKey,
-    /// After [`max_tries`](OrderedProcessorBuilder::max_tries) it goes to another topic. Until then the later records
-    /// of its key wait.
+    /// After [`max_tries`](OrderedProcessorBuilder::max_tries) it goes to another topic. Until then
+    /// the later records of its key wait.
     DeadLetter(DeadLetters),
 }
 
@@ -152,24 +153,24 @@ impl Default for OrderedProcessorBuilder {
 }
 
 impl OrderedProcessorBuilder {
-    /// How many records are handled at once; 16 if nothing is said. A key has one worker, so what keys wait for is
-    /// their worker.
+    /// How many records are handled at once; 16 if nothing is said. A key has one worker, so what
+    /// keys wait for is their worker.
     #[must_use]
     pub fn workers(mut self, workers: u16) -> Self {
         self.rules.workers = workers;
         self
     }
 
-    /// How many records of a partition may wait or be under way (1,000). One that has more is not read on until they
-    /// are fewer; the others are.
+    /// How many records of a partition may wait or be under way (1,000). One that has more is not
+    /// read on until they are fewer; the others are.
     #[must_use]
     pub fn queue(mut self, records: usize) -> Self {
         self.rules.queue = records;
         self
     }
 
-    /// How many offsets a partition may come ahead of a record that is not done (10,000). So many are handled again at
-    /// most when the process dies.
+    /// How many offsets a partition may come ahead of a record that is not done (10,000). So many
+    /// are handled again at most when the process dies.
     #[must_use]
     pub fn run_ahead(mut self, offsets: u32) -> Self {
         self.rules.ahead = i64::from(offsets);
@@ -183,47 +184,51 @@ impl OrderedProcessorBuilder {
         self
     }
 
-    /// How long a record that failed waits: `first`, twice as long each further time, never longer than `longest` (100
-    /// ms and 30 s).
+    /// How long a record that failed waits: `first`, twice as long each further time, never longer
+    /// than `longest` (100 ms and 30 s).
     #[must_use]
     pub fn retry_backoff(mut self, first: Duration, longest: Duration) -> Self {
         (self.rules.first_wait, self.rules.longest_wait) = (first, longest);
         self
     }
 
-    /// How often a record is tried. Then it becomes a dead letter if the policy says so (after 5 tries, if nothing is
-    /// said); with the others the processor ends with [`ProcessError::GaveUp`] (never, if nothing is said).
+    /// How often a record is tried. Then it becomes a dead letter if the policy says so (after 5
+    /// tries, if nothing is said); with the others the processor ends with [`ProcessError::GaveUp`]
+    /// (never, if nothing is said).
     #[must_use]
     pub fn max_tries(mut self, tries: u32) -> Self {
         self.rules.tries = Some(tries);
         self
     }
 
-    /// How long a handler may take (for ever). One that takes longer is dropped at the point where it waits, and its
-    /// record has failed. What it has sent somewhere may still arrive there.
+    /// How long a handler may take (for ever). One that takes longer is dropped at the point where
+    /// it waits, and its record has failed. What it has sent somewhere may still arrive there.
     #[must_use]
     pub fn handler_timeout(mut self, timeout: Duration) -> Self {
         self.times.handler = Some(timeout);
         self
     }
 
-    /// How long records under way may take when their partition goes or the processor stops (30 s, and never more than
-    /// half of `max.poll.interval.ms`). What is not done then is stopped and not committed.
+    /// How long records under way may take when their partition goes or the processor stops (30 s,
+    /// and never more than half of `max.poll.interval.ms`). What is not done then is stopped and
+    /// not committed.
     #[must_use]
     pub fn drain_timeout(mut self, timeout: Duration) -> Self {
         self.times.drain = timeout;
         self
     }
 
-    /// How often is committed what is done (5 s). It is also when partitions go and when the processor stops.
+    /// How often is committed what is done (5 s). It is also when partitions go and when the
+    /// processor stops.
     #[must_use]
     pub fn commit_interval(mut self, interval: Duration) -> Self {
         self.times.commit = interval;
         self
     }
 
-    /// A processor with this handler, which is called for each record and may be called again for the same one: after a
-    /// failure, and when a process has died before it could commit. A handler that panics has failed.
+    /// A processor with this handler, which is called for each record and may be called again for
+    /// the same one: after a failure, and when a process has died before it could commit. A handler
+    /// that panics has failed.
     ///
     /// # Errors
     /// If a setting makes no sense.
@@ -295,8 +300,8 @@ impl OrderedProcessorBuilder {
 /// # }
 /// ```
 ///
-/// Records with the same key are handled one at a time, in the order of their partition; records without one in the
-/// order of their partition too. Each record is handled at least once.
+/// Records with the same key are handled one at a time, in the order of their partition; records
+/// without one in the order of their partition too. Each record is handled at least once.
 pub struct OrderedProcessor {
     shared: Arc<Shared>,
 }
@@ -320,9 +325,9 @@ impl OrderedProcessor {
         }
     }
 
-    /// Handles what the consumer's group gives it until [`stop`](ProcessorHandle::stop) is called, and leaves the
-    /// group. Offsets are committed here, whatever `enable.auto.commit` says. If this is dropped half-way, nothing more
-    /// is committed.
+    /// Handles what the consumer's group gives it until [`stop`](ProcessorHandle::stop) is called,
+    /// and leaves the group. Offsets are committed here, whatever `enable.auto.commit` says. If
+    /// this is dropped half-way, nothing more is committed.
     ///
     /// # Errors
     /// If the consumer cannot go on or a record is given up. What is done is committed first.
@@ -330,8 +335,8 @@ impl OrderedProcessor {
         Box::pin(Feed::new(Arc::clone(&self.shared), consumer).run()).await
     }
 
-    /// Handles these records and returns when all are done, or when it is stopped. Needs no broker: this is for trying
-    /// out handlers and policies. Records of a partition must be in order.
+    /// Handles these records and returns when all are done, or when it is stopped. Needs no broker:
+    /// this is for trying out handlers and policies. Records of a partition must be in order.
     ///
     /// # Errors
     /// If a record is given up.

@@ -14,7 +14,8 @@ pub(super) const MESSAGE: &str = "__kuorum.errors.message";
 pub(super) const TRIES: &str = "__kuorum.errors.tries";
 pub(super) const SINCE: &str = "__kuorum.errors.since";
 
-/// The headers of a record with notes behind them. One that is set aside because of an earlier one has no failure.
+/// The headers of a record with notes behind them. One that is set aside because of an earlier one
+/// has no failure.
 pub(super) fn annotated(record: &ConsumerRecord, failure: Option<&Failure>) -> Vec<Header> {
     let mut headers = record.headers.clone();
     let mut note = |name: &str, value: String| headers.push((name.to_owned(), Some(value.into())));

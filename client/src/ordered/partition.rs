@@ -1,13 +1,15 @@
-//! The records of one partition that are not done: which may begin, which wait, and how far everything is done.
-//! Law: of a key one record at a time, in the order of the log. The frontier never passes a record that is neither done
-//! nor set aside.
+//! The records of one partition that are not done: which may begin, which wait, and how far
+//! everything is done.
+//! Law: of a key one record at a time, in the order of the log. The frontier never passes a record
+//! that is neither done nor set aside.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use bytes::Bytes;
 use kuorum_protocol::{LeaderEpoch, Monotonic, Timestamp};
 
-/// What is kept in order: the records that have this key. Those of a partition that have none count as one key.
+/// What is kept in order: the records that have this key. Those of a partition that have none count
+/// as one key.
 pub(super) type Key = Option<Bytes>;
 
 /// What is known of a record that failed.
@@ -25,7 +27,8 @@ pub(super) struct Failure {
 /// The last record of a key that was set aside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Letter {
-    /// The epoch that wrote it into the partition. One that comes after it has a higher one where the log was cut.
+    /// The epoch that wrote it into the partition. One that comes after it has a higher one where
+    /// the log was cut.
     pub(super) epoch: LeaderEpoch,
     /// Its offset in the partition.
     pub(super) offset: i64,
@@ -201,8 +204,8 @@ impl<T> Partition<T> {
         self.line_up(offset);
     }
 
-    /// Begins nothing beyond what has begun: whoever gets the partition next does that. What lies before is still done,
-    /// so that little is done twice.
+    /// Begins nothing beyond what has begun: whoever gets the partition next does that. What lies
+    /// before is still done, so that little is done twice.
     pub(super) fn close(&mut self) {
         let end = self.begun.map_or(i64::MIN, |begun| begun + 1);
         let left = self.records.split_off(&end);

@@ -1,5 +1,6 @@
 //! Which record is handled next, by which worker, and what becomes of one that fails.
-//! Law: pure; time, chance and outcomes are handed in. A key has one worker, and a worker does one thing at a time.
+//! Law: pure; time, chance and outcomes are handed in. A key has one worker, and a worker does one
+//! thing at a time.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -12,8 +13,8 @@ use super::partition::{Failure, Key, Known, Letter, Partition};
 use crate::consumer::TopicPartition;
 use crate::partitioner::{murmur2, place};
 
-/// The keys of a partition that may be set aside with all that comes after. When more fail it is not the records'
-/// fault: the others wait.
+/// The keys of a partition that may be set aside with all that comes after. When more fail it is
+/// not the records' fault: the others wait.
 const MOST_KEYS_ASIDE: usize = 10_000;
 
 /// What becomes of a record that has failed as often as it may.
@@ -118,8 +119,8 @@ impl<T: Clone> Plan<T> {
         self.partitions.insert(at, partition);
     }
 
-    /// Where to begin anew with a partition of which an offset has come again: what is not done is read again, as it is
-    /// now.
+    /// Where to begin anew with a partition of which an offset has come again: what is not done is
+    /// read again, as it is now.
     pub(super) fn back_to(&self, at: &TopicPartition, offset: i64) -> i64 {
         let frontier = self.partitions.get(at).and_then(Partition::frontier);
         frontier.map_or(offset, |frontier| frontier.min(offset))
@@ -231,8 +232,8 @@ impl<T: Clone> Plan<T> {
         partition.is_some_and(|partition| partition.generation == ticket.generation)
     }
 
-    /// Takes an outcome. Returns also whether others may have waited for it: workers for records that may begin now,
-    /// and whoever feeds the partition or gives it back.
+    /// Takes an outcome. Returns also whether others may have waited for it: workers for records
+    /// that may begin now, and whoever feeds the partition or gives it back.
     pub(super) fn finished(
         &mut self,
         now: Now,
@@ -281,7 +282,8 @@ impl<T: Clone> Plan<T> {
         (verdict, self.stands(&ticket.at) != before)
     }
 
-    /// What others may wait for: that it takes more records, that it is done or quiet, that nothing fails.
+    /// What others may wait for: that it takes more records, that it is done or quiet, that nothing
+    /// fails.
     fn stands(&self, at: &TopicPartition) -> Option<[bool; 4]> {
         let partition = self.partitions.get(at)?;
         Some([
@@ -292,7 +294,8 @@ impl<T: Clone> Plan<T> {
         ])
     }
 
-    /// The dead letters of a partition before this place were replayed: keys that have no others go on as usual.
+    /// The dead letters of a partition before this place were replayed: keys that have no others go
+    /// on as usual.
     pub(super) fn replayed(&mut self, at: &TopicPartition, place: i64) {
         if let Some(partition) = self.partitions.get_mut(at) {
             partition.aside.retain(|_, letter| letter.place >= place);

@@ -1,5 +1,6 @@
 //! Records that failed, kept until they are done.
-//! Law: what is kept outlives the assignment of its partition and, if the store is on a disk, the process.
+//! Law: what is kept outlives the assignment of its partition and, if the store is on a disk, the
+//! process.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,8 +18,9 @@ use crate::consumer::{ConsumerRecord, TopicPartition};
 
 const UNTIL: &str = "__kuorum.errors.until";
 
-/// Keeps records that failed, for [`FailurePolicy::PausePartition`](super::FailurePolicy::PausePartition). What it
-/// keeps is bytes to it. Its functions may wait for a disk. One store serves one consumer group.
+/// Keeps records that failed, for
+/// [`FailurePolicy::PausePartition`](super::FailurePolicy::PausePartition). What it keeps is bytes
+/// to it. Its functions may wait for a disk. One store serves one consumer group.
 ///
 /// ```
 /// # use kuorum_client::*;

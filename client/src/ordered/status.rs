@@ -25,11 +25,13 @@ pub struct PartitionStatus {
     pub frontier: Option<i64>,
     /// How many records wait or are under way.
     pub waiting: usize,
-    /// How many keys have [dead letters](crate::DeadLetters::in_order) that were not replayed yet, and are set aside.
+    /// How many keys have [dead letters](crate::DeadLetters::in_order) that were not replayed yet,
+    /// and are set aside.
     pub keys_aside: usize,
     /// The first record that fails, if one does.
     pub failing: Option<FailingRecord>,
-    /// The record that has been under way for longest, and for how long. A handler that hangs is seen here.
+    /// The record that has been under way for longest, and for how long. A handler that hangs is
+    /// seen here.
     pub longest: Option<(i64, Duration)>,
 }
 

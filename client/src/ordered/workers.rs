@@ -1,6 +1,6 @@
 //! The tasks that call the handler.
-//! Law: a worker has one record at a time. What a handler does to itself, an error, a panic, a wait without end, is
-//! that record's failure and nobody else's.
+//! Law: a worker has one record at a time. What a handler does to itself, an error, a panic, a wait
+//! without end, is that record's failure and nobody else's.
 
 use std::any::Any;
 use std::future::pending;
@@ -28,7 +28,8 @@ pub(super) struct Shared {
     pub(super) times: Times,
     pub(super) clock: Clock,
     handler: Handler,
-    /// Tells each worker that there may be something to do, or that its record is not wanted any more.
+    /// Tells each worker that there may be something to do, or that its record is not wanted any
+    /// more.
     wakes: Vec<Notify>,
     /// Tells the feed that something has changed that it may wait for.
     pub(super) news: Notify,

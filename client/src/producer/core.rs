@@ -1,20 +1,25 @@
 //! What a producer sends when, and what it makes of the answers.
-//! Law: no clock, no socket, no task. Within a partition an idempotent producer never lets a batch overtake another and
-//! never writes one twice:
+//! Law: no clock, no socket, no task. Within a partition an idempotent producer never lets a batch
+//! overtake another and never writes one twice:
 //!
-//! - A batch gets its sequence when it is first sent and keeps it on every retry, because an answer that did not come
-//!   says nothing about the log.
-//! - A batch that is sent again goes alone: what was sent after it has been refused as out of sequence, or is waited for.
-//! - Five batches at most are numbered from the oldest without an outcome on: no broker recognises an older one.
-//! - Until the broker has acknowledged something of this incarnation, one batch is under way at a time: a broker that knows
-//!   nothing of a producer takes any sequence, also that of the second batch when the first has failed.
-//! - Out of sequence with nothing older outstanding proves that the batch and all after it are not in the log. Only after
-//!   such a proof for everything in doubt does the epoch rise and the numbering begin again at 0. The higher epoch also
-//!   fences what may still be on its way.
-//! - There is no such proof for a batch that was sent to the same broker before and never answered: that try may still lie
-//!   in a socket there. Such a batch fails, and the error says that it may be in the log.
-//! - In a transaction only its coordinator raises the epoch, and a batch that fails takes the transaction with it. So there
-//!   the numbering goes on in one epoch, and where that could not be proven to be right, the batch fails.
+//! - A batch gets its sequence when it is first sent and keeps it on every retry, because an answer
+//!   that did not come says nothing about the log.
+//! - A batch that is sent again goes alone: what was sent after it has been refused as out of
+//!   sequence, or is waited for.
+//! - Five batches at most are numbered from the oldest without an outcome on: no broker recognises
+//!   an older one.
+//! - Until the broker has acknowledged something of this incarnation, one batch is under way at a
+//!   time: a broker that knows nothing of a producer takes any sequence, also that of the second
+//!   batch when the first has failed.
+//! - Out of sequence with nothing older outstanding proves that the batch and all after it are not
+//!   in the log. Only after such a proof for everything in doubt does the epoch rise and the
+//!   numbering begin again at 0. The higher epoch also fences what may still be on its way.
+//! - There is no such proof for a batch that was sent to the same broker before and never answered:
+//!   that try may still lie in a socket there. Such a batch fails, and the error says that it may
+//!   be in the log.
+//! - In a transaction only its coordinator raises the epoch, and a batch that fails takes the
+//!   transaction with it. So there the numbering goes on in one epoch, and where that could not be
+//!   proven to be right, the batch fails.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -328,7 +333,8 @@ impl<T> Queue<T> {
             return Some(0);
         }
         if self.renumber {
-            // Nothing may be renumbered while it could be in the log: it is asked for once more under its old number.
+            // Nothing may be renumbered while it could be in the log: it is asked for once more
+            // under its old number.
             let doubtful = |batch: &Batch<T>| batch.sequence.is_some() && batch.in_doubt;
             return self
                 .in_flight
@@ -341,14 +347,15 @@ impl<T> Queue<T> {
         if front.attempts > 0 || !self.is_warm(now) {
             return None;
         }
-        // A broker remembers five batches. The oldest that is under way has to be among them when it comes again, so it
-        // counts how many were numbered since, not how many are still under way.
+        // A broker remembers five batches. The oldest that is under way has to be among them when
+        // it comes again, so it counts how many were numbered since, not how many are still under
+        // way.
         let ordinal = front.sequence.map_or(self.numbered, |_| front.ordinal);
         (ordinal - oldest.batch.ordinal < settings.max_in_flight as u64).then_some(0)
     }
 
-    /// Begins the numbering again: in a transaction with the first number that is not in the log, else under the next epoch.
-    /// `false` if there is none left: then a new identity is needed.
+    /// Begins the numbering again: in a transaction with the first number that is not in the log,
+    /// else under the next epoch. `false` if there is none left: then a new identity is needed.
     fn begin_again(&mut self, transactional: bool) -> bool {
         let first = self.waiting.iter().find_map(|batch| batch.sequence);
         for batch in &mut self.waiting {
@@ -442,8 +449,8 @@ impl<T> Core<T> {
         }
     }
 
-    /// Adds a record. Returns whether there is something new for [`drain`](Self::drain) to look at; a record that joins a
-    /// batch with room left is not.
+    /// Adds a record. Returns whether there is something new for [`drain`](Self::drain) to look at;
+    /// a record that joins a batch with room left is not.
     #[allow(
         clippy::too_many_arguments,
         reason = "the parts of one record, taken apart by the caller"
@@ -500,8 +507,8 @@ impl<T> Core<T> {
         Ok(!fits || builder.size() >= limit)
     }
 
-    /// The identity under which partitions are numbered from now on. A transactional producer gets a new one only between
-    /// transactions, and then begins with 0 everywhere.
+    /// The identity under which partitions are numbered from now on. A transactional producer gets
+    /// a new one only between transactions, and then begins with 0 everywhere.
     pub(crate) fn set_producer(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         if self.settings.transactional && self.producer != Some((id, epoch)) {
             self.queues.clear();
@@ -509,7 +516,8 @@ impl<T> Core<T> {
         self.producer = Some((id, epoch));
     }
 
-    /// A transaction begins. `adds_first`: its coordinator has to hear of each partition before anything is sent there.
+    /// A transaction begins. `adds_first`: its coordinator has to hear of each partition before
+    /// anything is sent there.
     pub(crate) fn begin(&mut self, adds_first: bool) {
         self.adds_first = adds_first;
         self.queues
@@ -556,8 +564,8 @@ impl<T> Core<T> {
         flights.map(|flight| flight.since).min()
     }
 
-    /// Decides what to send. `leader` says who leads a partition, `connected` whether a broker can be sent to; what has a
-    /// place up to `flush` does not linger.
+    /// Decides what to send. `leader` says who leads a partition, `connected` whether a broker can
+    /// be sent to; what has a place up to `flush` does not linger.
     pub(crate) fn drain(
         &mut self,
         now: Monotonic,
@@ -730,7 +738,8 @@ impl<T> Core<T> {
         self.requests.remove(&id);
     }
 
-    /// What became of one try of one batch. An answer to a try that is no longer waited for is ignored.
+    /// What became of one try of one batch. An answer to a try that is no longer waited for is
+    /// ignored.
     pub(crate) fn on_result(
         &mut self,
         key: &Key,
@@ -916,7 +925,8 @@ fn no_leader(key: &Key, since: Monotonic, now: Now) -> String {
     format!("no leader for {topic}-{partition} since {time}, {ago:.1?} ago")
 }
 
-/// An idempotent producer need not wait for a leader that is none any more: the next one recognises what it has already.
+/// An idempotent producer need not wait for a leader that is none any more: the next one recognises
+/// what it has already.
 fn take_leader_change<T>(queue: &mut Queue<T>, leader: i32) {
     if queue.in_flight.iter().all(|flight| flight.broker == leader) {
         return;
@@ -951,8 +961,9 @@ fn on_out_of_order<T>(
         };
         return batch.fail(&error, &[], done);
     }
-    // Nothing comes before it, so the broker's log lacks something it once acknowledged, or something that was given up.
-    // In any case neither this batch is there nor any that was numbered after it.
+    // Nothing comes before it, so the broker's log lacks something it once acknowledged, or
+    // something that was given up. In any case neither this batch is there nor any that was
+    // numbered after it.
     queue.renumber = true;
     for younger in queue
         .waiting
@@ -1013,17 +1024,19 @@ fn split<T>(queue: &mut Queue<T>, batch: Batch<T>, settings: &Settings, done: &m
             last_error: "the batch was too large and has been split".to_owned(),
         }
     };
-    // The number is not for the first part itself, but to say where a transaction's numbering begins again.
+    // The number is not for the first part itself, but to say where a transaction's numbering
+    // begins again.
     let first = part(batch.place, batch.sequence, tokens, &records[..half]);
     let second = part(batch.place + span, None, second_tokens, &records[half..]);
     queue.put_back(first);
     queue.put_back(second);
-    // What was numbered after it cannot be in the log, and has to be numbered again behind the two parts.
+    // What was numbered after it cannot be in the log, and has to be numbered again behind the two
+    // parts.
     queue.renumber = settings.idempotent;
 }
 
-/// Whether that answer says for sure that the batch was not appended by this try. Not so when a leader is deposed while a
-/// batch waits for its replicas, or when the wait times out.
+/// Whether that answer says for sure that the batch was not appended by this try. Not so when a
+/// leader is deposed while a batch waits for its replicas, or when the wait times out.
 fn proves_absence(code: ErrorCode) -> bool {
     !matches!(
         code,

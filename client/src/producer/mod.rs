@@ -1,6 +1,6 @@
 //! The producer: records go in, and for each comes out where it is, or why it is not acknowledged.
-//! Law: records of one partition are written in the order in which `send` was called; with idempotence, which is the
-//! default, each of them once.
+//! Law: records of one partition are written in the order in which `send` was called; with
+//! idempotence, which is the default, each of them once.
 
 mod core;
 mod sender;
@@ -197,7 +197,8 @@ impl Producer {
     /// A producer that partitions as Java does. It connects when there is something to send.
     ///
     /// # Errors
-    /// If the settings contradict each other, or have a `transactional.id`: that is for a [`TransactionalProducer`].
+    /// If the settings contradict each other, or have a `transactional.id`: that is for a
+    /// [`TransactionalProducer`].
     ///
     /// # Panics
     /// Outside a tokio runtime.
@@ -298,8 +299,9 @@ impl Producer {
         self.shared.idempotent
     }
 
-    /// Takes a record. The order of calls is the order in the partition; the outcome comes later. Waits only while the
-    /// topic's partitions are not known or `buffer.memory` is full, `max.block.ms` at most.
+    /// Takes a record. The order of calls is the order in the partition; the outcome comes later.
+    /// Waits only while the topic's partitions are not known or `buffer.memory` is full,
+    /// `max.block.ms` at most.
     ///
     /// # Errors
     /// If the record was not taken; then nothing of it is sent.
@@ -411,7 +413,8 @@ impl Producer {
         up_to
     }
 
-    /// Sends everything taken so far without lingering, and waits until all of it has its outcome, whichever.
+    /// Sends everything taken so far without lingering, and waits until all of it has its outcome,
+    /// whichever.
     pub async fn flush(&self) {
         let up_to = self.hurry();
         loop {
@@ -425,8 +428,8 @@ impl Producer {
         }
     }
 
-    /// Takes nothing more, waits for outcomes up to `timeout`, and gives up the rest, whose futures then say
-    /// [`ProduceError::Closed`]. `true` if nothing was given up.
+    /// Takes nothing more, waits for outcomes up to `timeout`, and gives up the rest, whose futures
+    /// then say [`ProduceError::Closed`]. `true` if nothing was given up.
     pub async fn close(self, timeout: Duration) -> bool {
         self.shared.closing.store(true, Ordering::Release);
         tokio::time::timeout(timeout, self.flush()).await.is_ok()

@@ -1,4 +1,5 @@
-//! The task that carries out what the core decides: connects, sends, asks who leads, and brings the answers back.
+//! The task that carries out what the core decides: connects, sends, asks who leads, and brings the
+//! answers back.
 //! Law: requests to one broker leave in the order in which the core gave them, on one connection.
 
 use std::collections::HashMap;
@@ -210,8 +211,8 @@ impl Sender {
         wake_at
     }
 
-    /// Hands one request to its connection. The first poll puts it into the connection's queue, so the order of calls is
-    /// the order on the wire.
+    /// Hands one request to its connection. The first poll puts it into the connection's queue, so
+    /// the order of calls is the order on the wire.
     async fn send(&mut self, request: OutRequest, terms: Terms) {
         let Some(Line::Open(link)) = self.lines.get(&request.broker) else {
             unreachable!("the core sends only to brokers that are connected");
@@ -240,7 +241,8 @@ impl Sender {
         let cluster = self.shared.cluster.clone();
         let deadline = Instant::now() + self.shared.config.client.request_timeout;
         self.waits.push(Box::pin(async move {
-            // The timeout is without meaning for a producer that is only idempotent, but must be positive.
+            // The timeout is without meaning for a producer that is only idempotent, but must be
+            // positive.
             let request = InitProducerIdRequest {
                 transaction_timeout_ms: 60_000,
                 producer_epoch: -1,

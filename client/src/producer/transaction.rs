@@ -1,5 +1,7 @@
-//! Transactions: what a producer writes to any partitions, and how far a group has read, counts all or not at all.
-//! Law: one transaction at a time, and none is left open: whatever is dropped without a commit is aborted.
+//! Transactions: what a producer writes to any partitions, and how far a group has read, counts all
+//! or not at all.
+//! Law: one transaction at a time, and none is left open: whatever is dropped without a commit is
+//! aborted.
 
 mod coordinators;
 mod state;
@@ -23,8 +25,8 @@ use crate::error::{ProduceError, TransactionError};
 use crate::group::GroupMetadata;
 use crate::partitioner::{DefaultPartitioner, Partitioner};
 
-/// Writes records in transactions. It needs a `transactional.id`: another one for each instance of an application, and the
-/// same one after a restart.
+/// Writes records in transactions. It needs a `transactional.id`: another one for each instance of
+/// an application, and the same one after a restart.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), kuorum_client::TransactionError> {
@@ -43,20 +45,21 @@ use crate::partitioner::{DefaultPartitioner, Partitioner};
 ///
 /// Consumers with `isolation.level=read_committed` see what was committed and nothing else.
 ///
-/// [`TransactionError`] says what to do when something goes wrong: after `Abortable` the same producer can do the work again in
-/// a new transaction; after `Fatal` another producer can, made by [`new`](Self::new); after `Unknown` ask for the
-/// [`outcome`](Self::outcome) first.
+/// [`TransactionError`] says what to do when something goes wrong: after `Abortable` the same
+/// producer can do the work again in a new transaction; after `Fatal` another producer can, made by
+/// [`new`](Self::new); after `Unknown` ask for the [`outcome`](Self::outcome) first.
 #[derive(Debug)]
 pub struct TransactionalProducer {
     producer: Producer,
 }
 
 impl TransactionalProducer {
-    /// Takes the `transactional.id` over: what an earlier producer has left open is aborted, and what it still sends counts
-    /// for nothing.
+    /// Takes the `transactional.id` over: what an earlier producer has left open is aborted, and
+    /// what it still sends counts for nothing.
     ///
     /// # Errors
-    /// If the settings contradict each other, the cluster refuses, or nobody answers within `max.block.ms`.
+    /// If the settings contradict each other, the cluster refuses, or nobody answers within
+    /// `max.block.ms`.
     ///
     /// # Panics
     /// Outside a tokio runtime.
@@ -70,7 +73,8 @@ impl TransactionalProducer {
         .await
     }
 
-    /// The same over another network than the machine's, by another clock, with another way to choose partitions for keys.
+    /// The same over another network than the machine's, by another clock, with another way to
+    /// choose partitions for keys.
     ///
     /// # Errors
     /// As [`new`](Self::new).
@@ -99,8 +103,8 @@ impl TransactionalProducer {
     /// Begins a transaction. Waits until the one before has ended, `max.block.ms` at most.
     ///
     /// # Errors
-    /// If the producer can do nothing more, nobody answers in time, or a commit ended as [`TransactionError::Unknown`] and its
-    /// [`outcome`](Self::outcome) was not asked for.
+    /// If the producer can do nothing more, nobody answers in time, or a commit ended as
+    /// [`TransactionError::Unknown`] and its [`outcome`](Self::outcome) was not asked for.
     pub async fn begin(&mut self) -> Result<Transaction<'_>, TransactionError> {
         let shared = &self.producer.shared;
         let begun = shared.wait_until(shared.last_moment(), |state| {
@@ -117,9 +121,9 @@ impl TransactionalProducer {
         })
     }
 
-    /// How the last transaction ended that was to be committed: `Ok` if it counts. To be asked after
-    /// [`TransactionError::Unknown`], and when a call of [`commit`](Transaction::commit) was given up half-way. Waits for
-    /// `max.block.ms` at most.
+    /// How the last transaction ended that was to be committed: `Ok` if it counts. To be asked
+    /// after [`TransactionError::Unknown`], and when a call of [`commit`](Transaction::commit) was
+    /// given up half-way. Waits for `max.block.ms` at most.
     ///
     /// # Errors
     /// If it does not count, or that is still not known.
@@ -132,8 +136,9 @@ impl TransactionalProducer {
         self.producer.cluster()
     }
 
-    /// Waits up to `timeout` until the last transaction has ended. `true` if it has: else its coordinator aborts it after
-    /// `transaction.timeout.ms`, unless a producer with the same id comes first.
+    /// Waits up to `timeout` until the last transaction has ended. `true` if it has: else its
+    /// coordinator aborts it after `transaction.timeout.ms`, unless a producer with the same id
+    /// comes first.
     pub async fn close(self, timeout: Duration) -> bool {
         let shared = &self.producer.shared;
         let deadline = Instant::now() + timeout;
@@ -159,17 +164,20 @@ pub struct Transaction<'a> {
 }
 
 impl Transaction<'_> {
-    /// Takes a record, as [`Producer::send`] does. Its outcome need not be waited for: [`commit`](Self::commit) does it.
+    /// Takes a record, as [`Producer::send`] does. Its outcome need not be waited for:
+    /// [`commit`](Self::commit) does it.
     ///
     /// # Errors
-    /// If the record was not taken. Then the transaction can only be aborted, so that a part of it never counts for the whole.
+    /// If the record was not taken. Then the transaction can only be aborted, so that a part of it
+    /// never counts for the whole.
     pub async fn send(&self, record: ProducerRecord) -> Result<Delivery, TransactionError> {
         let sent = self.producer.send(record).await;
         sent.map_err(|error| self.producer.shared.give_up(&error))
     }
 
-    /// Commits with the transaction how far a group has read: for each partition the offset of the record that is to be read
-    /// next. If the member has lost its partitions, nothing of the transaction counts.
+    /// Commits with the transaction how far a group has read: for each partition the offset of the
+    /// record that is to be read next. If the member has lost its partitions, nothing of the
+    /// transaction counts.
     ///
     /// ```no_run
     /// # async fn example(
@@ -191,7 +199,8 @@ impl Transaction<'_> {
     /// ```
     ///
     /// # Errors
-    /// If the group's coordinator refuses, or does not answer within `max.block.ms`. Then the transaction can only be aborted.
+    /// If the group's coordinator refuses, or does not answer within `max.block.ms`. Then the
+    /// transaction can only be aborted.
     pub async fn send_offsets(
         &self,
         group: &GroupMetadata,
@@ -227,8 +236,8 @@ impl Transaction<'_> {
         })
     }
 
-    /// Waits until every record is delivered, and makes the transaction count. If a record cannot be delivered, it is aborted.
-    /// Waits for `max.block.ms` at most.
+    /// Waits until every record is delivered, and makes the transaction count. If a record cannot
+    /// be delivered, it is aborted. Waits for `max.block.ms` at most.
     ///
     /// # Errors
     /// [`TransactionError`] tells whether the transaction does not count, or that is not known.
@@ -243,11 +252,13 @@ impl Transaction<'_> {
         shared.outcome().await
     }
 
-    /// Gives up everything that was sent in it. Waits until the coordinator knows, `max.block.ms` at most; if it does not hear
-    /// of it by then, the next [`begin`](TransactionalProducer::begin) waits for that.
+    /// Gives up everything that was sent in it. Waits until the coordinator knows, `max.block.ms`
+    /// at most; if it does not hear of it by then, the next [`begin`](TransactionalProducer::begin)
+    /// waits for that.
     ///
     /// # Errors
-    /// If the producer can do nothing more, or nobody answers in time. In no case does anything of the transaction count.
+    /// If the producer can do nothing more, or nobody answers in time. In no case does anything of
+    /// the transaction count.
     pub async fn abort(self) -> Result<(), TransactionError> {
         let shared = &self.producer.shared;
         shared.abort();

@@ -19,7 +19,8 @@ use crate::contract::Bed;
 /// PostgreSQL does not run as root; then it runs as nobody.
 const NOBODY: u32 = 65534;
 
-/// A server of this test's own, which is reached by a socket in its directory and not over the network.
+/// A server of this test's own, which is reached by a socket in its directory and not over the
+/// network.
 pub struct Server(TempDir);
 
 impl Server {

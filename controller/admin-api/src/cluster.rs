@@ -1,6 +1,6 @@
 //! Whether the cluster is well, and if not, why.
-//! Law: `healthy` is false exactly when there is a reason; a reason says how often, where, why and what to do. A note is
-//! chosen, not wrong, and makes nothing unhealthy.
+//! Law: `healthy` is false exactly when there is a reason; a reason says how often, where, why and
+//! what to do. A note is chosen, not wrong, and makes nothing unhealthy.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,5 +1,7 @@
-//! What an acknowledged record survives, in the words that the CLI, health and the documentation share.
-//! Law: one sentence for each value of `acks.durability`; docs/operations.md says it too, and a test compares.
+//! What an acknowledged record survives, in the words that the CLI, health and the documentation
+//! share.
+//! Law: one sentence for each value of `acks.durability`; docs/operations.md says it too, and a
+//! test compares.
 
 /// The topic key that chooses.
 pub const ACKS_DURABILITY: &str = "acks.durability";
@@ -10,9 +12,10 @@ pub const FLUSHED: &str = "flushed";
 /// The value that promises the memory of every in-sync replica's machine.
 pub const PAGE_CACHE: &str = "page.cache";
 
-/// What a record that `acks=all` has acknowledged survives; `None` for a `durability` that is no value of `acks.durability`.
-/// `min_isr` is how many replicas must be in sync for the acknowledgement, the leader among them; `unclean`, whether
-/// one that lacks the record may be elected.
+/// What a record that `acks=all` has acknowledged survives; `None` for a `durability` that is no
+/// value of `acks.durability`. `min_isr` is how many replicas must be in sync for the
+/// acknowledgement, the leader among them; `unclean`, whether one that lacks the record may be
+/// elected.
 #[must_use]
 pub fn survives(durability: &str, min_isr: usize, unclean: bool) -> Option<String> {
     let mut text = match durability {

@@ -1,5 +1,6 @@
 //! Consumer groups, with what their coordinators say of them.
-//! Law: what nobody could be asked about is `null`, and the answer names who did not answer: it is never taken for "no groups".
+//! Law: what nobody could be asked about is `null`, and the answer names who did not answer: it is
+//! never taken for "no groups".
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};

@@ -1,5 +1,7 @@
-//! The words of the HTTP admin API (base `/api/v1`): what is sent and what is answered, shared by controllers and clients.
-//! Law: shapes only. A field is never renamed or removed, only added; offsets and sizes are JSON integers below 2^53.
+//! The words of the HTTP admin API (base `/api/v1`): what is sent and what is answered, shared by
+//! controllers and clients.
+//! Law: shapes only. A field is never renamed or removed, only added; offsets and sizes are JSON
+//! integers below 2^53.
 
 mod broker;
 mod cluster;

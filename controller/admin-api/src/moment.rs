@@ -1,7 +1,9 @@
-//! A moment as a number, whose size tells its unit: `date +%s` counts seconds, Kafka milliseconds, others micro- and nanoseconds.
+//! A moment as a number, whose size tells its unit: `date +%s` counts seconds, Kafka milliseconds,
+//! others micro- and nanoseconds.
 //! Law: one rule for the command line and for HTTP.
 
-/// The first moment of 1973, about, in each unit. Each range reaches to the year 5138; what is less is milliseconds.
+/// The first moment of 1973, about, in each unit. Each range reaches to the year 5138; what is less
+/// is milliseconds.
 pub const SECONDS: i64 = 100_000_000;
 /// The same in milliseconds.
 pub const MILLISECONDS: i64 = SECONDS * 1_000;

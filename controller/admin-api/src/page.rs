@@ -1,6 +1,6 @@
 //! One page of a list.
-//! Law: a list has a stable order (its name or id), and a token continues right after the last item seen. What a list is
-//! filtered by stays the same from page to page.
+//! Law: a list has a stable order (its name or id), and a token continues right after the last item
+//! seen. What a list is filtered by stays the same from page to page.
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};

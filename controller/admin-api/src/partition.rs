@@ -1,5 +1,6 @@
 //! Partitions, with what their leaders say of their logs.
-//! Law: what nobody could be asked about is `null`, and the answer names the brokers that did not answer.
+//! Law: what nobody could be asked about is `null`, and the answer names the brokers that did not
+//! answer.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

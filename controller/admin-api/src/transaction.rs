@@ -1,5 +1,7 @@
-//! Transactions, with what their coordinators say of them, and producers, with what the leaders of partitions say.
-//! Law: what nobody could be asked about is named in the answer: it is never taken for "no transactions".
+//! Transactions, with what their coordinators say of them, and producers, with what the leaders of
+//! partitions say.
+//! Law: what nobody could be asked about is named in the answer: it is never taken for "no
+//! transactions".
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};

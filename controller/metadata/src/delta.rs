@@ -18,7 +18,8 @@ pub struct MetadataDelta {
     pub topics_removed: BTreeMap<TopicId, Arc<TopicImage>>,
     /// Partitions that were created or changed and still exist.
     pub partitions_changed: BTreeSet<(TopicId, PartitionIndex)>,
-    /// Why the leader, or its epoch, last changed of those of which it did. What was skipped over has no cause.
+    /// Why the leader, or its epoch, last changed of those of which it did. What was skipped over
+    /// has no cause.
     pub leader_causes: BTreeMap<(TopicId, PartitionIndex), String>,
     /// Brokers that registered, changed their state, or were forgotten.
     pub brokers_changed: BTreeSet<BrokerId>,

@@ -1,6 +1,7 @@
-//! What happened in the cluster, as people ask for it: every leader change, ISR change, fencing, truncation and the like.
-//! Law: events are derived from the committed records and from nothing else, by one function, so that every controller
-//! derives the same ones under the same ids. An id only grows.
+//! What happened in the cluster, as people ask for it: every leader change, ISR change, fencing,
+//! truncation and the like.
+//! Law: events are derived from the committed records and from nothing else, by one function, so
+//! that every controller derives the same ones under the same ids. An id only grows.
 
 mod derivation;
 mod differences;
@@ -24,9 +25,11 @@ const PLACE_BITS: u32 = 16;
 /// The most events one entry may have; the last of more says how many are missing.
 const PLACES: usize = (1 << PLACE_BITS) - 1;
 
-/// An event's id: the offset of its entry in the metadata log, and its place among the events of that entry, from 1.
+/// An event's id: the offset of its entry in the metadata log, and its place among the events of
+/// that entry, from 1.
 ///
-/// It fits a number of JavaScript (below 2^53) for the first 2^37 entries: a thousand a second for four years.
+/// It fits a number of JavaScript (below 2^53) for the first 2^37 entries: a thousand a second for
+/// four years.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -1,4 +1,5 @@
-//! What a replica has of its partition: one state, told by the broker that opened its log and asked for by elections.
+//! What a replica has of its partition: one state, told by the broker that opened its log and asked
+//! for by elections.
 //! Law: a state says what is there, never what is to be done about it.
 
 use std::collections::BTreeMap;
@@ -9,7 +10,8 @@ use serde::{Deserialize, Serialize};
 /// What a replica has, the best first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogState {
-    /// All that it ever said it had. While it is in the ISR or ELR that is everything below the high watermark.
+    /// All that it ever said it had. While it is in the ISR or ELR that is everything below the
+    /// high watermark.
     #[default]
     Intact,
     /// The same, and that is nothing: its log was never made.
@@ -18,12 +20,14 @@ pub enum LogState {
     Unreadable,
     /// Records, but fewer than it had, or than others have.
     Behind,
-    /// Its log began with nothing and it was not in sync since: all that it had is gone, or it is yet to copy its first record.
+    /// Its log began with nothing and it was not in sync since: all that it had is gone, or it is
+    /// yet to copy its first record.
     Empty,
 }
 
 impl LogState {
-    /// Whether a replica that comes back like this may keep its place in the ISR or ELR: it has lost nothing.
+    /// Whether a replica that comes back like this may keep its place in the ISR or ELR: it has
+    /// lost nothing.
     #[must_use]
     pub fn has_lost_nothing(self) -> bool {
         matches!(self, Self::Intact | Self::New | Self::Unreadable)
@@ -36,7 +40,8 @@ impl LogState {
     }
 }
 
-/// What a broker that starts found of its replicas. Who is not named is intact, or unreadable if its directory is.
+/// What a broker that starts found of its replicas. Who is not named is intact, or unreadable if
+/// its directory is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Lists", into = "Lists")]
 pub struct LogStates(BTreeMap<Key, LogState>);
@@ -74,7 +79,8 @@ impl LogStates {
     }
 }
 
-/// The same as it is sent. Brokers and controllers of 0.1.0 know the first two lists and leave out the third: a new replica is intact to them.
+/// The same as it is sent. Brokers and controllers of 0.1.0 know the first two lists and leave out
+/// the third: a new replica is intact to them.
 #[derive(Serialize, Deserialize)]
 struct Lists {
     not_intact: Vec<Key>,

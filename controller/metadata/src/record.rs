@@ -1,6 +1,7 @@
-//! The language of the metadata log: every change the cluster has ever agreed on is one of these records.
-//! Law: a record states what was decided, never how to decide; applying one needs nothing but the image before it.
-//! Names are those of KRaft (KIP-631, KIP-858, KIP-966).
+//! The language of the metadata log: every change the cluster has ever agreed on is one of these
+//! records.
+//! Law: a record states what was decided, never how to decide; applying one needs nothing but the
+//! image before it. Names are those of KRaft (KIP-631, KIP-858, KIP-966).
 
 use std::collections::BTreeMap;
 
@@ -20,8 +21,8 @@ use serde::{Deserialize, Serialize, Serializer};
 pub struct RecordBatch {
     /// The active controller that decided; a batch of a controller that has left office is skipped.
     pub controller_epoch: ControllerEpoch,
-    /// When, by that controller's clock; `NONE` where nobody noted it. Only for people: two controllers' clocks may differ,
-    /// so a later batch may carry an earlier time.
+    /// When, by that controller's clock; `NONE` where nobody noted it. Only for people: two
+    /// controllers' clocks may differ, so a later batch may carry an earlier time.
     pub decided_at: Timestamp,
     /// What was decided, in order.
     pub records: Vec<MetadataRecord>,
@@ -124,11 +125,11 @@ pub enum MetadataRecord {
         broker_epoch: BrokerEpoch,
         next_producer_id: ProducerId,
     },
-    /// Something that happened on a broker and is remembered as an event. Of the image it changes only how far the broker's
-    /// reports have come.
+    /// Something that happened on a broker and is remembered as an event. Of the image it changes
+    /// only how far the broker's reports have come.
     BrokerEvent(BrokerEvent),
-    /// A salvaged item is being replayed into a topic, by a producer id that is kept for this pair alone. Written again as
-    /// the replay goes on.
+    /// A salvaged item is being replayed into a topic, by a producer id that is kept for this pair
+    /// alone. Written again as the replay goes on.
     SalvageReplay {
         /// The item's id.
         item: String,
@@ -166,7 +167,8 @@ pub enum MetadataRecord {
         broker_id: BrokerId,
         rebalance: GroupRebalance,
     },
-    /// A transactional producer was cut off by this broker, which coordinates its id. It only tells.
+    /// A transactional producer was cut off by this broker, which coordinates its id. It only
+    /// tells.
     ProducerFenced {
         broker_id: BrokerId,
         fenced: FencedProducer,
@@ -201,7 +203,8 @@ pub struct GroupRebalance {
     pub cause: String,
 }
 
-/// A transactional producer was cut off: its open transaction was aborted, or a late request of it refused.
+/// A transactional producer was cut off: its open transaction was aborted, or a late request of it
+/// refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FencedProducer {
     /// When, by the broker's clock.
@@ -246,7 +249,8 @@ pub enum DeletionReason {
     StartMoved,
 }
 
-/// Which records a salvaged item holds, from its first offset on: an offset and the leader epoch it was written in name one record only.
+/// Which records a salvaged item holds, from its first offset on: an offset and the leader epoch it
+/// was written in name one record only.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SalvageHistory {
     /// Exclusive.
@@ -287,7 +291,8 @@ pub enum ConfigResource {
     ClusterDefault,
     /// One broker's dynamic value.
     Broker(BrokerId),
-    /// What the active controller's file said when it took office: the value recorded in the metadata log.
+    /// What the active controller's file said when it took office: the value recorded in the
+    /// metadata log.
     ControllerFile,
 }
 
@@ -304,7 +309,8 @@ pub struct Listener {
     pub security_protocol: String,
 }
 
-/// A broker process as it introduced itself. Its broker epoch is the offset at which this record is applied.
+/// A broker process as it introduced itself. Its broker epoch is the offset at which this record is
+/// applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterBroker {
     pub broker_id: BrokerId,
@@ -346,7 +352,8 @@ fn is_zero(number: &u64) -> bool {
 pub struct BrokerEvent {
     pub broker_id: BrokerId,
     pub broker_epoch: BrokerEpoch,
-    /// Numbers the reports of one incarnation, from 1; one that is not higher than the last is a repetition.
+    /// Numbers the reports of one incarnation, from 1; one that is not higher than the last is a
+    /// repetition.
     pub number: u64,
     /// When it happened, by the broker's clock.
     pub at: Timestamp,
@@ -355,7 +362,8 @@ pub struct BrokerEvent {
     pub what: BrokerEventKind,
 }
 
-/// The kinds of things that happen on brokers. Each has its namesake in [`crate::events::EventKind`].
+/// The kinds of things that happen on brokers. Each has its namesake in
+/// [`crate::events::EventKind`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum BrokerEventKind {
@@ -369,10 +377,12 @@ pub enum BrokerEventKind {
         epoch: Option<LeaderEpoch>,
         /// The leader's epoch for whose sake it was cut.
         leader_epoch: LeaderEpoch,
-        /// Committed records may be among what was cut: it was written before the partition's last unclean election.
+        /// Committed records may be among what was cut: it was written before the partition's last
+        /// unclean election.
         unclean: bool,
     },
-    /// A follower that was too far behind dropped its log and begins anew where its leader's log begins.
+    /// A follower that was too far behind dropped its log and begins anew where its leader's log
+    /// begins.
     ReplicaRestarted {
         /// The log ended here (exclusive).
         from: Offset,
@@ -393,7 +403,8 @@ pub enum BrokerEventKind {
         /// Whether it holds all that was cut.
         complete: bool,
     },
-    /// What an unclean election makes a replica cut off could not be set aside: nobody may have it any more.
+    /// What an unclean election makes a replica cut off could not be set aside: nobody may have it
+    /// any more.
     SalvageFailed { reason: String },
     /// A salvaged item is gone.
     SalvageDeleted {
@@ -424,7 +435,8 @@ pub struct PartitionRecord {
     pub partition: PartitionIndex,
     /// In assignment order; the first is the preferred leader.
     pub replicas: Vec<BrokerId>,
-    /// The directory of each replica, in the order of `replicas`; zero while the broker has not chosen.
+    /// The directory of each replica, in the order of `replicas`; zero while the broker has not
+    /// chosen.
     pub directories: Vec<DirectoryId>,
     pub isr: Vec<BrokerId>,
     /// `None` when nobody leads.
@@ -438,7 +450,8 @@ pub struct PartitionRecord {
     pub elr: Vec<BrokerId>,
     #[serde(default)]
     pub last_known_elr: Vec<BrokerId>,
-    /// Replicas whose log began with nothing, new or after a loss, and that were not in sync since: an unclean election takes them last.
+    /// Replicas whose log began with nothing, new or after a loss, and that were not in sync since:
+    /// an unclean election takes them last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfilled: Vec<BrokerId>,
     /// The leader epoch of the last unclean election.
@@ -454,7 +467,8 @@ pub struct PartitionRecord {
 }
 
 impl PartitionRecord {
-    /// A partition as it begins: every replica is in sync, the first one leads, and no directory is known.
+    /// A partition as it begins: every replica is in sync, the first one leads, and no directory is
+    /// known.
     pub fn of(topic_id: TopicId, partition: PartitionIndex, replicas: Vec<BrokerId>) -> Self {
         Self {
             topic_id,
@@ -477,7 +491,8 @@ impl PartitionRecord {
     }
 }
 
-/// A change of a partition; every one raises the partition epoch by one, and `leader_epoch` is stated when it rises.
+/// A change of a partition; every one raises the partition epoch by one, and `leader_epoch` is
+/// stated when it rises.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionChange {
     pub topic_id: TopicId,

@@ -1,5 +1,7 @@
-//! What brokers and controllers say to each other over HTTP: the shapes of the requests and answers.
-//! Law: shapes only. Every request carries the headers below; a mismatch is refused before the body is read.
+//! What brokers and controllers say to each other over HTTP: the shapes of the requests and
+//! answers.
+//! Law: shapes only. Every request carries the headers below; a mismatch is refused before the body
+//! is read.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +21,8 @@ use crate::record::{
 /// The cluster the sender belongs to.
 pub const HEADER_CLUSTER_ID: &str = "kuorum-cluster-id";
 
-/// Whether a text may be a cluster's id: letters, digits, `-` and `_`, at most 64 of them, as it goes into a header and into
-/// `meta.properties`.
+/// Whether a text may be a cluster's id: letters, digits, `-` and `_`, at most 64 of them, as it
+/// goes into a header and into `meta.properties`.
 pub fn is_cluster_id(text: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     !text.is_empty() && text.len() <= 64 && text.bytes().all(is_plain)
@@ -51,7 +53,8 @@ pub const PATH_ASSIGN_DIRECTORIES: &str = "/rpc/v1/partitions/directories";
 pub const PATH_PRODUCER_IDS: &str = "/rpc/v1/producer-ids/allocate";
 /// POST, `ReportEventsRequest` → `()`: what happened on a broker and is to be remembered.
 pub const PATH_REPORT_EVENTS: &str = "/rpc/v1/brokers/events";
-/// POST, `control::Command` → `control::CommandReply`: what a client asked a broker and a controller must decide.
+/// POST, `control::Command` → `control::CommandReply`: what a client asked a broker and a
+/// controller must decide.
 pub const PATH_COMMAND: &str = "/rpc/v1/command";
 /// POST, `()` → `QuorumReply`: the quorum as the active controller sees it.
 pub const PATH_QUORUM: &str = "/rpc/v1/quorum";
@@ -76,7 +79,8 @@ pub struct RpcError {
     /// With NOT_CONTROLLER: who is active, if known.
     #[serde(default)]
     pub active_controller: Option<u64>,
-    /// With NOT_CONTROLLER: the controller left its office before the decision was confirmed, which may come to pass all the same.
+    /// With NOT_CONTROLLER: the controller left its office before the decision was confirmed, which
+    /// may come to pass all the same.
     #[serde(default)]
     pub may_be_done: bool,
 }
@@ -93,7 +97,8 @@ pub struct RegisterRequest {
     /// What is left of its replicas.
     #[serde(flatten)]
     pub logs: LogStates,
-    /// A log directory cannot be used now: replicas that lie elsewhere than in `directories` are unreadable, and not gone.
+    /// A log directory cannot be used now: replicas that lie elsewhere than in `directories` are
+    /// unreadable, and not gone.
     #[serde(default)]
     pub some_offline: bool,
     /// How many replicas it can carry; an older broker does not say, and is given any number.
@@ -118,7 +123,8 @@ pub struct HeartbeatRequest {
     pub want_fence: bool,
     pub want_shut_down: bool,
     pub offline_directories: Vec<DirectoryId>,
-    /// Those that were told to be offline because their disk did not answer, and that answer again. A broker of an older version says none.
+    /// Those that were told to be offline because their disk did not answer, and that answer again.
+    /// A broker of an older version says none.
     #[serde(default)]
     pub online_again: Vec<DirectoryId>,
 }
@@ -237,8 +243,8 @@ pub struct QuorumObserver {
 /// The most events in one report.
 pub const REPORTED_EVENTS_MOST: usize = 256;
 
-/// A broker reports what happened on it, in the order of the numbers. Sent again until it is acknowledged; what is recorded
-/// already is passed over.
+/// A broker reports what happened on it, in the order of the numbers. Sent again until it is
+/// acknowledged; what is recorded already is passed over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportEventsRequest {
     pub broker_id: BrokerId,
@@ -273,12 +279,14 @@ pub struct ReportedEvent {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FeedLine {
-    /// The reader is too far behind the log: start over from these records, which are the whole image as of `offset`.
+    /// The reader is too far behind the log: start over from these records, which are the whole
+    /// image as of `offset`.
     Snapshot {
         offset: i64,
         records: Vec<MetadataRecord>,
     },
-    /// One committed entry that was applied. Entries come in order; offsets of skipped or internal entries are missing.
+    /// One committed entry that was applied. Entries come in order; offsets of skipped or internal
+    /// entries are missing.
     Entry {
         offset: i64,
         records: Vec<MetadataRecord>,

@@ -1,11 +1,11 @@
 //! An image as a file: an envelope that says what it is, and the records that build it.
-//! Law: a file that was cut, changed or written by a newer version is refused by name, and reading one never takes more
-//! memory than its envelope declares and the limit allows.
+//! Law: a file that was cut, changed or written by a newer version is refused by name, and reading
+//! one never takes more memory than its envelope declares and the limit allows.
 //!
-//! The envelope, big-endian: magic (8 bytes) · format version (u16) · reserved (u16, zero) · offset (i64) · length of the
-//! records as text (u64) · length of the body (u64) · CRC-32C of all that precedes it and of the body (u32) · body, which
-//! is the records as lines of JSON, compressed by zstd. The history of events travels behind the image, in an envelope of
-//! the same form.
+//! The envelope, big-endian: magic (8 bytes) · format version (u16) · reserved (u16, zero) · offset
+//! (i64) · length of the records as text (u64) · length of the body (u64) · CRC-32C of all that
+//! precedes it and of the body (u32) · body, which is the records as lines of JSON, compressed by
+//! zstd. The history of events travels behind the image, in an envelope of the same form.
 
 use std::io::Read;
 
@@ -139,7 +139,8 @@ fn unpack(body: &[u8], text_length: u64) -> Result<Vec<u8>, SnapshotError> {
     let not_understood =
         |why: &dyn std::fmt::Display| SnapshotError::NotUnderstood(why.to_string());
     let decoder = zstd::stream::read::Decoder::with_buffer(body).map_err(|e| not_understood(&e))?;
-    // One byte more than declared is enough to see that there is more; the buffer grows only as bytes come.
+    // One byte more than declared is enough to see that there is more; the buffer grows only as
+    // bytes come.
     let mut text = Vec::new();
     decoder
         .take(text_length + 1)

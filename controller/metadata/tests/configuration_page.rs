@@ -1,5 +1,5 @@
-//! `docs/configuration.md` is the table of keys, and nothing that is not in it. `KUORUM_UPDATE=1 cargo test -p kuorum-metadata --test
-//! configuration_page` writes it anew.
+//! `docs/configuration.md` is the table of keys, and nothing that is not in it.
+//! `KUORUM_UPDATE=1 cargo test -p kuorum-metadata --test configuration_page` writes it anew.
 
 use std::fmt::Write as _;
 use std::fs;

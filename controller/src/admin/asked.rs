@@ -1,6 +1,7 @@
 //! What was asked for, known to whatever answers it.
-//! Law: every answer carries the request's id, and every problem the path it was asked by, without any handler's doing. Whoever asks
-//! with `int64=string` gets 64-bit numbers as strings: JavaScript's end at 2^53.
+//! Law: every answer carries the request's id, and every problem the path it was asked by, without
+//! any handler's doing. Whoever asks with `int64=string` gets 64-bit numbers as strings:
+//! JavaScript's end at 2^53.
 
 use std::io;
 
@@ -100,7 +101,8 @@ fn ignored(request: &Request) -> Option<Refused> {
     None
 }
 
-/// Takes `int64=string` or `int64=number` out of a query, which is no handler's business. `None` if it is neither.
+/// Takes `int64=string` or `int64=number` out of a query, which is no handler's business. `None` if
+/// it is neither.
 fn take_int64(uri: &mut Uri) -> Option<bool> {
     let query = uri.query().unwrap_or_default();
     let is_ours = |pair: &&str| *pair == "int64" || pair.starts_with("int64=");

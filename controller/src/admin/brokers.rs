@@ -1,4 +1,5 @@
-//! `GET /brokers`, `GET` and `DELETE /brokers/{id}`, `POST /brokers/{id}/drain`, `POST /brokers/{id}/undrain`.
+//! `GET /brokers`, `GET` and `DELETE /brokers/{id}`, `POST /brokers/{id}/drain`,
+//! `POST /brokers/{id}/undrain`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

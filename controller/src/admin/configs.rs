@@ -121,7 +121,8 @@ async fn alter(admin: &Admin, resource: ConfigResource, patch: ConfigPatch) -> R
     }))
 }
 
-/// To unset a key that nobody knows changes nothing, and Kafka's clients ask for it by the dozen. Here somebody typed it.
+/// To unset a key that nobody knows changes nothing, and Kafka's clients ask for it by the dozen.
+/// Here somebody typed it.
 fn refuse_typos(
     image: &MetadataImage,
     resource: &ConfigResource,
@@ -153,7 +154,8 @@ fn of_topic(image: &MetadataImage, name: &str) -> Vec<WithFallback> {
     let with_fallback = values.map(|value| {
         let fallback = match value.read_only {
             true => value.value.clone(),
-            // No topic has an empty name: it has what those have that say nothing, in the key's own unit.
+            // No topic has an empty name: it has what those have that say nothing, in the key's own
+            // unit.
             false => image.effective_topic_value("", value.key.name),
         };
         (value, fallback)

@@ -17,8 +17,8 @@ pub(super) struct Listed<T> {
     pub missing_partitions: Vec<i32>,
 }
 
-/// One page of the list `name`. Brokers leave out what their `filter` does not let through, and this controller what `wanted` does
-/// not, if it is given.
+/// One page of the list `name`. Brokers leave out what their `filter` does not let through, and
+/// this controller what `wanted` does not, if it is given.
 pub(super) async fn list<T: Coordinated>(
     admin: &Admin,
     asked: &PageQuery,

@@ -177,7 +177,8 @@ async fn tell_losses(
     }
 }
 
-/// What is known to be lost when a log that ends at `start` takes the place of one of which `known` is the last report.
+/// What is known to be lost when a log that ends at `start` takes the place of one of which `known`
+/// is the last report.
 fn loss(start: Option<i64>, known: Option<&PartitionReport>, ms_ago: Option<u64>) -> Loss {
     let known_end_offset = known.and_then(|known| known.log_end_offset);
     let known_high_watermark = known.and_then(|known| known.high_watermark);

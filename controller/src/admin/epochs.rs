@@ -1,6 +1,7 @@
-//! `GET /topics/{t}/partitions/{p}/epochs`: who led a partition in which epoch, from where, since when and why.
-//! Law: who, when and why come from the history of events; where comes from the present leader's log, and is missing if it
-//! does not answer.
+//! `GET /topics/{t}/partitions/{p}/epochs`: who led a partition in which epoch, from where, since
+//! when and why.
+//! Law: who, when and why come from the history of events; where comes from the present leader's
+//! log, and is missing if it does not answer.
 
 use std::collections::BTreeMap;
 

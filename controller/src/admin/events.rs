@@ -1,6 +1,6 @@
 //! `GET /events`: what happened, as a list or as a stream.
-//! Law: a list is asked of the active controller; a stream is served by whichever controller is asked, as a feed is, for
-//! every one knows the same events by the same ids.
+//! Law: a list is asked of the active controller; a stream is served by whichever controller is
+//! asked, as a feed is, for every one knows the same events by the same ids.
 
 use axum::body::Body;
 use axum::extract::State;

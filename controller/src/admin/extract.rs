@@ -1,5 +1,6 @@
 //! What handlers take out of a request.
-//! Law: what is not as it should be is refused in the words of this API, and names the field at fault where there is one.
+//! Law: what is not as it should be is refused in the words of this API, and names the field at
+//! fault where there is one.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -18,8 +19,8 @@ use super::problem::{Own, Refused};
 /// A JSON body, refused in the words of this API.
 pub(super) struct Body<T>(pub(super) T);
 
-/// A JSON object and nothing else: by itself serde takes an array for a struct, the fields in their order, and so `[]` for a request
-/// that leaves everything out.
+/// A JSON object and nothing else: by itself serde takes an array for a struct, the fields in their
+/// order, and so `[]` for a request that leaves everything out.
 struct Object<T>(T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
@@ -95,7 +96,8 @@ fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refused> {
     Ok(value)
 }
 
-/// `must be an object, not the string "payments"`: what serde says of a value of the wrong kind, which names types of this program.
+/// `must be an object, not the string "payments"`: what serde says of a value of the wrong kind,
+/// which names types of this program.
 fn wrong_kind(sentence: &str) -> Option<String> {
     let found = sentence.strip_prefix("invalid type: ");
     let found = found.or(sentence.strip_prefix("invalid value: "))?;
@@ -137,7 +139,8 @@ fn pointer_to(error: &serde_path_to_error::Error<serde_json::Error>) -> Option<S
             Segment::Enum { .. } | Segment::Unknown => None,
         })
         .collect();
-    // What is missing or there twice is known to the object around it only; serde's sentence names it.
+    // What is missing or there twice is known to the object around it only; serde's sentence names
+    // it.
     let sentence = error.inner().to_string();
     let named = sentence.strip_prefix("missing field `");
     let named = named.or(sentence.strip_prefix("duplicate field `"));

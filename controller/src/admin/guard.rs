@@ -1,7 +1,8 @@
 //! Who may talk to the admin listener while there is no authentication.
-//! Law: a browser that was lured here is refused: the Host must be this machine's own or the configured one, and an
-//! Origin, if there is one, too (DNS rebinding, cross-site requests). Where the listener is open to the world by configuration any Host
-//! will do, and an Origin must still be that Host.
+//! Law: a browser that was lured here is refused: the Host must be this machine's own or the
+//! configured one, and an Origin, if there is one, too (DNS rebinding, cross-site requests). Where
+//! the listener is open to the world by configuration any Host will do, and an Origin must still be
+//! that Host.
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, header};
@@ -15,7 +16,8 @@ use super::problem::{Own, Refused};
 /// Checks Host and Origin.
 pub(super) async fn check(State(admin): State<Admin>, request: Request, next: Next) -> Response {
     let stranger = match admin.config.admin_allow_unauthenticated {
-        // Whoever opened the listener to the world has answered for it, and not for the pages that others look at.
+        // Whoever opened the listener to the world has answered for it, and not for the pages that
+        // others look at.
         true => cross_site(request.headers()),
         false => foreign(request.headers(), &admin.config.admin_listener.host),
     };

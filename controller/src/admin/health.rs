@@ -1,6 +1,6 @@
 //! `GET /cluster/health`: whether all is well, and if not, why and what to do.
-//! Law: counts are complete, samples are short. What is chosen is a note and makes nothing unhealthy. A controller that is not active and cannot reach the active one says so
-//! itself.
+//! Law: counts are complete, samples are short. What is chosen is a note and makes nothing
+//! unhealthy. A controller that is not active and cannot reach the active one says so itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -175,7 +175,8 @@ fn of_image(image: &MetadataImage) -> Vec<HealthReason> {
     reasons
 }
 
-/// What leaders' disks have lost of what was written to them, as far as somebody has tried to read it.
+/// What leaders' disks have lost of what was written to them, as far as somebody has tried to read
+/// it.
 fn of_logs(
     image: &MetadataImage,
     damaged: Vec<(TopicId, PartitionIndex, i64)>,
@@ -270,7 +271,8 @@ fn of_transactions(hanging: &[HangingTransaction]) -> Option<HealthReason> {
     (found.count > 0).then_some(found)
 }
 
-/// Consumer groups that do not get on. That is their applications' business, and makes no cluster unhealthy.
+/// Consumer groups that do not get on. That is their applications' business, and makes no cluster
+/// unhealthy.
 fn of_groups(stuck: Told<Group>) -> Option<HealthNote> {
     let stuck: Vec<String> = stuck
         .items
@@ -299,7 +301,8 @@ fn notes(image: &MetadataImage) -> Vec<HealthNote> {
         .collect()
 }
 
-/// Features that an earlier version has founded the cluster with, at a level that this version can raise.
+/// Features that an earlier version has founded the cluster with, at a level that this version can
+/// raise.
 fn older_features(image: &MetadataImage) -> Option<HealthNote> {
     let older: Vec<&Feature> = FEATURES
         .iter()
@@ -324,7 +327,8 @@ fn older_features(image: &MetadataImage) -> Option<HealthNote> {
     })
 }
 
-/// Fewer brokers than the topic of consumer groups is to have replicas: whoever subscribes waits until there are more.
+/// Fewer brokers than the topic of consumer groups is to have replicas: whoever subscribes waits
+/// until there are more.
 fn no_groups_yet(image: &MetadataImage) -> Option<HealthNote> {
     const FACTOR: &str = "offsets.topic.replication.factor";
     let (brokers, wanted) = (image.brokers().count(), image.cluster_number(FACTOR));
@@ -407,7 +411,8 @@ fn reason(
     }
 }
 
-/// What brings these partitions back into sync: those that are down are to be started, those that run only take time.
+/// What brings these partitions back into sync: those that are down are to be started, those that
+/// run only take time.
 fn cure<'a>(image: &MetadataImage, partitions: impl Iterator<Item = &'a PartitionImage>) -> String {
     let (mut down, mut behind) = (BTreeSet::new(), BTreeSet::new());
     for partition in partitions {
@@ -610,7 +615,8 @@ fn why_out(image: &MetadataImage, broker: BrokerId) -> &'static str {
     }
 }
 
-/// Partitions that have a leader and too few in sync: where availability was preferred, half of it is missing.
+/// Partitions that have a leader and too few in sync: where availability was preferred, half of it
+/// is missing.
 fn under_min_isr(image: &MetadataImage) -> [HealthReason; 2] {
     let under = |unclean: bool| {
         image.partitions().filter(move |(topic, _, partition)| {

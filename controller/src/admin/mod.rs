@@ -1,6 +1,7 @@
 //! The HTTP admin API, on `admin.listener`.
-//! Law: every controller answers, the active one decides; a request is passed on once at most. Whatever is not 2xx is a
-//! problem (RFC 9457). Lists are answered from memory and never ask a broker.
+//! Law: every controller answers, the active one decides; a request is passed on once at most.
+//! Whatever is not 2xx is a problem (RFC 9457). Lists are answered from memory and never ask a
+//! broker.
 
 mod asked;
 mod brokers;

@@ -1,5 +1,6 @@
 //! `GET /openapi.json`: this API, described by the code that serves it.
-//! Law: a handler's attribute says what is its own. What any request may be answered is said here, once for all of them.
+//! Law: a handler's attribute says what is its own. What any request may be answered is said here,
+//! once for all of them.
 
 use std::sync::LazyLock;
 

@@ -1,6 +1,6 @@
 //! Cutting a list into pages.
-//! Law: a token holds the list's name and the last key seen, so that it fits no other list, and things that come and go
-//! in between shift nothing.
+//! Law: a token holds the list's name and the last key seen, so that it fits no other list, and
+//! things that come and go in between shift nothing.
 
 use std::fmt::Debug;
 
@@ -8,7 +8,8 @@ use kuorum_admin_api::{MAX_PAGE_SIZE, Page, PageQuery, PlaceQuery};
 
 use super::problem::{Own, Refused};
 
-/// One page of `items`, which are in the order of their keys. `list` is the list's name, filters included.
+/// One page of `items`, which are in the order of their keys. `list` is the list's name, filters
+/// included.
 pub(super) fn page<T>(
     query: &PageQuery,
     list: &str,

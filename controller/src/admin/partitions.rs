@@ -1,4 +1,5 @@
-//! `GET /topics/{t}/partitions`, `GET /topics/{t}/partitions/{p}`: what the metadata says, and what the leaders say.
+//! `GET /topics/{t}/partitions`, `GET /topics/{t}/partitions/{p}`: what the metadata says, and what
+//! the leaders say.
 
 use axum::extract::State;
 use kuorum_admin_api::{

@@ -1,5 +1,6 @@
 //! Refusals and how they look on the wire.
-//! Law: a refusal names the field at fault where there is one, says whether trying again helps, and has one stable code.
+//! Law: a refusal names the field at fault where there is one, says whether trying again helps, and
+//! has one stable code.
 
 use std::time::Duration;
 
@@ -97,7 +98,8 @@ impl Refused {
         let mut refused = Self::with(status, name_of(code), detail);
         let refusal = &mut *refused.0;
         refusal.kafka = Some(code);
-        // Kafka's clients wait for a topic that is about to appear; here it does not exist. And what took too long may have been done.
+        // Kafka's clients wait for a topic that is about to appear; here it does not exist. And
+        // what took too long may have been done.
         let is_final = matches!(status, StatusCode::NOT_FOUND | StatusCode::GATEWAY_TIMEOUT);
         refusal.retriable = code.is_retriable() && !is_final;
         if matches!(

@@ -1,6 +1,7 @@
 //! Passing a request on to the active controller.
-//! Law: one hop, over the quorum's listener, never a redirect. Without an active controller the answer is 503, except
-//! where saying so is the answer. 503 means that nothing was done; where that is not known it is 504.
+//! Law: one hop, over the quorum's listener, never a redirect. Without an active controller the
+//! answer is 503, except where saying so is the answer. 503 means that nothing was done; where that
+//! is not known it is 504.
 
 use std::io;
 use std::time::Duration;
@@ -59,7 +60,8 @@ pub(super) async fn to_active(
     }
     let local_if_need_be = LOCAL_IF_NEED_BE.contains(&path);
     if admin.active.may_decide() {
-        // A decision waits for a majority anyway; reading asks one whether this controller is still the one to ask.
+        // A decision waits for a majority anyway; reading asks one whether this controller is still
+        // the one to ask.
         if request.method() == Method::GET {
             let barrier = timeout(BARRIER, admin.quorum.read_barrier());
             if !matches!(barrier.await, Ok(Ok(()))) && !local_if_need_be {
@@ -169,12 +171,14 @@ async fn pass_on(
     }
 }
 
-/// Waits until another controller leads than `asked`, and that one has had the time for its last word.
+/// Waits until another controller leads than `asked`, and that one has had the time for its last
+/// word.
 async fn replaced(admin: &Admin, asked: ControllerId) {
     let mut changes = admin.quorum.changes();
     while admin.quorum.leader().is_none_or(|leader| leader == asked) {
         if !changes.changed().await {
-            // The quorum has stopped here, and says nothing more: the request's own deadline ends it.
+            // The quorum has stopped here, and says nothing more: the request's own deadline ends
+            // it.
             return std::future::pending().await;
         }
     }

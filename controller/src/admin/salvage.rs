@@ -1,6 +1,7 @@
-//! `GET /salvage`, `/salvage/{id}`, its records and its raw batches; `POST /salvage/{id}/replay`; `DELETE`.
-//! Law: what is asked of brokers is bounded in time, and the answer says who did not answer. A replay that is done is not
-//! done again: whoever asks gets the first one's result.
+//! `GET /salvage`, `/salvage/{id}`, its records and its raw batches; `POST /salvage/{id}/replay`;
+//! `DELETE`.
+//! Law: what is asked of brokers is bounded in time, and the answer says who did not answer. A
+//! replay that is done is not done again: whoever asks gets the first one's result.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -54,7 +55,8 @@ pub(super) async fn list(
         ));
     }
     let size = query.page_size.unwrap_or(MAX_PAGE_SIZE);
-    // One more than the page shows whether there is another. Brokers know no filter, and tell no more than a full page at once.
+    // One more than the page shows whether there is another. Brokers know no filter, and tell no
+    // more than a full page at once.
     let at_once = match place.is_some() {
         true => MAX_PAGE_SIZE,
         false => (size + 1).min(MAX_PAGE_SIZE),
@@ -160,7 +162,8 @@ fn names(brokers: &[i32]) -> String {
     names.join(", ")
 }
 
-/// The event of each unclean election that is still remembered, by the topic's id, the partition and the leader epoch.
+/// The event of each unclean election that is still remembered, by the topic's id, the partition
+/// and the leader epoch.
 type Causes = HashMap<(String, PartitionIndex, i32), i64>;
 
 fn causes(admin: &Admin) -> Causes {

@@ -1,5 +1,7 @@
-//! `GET /transactions`, `/transactions/{id}`, `/hanging-transactions` and `/topics/{t}/partitions/{p}/producers`; what aborts.
-//! Law: a transaction is aborted by its coordinator, everywhere. In one partition alone only what no coordinator counts on.
+//! `GET /transactions`, `/transactions/{id}`, `/hanging-transactions` and
+//! `/topics/{t}/partitions/{p}/producers`; what aborts.
+//! Law: a transaction is aborted by its coordinator, everywhere. In one partition alone only what
+//! no coordinator counts on.
 
 use axum::extract::State;
 use axum::http::StatusCode;

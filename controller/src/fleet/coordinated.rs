@@ -1,5 +1,6 @@
 //! What only coordinators know: consumer groups and transactions.
-//! Law: one request to each broker that coordinates any. What nobody tells of is missing, and that is said.
+//! Law: one request to each broker that coordinates any. What nobody tells of is missing, and that
+//! is said.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +21,8 @@ pub(super) const DESCRIBE_DEADLINE: Duration = Duration::from_secs(2);
 /// How long it has to change something: it waits for replicas.
 pub(super) const CHANGE_DEADLINE: Duration = Duration::from_secs(8);
 
-/// What belongs, by its name, to a partition of an internal topic. Whoever leads that coordinates it.
+/// What belongs, by its name, to a partition of an internal topic. Whoever leads that coordinates
+/// it.
 pub trait Coordinated: DeserializeOwned {
     /// The topic.
     const TOPIC: &str;
@@ -104,7 +106,8 @@ impl<T: Coordinated> Told<T> {
 }
 
 impl Fleet {
-    /// Asks every coordinator for so many after the name `after`, and only for those that `filter` lets through: `stuck=true`.
+    /// Asks every coordinator for so many after the name `after`, and only for those that `filter`
+    /// lets through: `stuck=true`.
     pub async fn coordinated<T: Coordinated>(
         &self,
         image: &MetadataImage,
@@ -123,7 +126,8 @@ impl Fleet {
         Told::of(partitions_of(image, T::TOPIC), answers)
     }
 
-    /// One question to each broker that leads a partition of `topic`; `None` is one that did not answer.
+    /// One question to each broker that leads a partition of `topic`; `None` is one that did not
+    /// answer.
     pub(super) async fn ask_coordinators<T: DeserializeOwned>(
         &self,
         image: &MetadataImage,
@@ -281,7 +285,8 @@ mod tests {
 
     #[test]
     fn groups_of_whom_nobody_tells_are_missing_and_that_is_said() {
-        // What brokers 1 and 2 say; then the groups with their coordinators, who did not answer, and what is missing of partitions 0 to 2.
+        // What brokers 1 and 2 say; then the groups with their coordinators, who did not answer,
+        // and what is missing of partitions 0 to 2.
         type Row<'a> = ([Said<'a>; 2], &'a [(&'a str, i32)], &'a [i32], &'a [i32]);
         let rows: [Row<'_>; 5] = [
             (

@@ -1,6 +1,8 @@
-//! Transactions that are open in a partition and that nobody will end (KIP-890): consumers of committed records do not get past them.
-//! Law: leaders say what is open, then coordinators what they know of it, then leaders whether it is open still. So nothing is taken for
-//! hanging that was ended meanwhile, nor while a coordinator that may know it cannot be asked.
+//! Transactions that are open in a partition and that nobody will end (KIP-890): consumers of
+//! committed records do not get past them.
+//! Law: leaders say what is open, then coordinators what they know of it, then leaders whether it
+//! is open still. So nothing is taken for hanging that was ended meanwhile, nor while a coordinator
+//! that may know it cannot be asked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -208,8 +210,9 @@ impl Fleet {
     /// Ends a transaction in one partition alone, unless a coordinator will end it there.
     ///
     /// # Errors
-    /// RESOURCE_NOT_FOUND if none that is open begins at `start_offset`; INVALID_TXN_STATE if a coordinator counts on it;
-    /// COORDINATOR_NOT_AVAILABLE if one cannot be asked that might; LEADER_NOT_AVAILABLE; REQUEST_TIMED_OUT.
+    /// RESOURCE_NOT_FOUND if none that is open begins at `start_offset`; INVALID_TXN_STATE if a
+    /// coordinator counts on it; COORDINATOR_NOT_AVAILABLE if one cannot be asked that might;
+    /// LEADER_NOT_AVAILABLE; REQUEST_TIMED_OUT.
     pub async fn abort_hanging(
         &self,
         image: &MetadataImage,

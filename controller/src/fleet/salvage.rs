@@ -1,6 +1,6 @@
 //! Salvaged items, which only their holders know.
-//! Law: of several copies of the same records the longest is shown and read; other records under the same id are another item. A page of
-//! content gets more time than a question.
+//! Law: of several copies of the same records the longest is shown and read; other records under
+//! the same id are another item. A page of content gets more time than a question.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,8 @@ const PATH: &str = "/internal/v1/salvage";
 pub struct Held {
     /// With `brokers`: whoever holds a copy.
     pub item: SalvageItem,
-    /// What its holders call it: the id that it has here, too, unless there are other records under that.
+    /// What its holders call it: the id that it has here, too, unless there are other records under
+    /// that.
     pub stored_as: String,
     /// Whoever holds a copy as long as the longest.
     pub holders: Vec<BrokerId>,
@@ -36,8 +37,9 @@ pub struct Held {
 /// What the brokers hold.
 #[derive(Clone, Debug, Default)]
 pub struct SalvageSurvey {
-    /// By what their holders call them. More than one where replicas had different records at the same offsets and lost them to the same
-    /// unclean election: the ids then end with the leader epoch of the last record.
+    /// By what their holders call them. More than one where replicas had different records at the
+    /// same offsets and lost them to the same unclean election: the ids then end with the leader
+    /// epoch of the last record.
     pub items: BTreeMap<String, Vec<Held>>,
     /// Who was asked and did not answer.
     pub unreachable: BTreeSet<BrokerId>,
@@ -77,7 +79,8 @@ pub fn history_of(item: &SalvageItem) -> SalvageHistory {
 }
 
 impl Held {
-    /// Tells it from other records that are stored under the same id: it ends with the leader epoch of the last one.
+    /// Tells it from other records that are stored under the same id: it ends with the leader epoch
+    /// of the last one.
     pub fn unmistakable_id(&self) -> String {
         format!("{}.{}", self.stored_as, history_of(&self.item).last_epoch())
     }
@@ -233,7 +236,8 @@ impl Fleet {
         self.content(image, held, &question).await
     }
 
-    /// What the leader of a partition knows of a producer; `None` if it cannot be asked or does not lead.
+    /// What the leader of a partition knows of a producer; `None` if it cannot be asked or does not
+    /// lead.
     pub async fn producer(
         &self,
         image: &MetadataImage,
@@ -267,7 +271,8 @@ impl Fleet {
 mod tests {
     use super::*;
 
-    /// Copies of items from offset 10 on: who holds each, where it ends, and where its epochs begin.
+    /// Copies of items from offset 10 on: who holds each, where it ends, and where its epochs
+    /// begin.
     type Copies<'a> = &'a [(i32, i64, &'a [(i32, i64)])];
     /// An item's id, where it ends, who holds a copy, and who one as long as that.
     type Shown<'a> = (&'a str, i64, &'a [i32], &'a [i32]);

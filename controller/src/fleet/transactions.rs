@@ -1,4 +1,5 @@
-//! Transactions, which only their coordinators know, and the producers that leaders of partitions know.
+//! Transactions, which only their coordinators know, and the producers that leaders of partitions
+//! know.
 
 use kuorum_admin_api::{PartitionProducer, Transaction, TransactionDetail};
 use kuorum_metadata::image::configs::TRANSACTION_STATE;
@@ -67,8 +68,8 @@ impl Fleet {
             .await
     }
 
-    /// Asks the leader of a partition for the producers that it knows, by id: `after=7&limit=9`, or `start_offset=42` for the one whose open
-    /// transaction begins there.
+    /// Asks the leader of a partition for the producers that it knows, by id: `after=7&limit=9`, or
+    /// `start_offset=42` for the one whose open transaction begins there.
     ///
     /// # Errors
     /// NOT_LEADER_OR_FOLLOWER; LEADER_NOT_AVAILABLE if there is none, or it does not answer.
@@ -87,10 +88,12 @@ impl Fleet {
         answer.unwrap_or_else(|| Err(silent(leader, ErrorCode::LeaderNotAvailable, "")))
     }
 
-    /// Has the leader of a partition end the transaction that begins at `start_offset`, in this partition alone.
+    /// Has the leader of a partition end the transaction that begins at `start_offset`, in this
+    /// partition alone.
     ///
     /// # Errors
-    /// As it says; LEADER_NOT_AVAILABLE if there is none; REQUEST_TIMED_OUT if nobody knows whether it was done.
+    /// As it says; LEADER_NOT_AVAILABLE if there is none; REQUEST_TIMED_OUT if nobody knows whether
+    /// it was done.
     pub(super) async fn end_in_partition(
         &self,
         image: &MetadataImage,

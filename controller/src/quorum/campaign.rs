@@ -1,5 +1,7 @@
-//! Stands for election when this member misses a leader: openraft's own timer does it without asking, and is off.
-//! Law: the others are asked first. One that was cut off comes back in the term that it left, and its leader stays.
+//! Stands for election when this member misses a leader: openraft's own timer does it without
+//! asking, and is off.
+//! Law: the others are asked first. One that was cut off comes back in the term that it left, and
+//! its leader stays.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
 //! The small files of the quorum: a line that says what they are, and a body.
-//! Law: a file begins with its magic, format version, CRC-32C and length; it is replaced whole or not at all.
+//! Law: a file begins with its magic, format version, CRC-32C and length; it is replaced whole or
+//! not at all.
 
 use std::io;
 

@@ -1,6 +1,7 @@
 //! The Raft log and the vote, on disk.
-//! Law: an index is an offset of a `storage::Log`, one record batch an entry. Every write goes through one thread (in a
-//! simulation one task), in the order of the calls; a callback or an answer means "fsynced". An IO error is reported once and ends the process.
+//! Law: an index is an offset of a `storage::Log`, one record batch an entry. Every write goes
+//! through one thread (in a simulation one task), in the order of the calls; a callback or an
+//! answer means "fsynced". An IO error is reported once and ends the process.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -31,12 +32,14 @@ use super::{CORE, Threads};
 
 /// How many bytes of entries one AppendEntries carries at most, unless a single entry is larger.
 const READ_BUDGET: usize = 256 * 1024;
-/// How many bytes of the newest entries are kept in memory, so that followers and the state machine do not read the disk.
+/// How many bytes of the newest entries are kept in memory, so that followers and the state machine
+/// do not read the disk.
 const TAIL_BYTES: usize = 4 * 1024 * 1024;
-/// Where the log lives inside the quorum's directory: as Kafka names it, so that Kafka's tools know it.
+/// Where the log lives inside the quorum's directory: as Kafka names it, so that Kafka's tools know
+/// it.
 const LOG_DIRECTORY: &str = "__cluster_metadata-0";
-/// How far the file that names the durable end may lag behind it. Damage younger than this looks like an entry that was being
-/// written.
+/// How far the file that names the durable end may lag behind it. Damage younger than this looks
+/// like an entry that was being written.
 const MARK_EVERY: Duration = Duration::from_secs(1);
 /// What an operator can do whose controller has lost what it promised the others to keep.
 const NO_WAY_BACK: &str = "This controller cannot take part any more: do not format it anew, the quorum would not take it back either (docs/controller.md). Keep the others running; they are enough as long as they are a majority";
@@ -127,11 +130,12 @@ enum Job {
 }
 
 impl<D: Dir> LogStore<D> {
-    /// Opens the log in `dir` and starts its writer. What `covered` does not reach stays in the log.
+    /// Opens the log in `dir` and starts its writer. What `covered` does not reach stays in the
+    /// log.
     ///
     /// # Errors
-    /// If a file cannot be read, is damaged, or is of a newer format. Damage below the durable end of the log is never
-    /// repaired by cutting: those entries may have been acknowledged.
+    /// If a file cannot be read, is damaged, or is of a newer format. Damage below the durable end
+    /// of the log is never repaired by cutting: those entries may have been acknowledged.
     pub(super) fn open(
         dir: D,
         clock: Clock,
@@ -163,8 +167,9 @@ impl<D: Dir> LogStore<D> {
         if log_dir.create()? {
             log_dir.sync_parent()?;
         }
-        // That a snapshot takes the place of a log which ends before it is noted first, and the log begins anew after that: if the
-        // power fails in between, the log is sound and behind its start.
+        // That a snapshot takes the place of a log which ends before it is noted first, and the log
+        // begins anew after that: if the power fails in between, the log is sound and behind its
+        // start.
         let sure = start.min(Offset(marked as i64));
         let known = Known {
             log_start: sure,
@@ -223,7 +228,8 @@ impl<D: Dir> LogStore<D> {
                 ),
             ));
         }
-        // The first entry of all is stored before the first vote; whoever stored more has voted, and would vote twice.
+        // The first entry of all is stored before the first vote; whoever stored more has voted,
+        // and would vote twice.
         if vote.is_none() && log.end_offset() > Offset(1) {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
@@ -283,7 +289,8 @@ impl<D: Dir> LogStore<D> {
         }
     }
 
-    /// Notes how far the log is durable, now and not within the second: an orderly end leaves nothing to doubt.
+    /// Notes how far the log is durable, now and not within the second: an orderly end leaves
+    /// nothing to doubt.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -337,7 +344,8 @@ impl<D: Dir> LogStore<D> {
     }
 }
 
-/// Carries out the jobs, one after another. Ends when the last handle is gone: nothing can be asked any more.
+/// Carries out the jobs, one after another. Ends when the last handle is gone: nothing can be asked
+/// any more.
 struct Writer<D: Dir> {
     dir: D,
     shared: Weak<Shared<D>>,
@@ -367,7 +375,8 @@ impl<D: Dir> Writer<D> {
         }
     }
 
-    /// The same as a task, with a disk that takes its time: the world goes on between a write and its flush.
+    /// The same as a task, with a disk that takes its time: the world goes on between a write and
+    /// its flush.
     async fn work_slowly(mut self, mut queue: UnboundedReceiver<Job>, slowest: Duration) {
         let essential = self.supervisor.watch(WRITER);
         loop {
@@ -595,7 +604,8 @@ fn purge<D: Dir>(dir: &D, state: &Mutex<State<D>>, upto: LogId) -> io::Result<()
     Ok(())
 }
 
-/// One entry as one record batch; the partition leader epoch stays 0, for the value holds the full log id.
+/// One entry as one record batch; the partition leader epoch stays 0, for the value holds the full
+/// log id.
 fn encode(entry: &Entry, now: Timestamp) -> io::Result<Vec<u8>> {
     let value = serde_json::to_vec(&Stored {
         log_id: entry.log_id,
@@ -696,7 +706,8 @@ impl Tail {
         }
     }
 
-    /// The entries of `from..until` within the budget, at least one; `None` if `from` is older than the tail.
+    /// The entries of `from..until` within the budget, at least one; `None` if `from` is older than
+    /// the tail.
     fn read(&self, from: u64, until: u64, budget: usize) -> Option<Vec<Entry>> {
         let first = self.entries.front()?.0.log_id.index;
         let skip = usize::try_from(from.checked_sub(first)?).ok()?;
@@ -807,8 +818,9 @@ impl<D: Dir> RaftLogStorage<TypeConfig> for LogStore<D> {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        // openraft asks for it while the snapshot that takes the place of these entries is still being written. Were they gone first,
-        // a process that was killed in between could neither apply what follows them nor answer for them.
+        // openraft asks for it while the snapshot that takes the place of these entries is still
+        // being written. Were they gone first, a process that was killed in between could neither
+        // apply what follows them nor answer for them.
         let covers = |last: &Option<LogId>| last.is_some_and(|last| last.index >= log_id.index);
         let covered = self.covered.wait_for(covers).await.map(drop);
         covered.map_err(|_| StorageIOError::write_logs(&io::Error::other(NO_SNAPSHOT)))?;

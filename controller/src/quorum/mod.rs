@@ -1,6 +1,7 @@
-//! The controllers' quorum: openraft behind a concrete face that knows proposals, barriers and who is active.
-//! Law: what is proposed here either is applied on a majority or fails; "leader" alone proves nothing, so decisions wait
-//! for their entry and answers for a majority heard of late.
+//! The controllers' quorum: openraft behind a concrete face that knows proposals, barriers and who
+//! is active.
+//! Law: what is proposed here either is applied on a majority or fails; "leader" alone proves
+//! nothing, so decisions wait for their entry and answers for a majority heard of late.
 
 mod campaign;
 mod file;
@@ -43,8 +44,9 @@ pub use types::{ControllerId, Outcome, TypeConfig, Voter};
 use campaign::Campaign;
 use types::{LogId, Metrics, Raft};
 
-/// openraft 0.9's core ends if it wants to send a snapshot to a member just when that member's replication has heard of a
-/// newer vote and is gone: it says this, and nothing is wrong with the directory.
+/// openraft 0.9's core ends if it wants to send a snapshot to a member just when that member's
+/// replication has heard of a newer vote and is gone: it says this, and nothing is wrong with the
+/// directory.
 const RACE: &str = "replication channel closed";
 
 /// What openraft runs for this member, as it is called when it ends.
@@ -60,28 +62,32 @@ const RAFT_THREADS: usize = 2;
 /// Where a member's work is done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Threads {
-    /// Raft has threads of its own, and so has the writer of the log: nothing the process decides or serves may delay a
-    /// heartbeat.
+    /// Raft has threads of its own, and so has the writer of the log: nothing the process decides
+    /// or serves may delay a heartbeat.
     Own,
-    /// All of it is tasks of the runtime that opens the member, on that runtime's clock: for simulations. The disk is as slow as
-    /// told: each write and each flush takes up to so long.
+    /// All of it is tasks of the runtime that opens the member, on that runtime's clock: for
+    /// simulations. The disk is as slow as told: each write and each flush takes up to so long.
     Borrowed { slowest_write: Duration },
 }
 
 /// The quorum's timers and how much log it keeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumConfig {
-    /// How often the leader lets the others hear from it. One AppendEntries has this long to be answered.
+    /// How often the leader lets the others hear from it. One AppendEntries has this long to be
+    /// answered.
     pub heartbeat_interval: Duration,
-    /// The shortest time for which a member still waits, once nobody has to trust the leader any more, before it stands for election.
+    /// The shortest time for which a member still waits, once nobody has to trust the leader any
+    /// more, before it stands for election.
     pub election_timeout_min: Duration,
-    /// The longest; also how long a member trusts a leader, and votes for nobody else, after it has heard from it.
+    /// The longest; also how long a member trusts a leader, and votes for nobody else, after it has
+    /// heard from it.
     pub election_timeout_max: Duration,
     /// How long sending and installing one piece of a snapshot may take.
     pub install_snapshot_timeout: Duration,
     /// A snapshot is made when this many entries have been applied since the last one.
     pub snapshot_entries: u64,
-    /// How many entries that are in a snapshot stay in the log, for members and brokers that are a little behind.
+    /// How many entries that are in a snapshot stay in the log, for members and brokers that are a
+    /// little behind.
     pub kept_entries: u64,
     /// How many events are kept, the newest ones.
     pub kept_events: usize,
@@ -202,7 +208,8 @@ struct Inner {
     campaign: Campaign,
     clock: Clock,
     supervisor: Supervisor,
-    /// When a majority last answered this leader, by the clock here: it grows old while the process is stopped.
+    /// When a majority last answered this leader, by the clock here: it grows old while the process
+    /// is stopped.
     quorum_acked: Mutex<Option<Monotonic>>,
 }
 
@@ -242,7 +249,8 @@ impl<D: Dir> LogFacts for LogStore<D> {
 }
 
 impl Quorum {
-    /// Opens the member whose vote, log and snapshots are in `dir`, and starts it. Its requests go out by `carrier`.
+    /// Opens the member whose vote, log and snapshots are in `dir`, and starts it. Its requests go
+    /// out by `carrier`.
     ///
     /// # Errors
     /// If a file cannot be read, is damaged, or is of a newer format.
@@ -353,7 +361,8 @@ impl Quorum {
         }
     }
 
-    /// Whether a controller of this cluster answers at an address, with the directory that the quorum knows of it.
+    /// Whether a controller of this cluster answers at an address, with the directory that the
+    /// quorum knows of it.
     pub async fn answers(&self, address: &str, deadline: Duration) -> bool {
         let question = self.inner.network.introduce(address);
         let Ok(Ok(answer)) = tokio::time::timeout(deadline, question).await else {
@@ -391,8 +400,8 @@ impl Quorum {
         self.submit(batch).await?.applied().await
     }
 
-    /// Waits until everything committed before this call has been applied here, having asked a majority whether this
-    /// member still leads.
+    /// Waits until everything committed before this call has been applied here, having asked a
+    /// majority whether this member still leads.
     ///
     /// # Errors
     /// If it does not, or no majority answers.
@@ -413,15 +422,16 @@ impl Quorum {
         leading(&self.inner.raft.metrics().borrow())
     }
 
-    /// Who leads, as far as this member knows. A leader that has lost its majority leads nobody, and cannot know who does.
+    /// Who leads, as far as this member knows. A leader that has lost its majority leads nobody,
+    /// and cannot know who does.
     pub fn leader(&self) -> Option<ControllerId> {
         let leader = self.inner.raft.metrics().borrow().current_leader?;
         let me = self.inner.identity.controller_id;
         (leader != me || self.heard_of_late()).then_some(leader)
     }
 
-    /// Whether a majority answered this leader within the longest election timeout: before that has passed, nobody else
-    /// can have been elected by them.
+    /// Whether a majority answered this leader within the longest election timeout: before that has
+    /// passed, nobody else can have been elected by them.
     pub fn heard_of_late(&self) -> bool {
         let now = self.inner.clock.now().monotonic;
         self.inner
@@ -485,8 +495,9 @@ impl Quorum {
         }
     }
 
-    /// Founds the quorum if that falls to this member: the lowest id does it, once, after every voter has answered with
-    /// its ids and none of them has ever voted. Returns when the quorum exists.
+    /// Founds the quorum if that falls to this member: the lowest id does it, once, after every
+    /// voter has answered with its ids and none of them has ever voted. Returns when the quorum
+    /// exists.
     ///
     /// `voters` are the configured addresses, this member's among them.
     pub async fn found(&self, voters: BTreeMap<ControllerId, String>) {
@@ -579,7 +590,8 @@ impl Quorum {
         self.inner.raft.vote(request).await
     }
 
-    /// Answers whether this member would vote for a peer. A leader that a majority answers needs no successor.
+    /// Answers whether this member would vote for a peer. A leader that a majority answers needs no
+    /// successor.
     pub async fn on_pre_vote(&self, request: PreVoteRequest) -> PreVoteResponse {
         PreVoteResponse {
             granted: !self.heard_of_late() && self.inner.campaign.would_vote(&request).await,
@@ -595,7 +607,8 @@ impl Quorum {
         self.inner.raft.install_snapshot(request).await
     }
 
-    /// Whether a sender's directory is the one the membership names. Before there is a membership nobody can say.
+    /// Whether a sender's directory is the one the membership names. Before there is a membership
+    /// nobody can say.
     pub fn is_member_directory(&self, id: ControllerId, directory: DirectoryId) -> bool {
         if !self.is_initialised() {
             return true;

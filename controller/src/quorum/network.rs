@@ -1,6 +1,6 @@
 //! Raft between controllers, over HTTP.
-//! Law: every request says which cluster, who sends and who is meant, and which directory holds each one's vote; a peer
-//! refuses what is not meant for it (a wiped voter must not vote twice).
+//! Law: every request says which cluster, who sends and who is meant, and which directory holds
+//! each one's vote; a peer refuses what is not meant for it (a wiped voter must not vote twice).
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -81,9 +81,11 @@ pub fn controller_name(id: ControllerId) -> String {
     format!("controller-{id}")
 }
 
-/// Carries requests to other controllers: the quorum's one door to the network. A simulation has another one.
+/// Carries requests to other controllers: the quorum's one door to the network. A simulation has
+/// another one.
 pub trait Carrier: Debug + Send + Sync + 'static {
-    /// Sends a request to the host and port of its URI and reads the whole answer, whatever its status, within the deadline.
+    /// Sends a request to the host and port of its URI and reads the whole answer, whatever its
+    /// status, within the deadline.
     fn carry(
         &self,
         request: Request<Vec<u8>>,
@@ -191,7 +193,8 @@ impl Network {
         let Ok(answer) = self.carrier.carry(request, deadline).await else {
             return false;
         };
-        // A controller of an older version does not know the question. It is asked for its vote right away, as it would ask itself.
+        // A controller of an older version does not know the question. It is asked for its vote
+        // right away, as it would ask itself.
         answer.status() == StatusCode::NOT_FOUND
             || serde_json::from_slice(answer.body())
                 .is_ok_and(|answer: PreVoteResponse| answer.granted)
@@ -320,8 +323,9 @@ impl RaftNetwork<TypeConfig> for Peer {
         if entries <= 1 {
             return sent.await;
         }
-        // openraft drops the call at the hard limit, so what is to be learned from a timeout must be learned before: a peer
-        // on a busy machine may never take this many in one heartbeat's time. Fewer, then.
+        // openraft drops the call at the hard limit, so what is to be learned from a timeout must
+        // be learned before: a peer on a busy machine may never take this many in one heartbeat's
+        // time. Fewer, then.
         let fewer = || PayloadTooLarge::new_entries_hint(entries / 2).into();
         match tokio::time::timeout(option.soft_ttl(), sent).await {
             Ok(Err(RPCError::Timeout(_))) | Err(_) => Err(fewer()),

@@ -1,5 +1,6 @@
 //! Whether a member misses its leader, and whether it would vote for another that does.
-//! Law: pure. A higher term ends whoever leads, so nobody begins one before a majority has said that it would vote for it.
+//! Law: pure. A higher term ends whoever leads, so nobody begins one before a majority has said
+//! that it would vote for it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,8 +20,9 @@ pub(super) struct View {
 }
 
 impl View {
-    /// Whether this member would vote for one whose log ends with `last_log_id`. openraft judges the vote itself alike, but that it
-    /// takes a vote back at once: two who miss a leader together would depose each other.
+    /// Whether this member would vote for one whose log ends with `last_log_id`. openraft judges
+    /// the vote itself alike, but that it takes a vote back at once: two who miss a leader together
+    /// would depose each other.
     pub(super) fn would_vote(&self, last_log_id: Option<LogId>, config: &QuorumConfig) -> bool {
         let trusted = if self.elected {
             config.election_timeout_max
@@ -30,8 +32,9 @@ impl View {
         self.silent > trusted && last_log_id >= self.last_log_id
     }
 
-    /// How much longer this member waits before it asks for votes; `drawn` is its election timeout this time. Who has heard from a
-    /// leader is refused by the others for as long as they trust it, and waits for that too.
+    /// How much longer this member waits before it asks for votes; `drawn` is its election timeout
+    /// this time. Who has heard from a leader is refused by the others for as long as they trust
+    /// it, and waits for that too.
     pub(super) fn patience(&self, drawn: Duration, config: &QuorumConfig) -> Duration {
         let trusted = if self.elected {
             config.election_timeout_max
@@ -42,7 +45,8 @@ impl View {
     }
 }
 
-/// Whether those who say yes elect a leader: while the membership changes, a majority of the old voters and one of the new.
+/// Whether those who say yes elect a leader: while the membership changes, a majority of the old
+/// voters and one of the new.
 pub(super) fn is_majority(voters: &[Vec<ControllerId>], yes: &BTreeSet<ControllerId>) -> bool {
     let agrees = |set: &Vec<ControllerId>| {
         let granted = set.iter().filter(|voter| yes.contains(voter));

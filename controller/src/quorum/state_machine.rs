@@ -1,7 +1,7 @@
 //! The image that committed entries build, and its snapshots.
-//! Law: applying is total and deterministic; what a restart loads is the last snapshot, and the log does the rest. A
-//! snapshot is made from a clone and replaces its predecessor whole. The history of events is part of both, so that no
-//! controller lacks one that another has.
+//! Law: applying is total and deterministic; what a restart loads is the last snapshot, and the log
+//! does the rest. A snapshot is made from a clone and replaces its predecessor whole. The history
+//! of events is part of both, so that no controller lacks one that another has.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -42,7 +42,8 @@ pub struct Published {
     recent: Mutex<Recent>,
     /// What happened, as the applied entries tell it.
     history: Mutex<History>,
-    /// When the last applied batch was decided, in milliseconds since 1970; 0 before the first since the start.
+    /// When the last applied batch was decided, in milliseconds since 1970; 0 before the first
+    /// since the start.
     last_decided_at: AtomicI64,
     /// The last snapshot, as far as metrics go.
     snapshot: Mutex<Option<SnapshotFacts>>,
@@ -54,7 +55,8 @@ pub struct SnapshotFacts {
     pub bytes: u64,
     /// The offset after the last entry in it.
     pub end: i64,
-    /// When the last batch in it was decided; `None` for one that was made before this process began, or elsewhere.
+    /// When the last batch in it was decided; `None` for one that was made before this process
+    /// began, or elsewhere.
     pub as_of: Option<Timestamp>,
 }
 
@@ -64,9 +66,11 @@ pub type AppliedEntry = (i64, Arc<[MetadataRecord]>);
 /// What a follower of the log gets next.
 #[derive(Clone, Debug)]
 pub enum Next {
-    /// Entries from the offset asked for; after them everything below the offset has been delivered.
+    /// Entries from the offset asked for; after them everything below the offset has been
+    /// delivered.
     Entries(Vec<AppliedEntry>, i64),
-    /// The entries asked for are no longer at hand: the whole image, in which everything up to its offset is contained.
+    /// The entries asked for are no longer at hand: the whole image, in which everything up to its
+    /// offset is contained.
     Image(Arc<MetadataImage>, i64),
 }
 
@@ -151,7 +155,8 @@ impl Published {
         Next::Entries(taken, end)
     }
 
-    /// Image, entries and end change together under the lock of `recent`, so that `next` sees them agree.
+    /// Image, entries and end change together under the lock of `recent`, so that `next` sees them
+    /// agree.
     pub(crate) fn advance(
         &self,
         image: MetadataImage,
@@ -284,8 +289,8 @@ impl Stored {
 }
 
 impl<D: Dir> StateMachine<D> {
-    /// Loads the last snapshot in `dir`, if there is one. So many events are kept; those that are not in the snapshot are
-    /// derived again as its successors are applied.
+    /// Loads the last snapshot in `dir`, if there is one. So many events are kept; those that are
+    /// not in the snapshot are derived again as its successors are applied.
     ///
     /// # Errors
     /// If the snapshot cannot be read, is damaged, or is of a newer format.

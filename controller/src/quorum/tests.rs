@@ -67,8 +67,8 @@ fn everything() -> Covered {
     watch::channel(Some(id(u64::MAX, u64::MAX))).1
 }
 
-/// openraft's suite appends entries with gaps, and entries that were purged, which our log refuses by law: here blank
-/// entries fill the gaps and what was purged is left out.
+/// openraft's suite appends entries with gaps, and entries that were purged, which our log refuses
+/// by law: here blank entries fill the gaps and what was purged is left out.
 struct Filled<D: Dir>(LogStore<D>);
 
 impl<D: Dir> RaftLogReader<TypeConfig> for Filled<D> {
@@ -258,8 +258,9 @@ async fn the_power_may_fail_anywhere_in_a_purge_beyond_the_end() {
     }
 }
 
-/// A lagging controller gets a snapshot while its log lies in several files, and is killed at any moment of that: it must
-/// not take what is left for damage, because there is no way back from that.
+/// A lagging controller gets a snapshot while its log lies in several files, and is killed at any
+/// moment of that: it must not take what is left for damage, because there is no way back from
+/// that.
 #[tokio::test]
 async fn a_purge_beyond_the_end_may_be_cut_short_between_two_files() {
     let sized = |dir: &SimDir| {
@@ -319,8 +320,9 @@ async fn a_purge_beyond_the_end_may_be_cut_short_between_two_files() {
     }
 }
 
-/// openraft has a received snapshot installed and the entries in it purged side by side. Whatever is left when the power fails, the
-/// log goes on where the snapshot ends, and nothing is missing between them.
+/// openraft has a received snapshot installed and the entries in it purged side by side. Whatever
+/// is left when the power fails, the log goes on where the snapshot ends, and nothing is missing
+/// between them.
 #[tokio::test]
 async fn the_power_may_fail_anywhere_while_a_snapshot_is_received() {
     let mut sender = StateMachine::open(fresh(1), Supervisor::new(), 100).unwrap();

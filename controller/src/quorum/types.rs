@@ -39,7 +39,8 @@ pub(crate) type Metrics = openraft::RaftMetrics<ControllerId, Voter>;
 pub struct Voter {
     /// The quorum listener: host:port.
     pub address: String,
-    /// The directory its vote and log live in. A member that comes back with another one has forgotten its votes.
+    /// The directory its vote and log live in. A member that comes back with another one has
+    /// forgotten its votes.
     pub directory_id: DirectoryId,
 }
 

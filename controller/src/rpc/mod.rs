@@ -1,5 +1,6 @@
 //! What brokers and controllers call, on `controller.listener`.
-//! Law: who sends, who is meant and which cluster are checked before a body is read; a handler hands over and answers.
+//! Law: who sends, who is meant and which cluster are checked before a body is read; a handler
+//! hands over and answers.
 
 mod headers;
 mod raft;
@@ -37,7 +38,8 @@ use crate::quorum::{PATH_APPEND, PATH_IDENTITY, PATH_PRE_VOTE, PATH_SNAPSHOT, PA
 pub const RELAY: &str = "/relay";
 /// The largest body a broker may send.
 const BODY_BYTES: usize = 4 * 1024 * 1024;
-/// The largest body of a Raft request: a piece of a snapshot as JSON numbers, or one oversized entry.
+/// The largest body of a Raft request: a piece of a snapshot as JSON numbers, or one oversized
+/// entry.
 const RAFT_BODY_BYTES: usize = 64 * 1024 * 1024;
 /// How long one request may take, streams excepted.
 const DEADLINE: Duration = Duration::from_secs(30);

@@ -1,6 +1,6 @@
 //! The stream by whose end a broker's death is noticed.
-//! Law: the session lives as long as the response's body. It also ends when this controller leaves office, so that the
-//! broker opens it where it counts.
+//! Law: the session lives as long as the response's body. It also ends when this controller leaves
+//! office, so that the broker opens it where it counts.
 
 use std::convert::Infallible;
 use std::time::Duration;

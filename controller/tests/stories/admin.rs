@@ -79,7 +79,8 @@ async fn every_controller_answers_and_the_active_one_decides() {
         .unwrap();
     assert!(health.healthy, "{health:?}");
 
-    // The brokers of this story serve nothing: their offsets are unknown, and the page says whom it asked.
+    // The brokers of this story serve nothing: their offsets are unknown, and the page says whom it
+    // asked.
     let page: PartitionPage = get(&cluster, other, "/api/v1/topics/payments/partitions")
         .await
         .json()

@@ -1,4 +1,5 @@
-//! What happened, as an operator asks for it and follows it: through a failover, a restart and a snapshot.
+//! What happened, as an operator asks for it and follows it: through a failover, a restart and a
+//! snapshot.
 
 use kuorum_admin_api::{EpochPage, Event, EventPage, Problem};
 use kuorum_metadata::record::BrokerEventKind;
@@ -174,7 +175,8 @@ async fn a_stream_goes_on_at_another_controller_with_the_same_ids() {
     );
     assert_eq!(wanted.details["partitions"], 1);
 
-    // The active controller is lost; the stream ends, and goes on elsewhere after the last event seen.
+    // The active controller is lost; the stream ends, and goes on elsewhere after the last event
+    // seen.
     let last_id = follow.last_id.clone();
     cluster.stop_one(first).await;
     let second = cluster.active().await;
@@ -210,7 +212,8 @@ async fn a_stream_goes_on_at_another_controller_with_the_same_ids() {
             .all(|event| event.at_ms > 0 && event.id < 1 << 53)
     );
 
-    // Both tell the same history as a list, which is asked of the active one; the report sent twice is in it once.
+    // Both tell the same history as a list, which is asked of the active one; the report sent twice
+    // is in it once.
     cluster.start_one(first).await;
     let end = cluster.running[&second].quorum().published().applied_end() - 1;
     cluster.caught_up(end).await;

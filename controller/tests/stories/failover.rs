@@ -278,7 +278,8 @@ async fn a_controller_that_was_away_for_long_gets_a_snapshot() {
         "{status:?}: the log no longer reaches back"
     );
 
-    // Nor does anybody's memory after a restart: a reader of old offsets begins with the whole image.
+    // Nor does anybody's memory after a restart: a reader of old offsets begins with the whole
+    // image.
     cluster.start_one(away).await;
     cluster.caught_up(status.applied_end - 1).await;
     let mut feed = cluster.follow(away, 0).await;

@@ -68,7 +68,8 @@ async fn what_is_not_meant_for_this_controller_is_refused() {
         assert_eq!(response.status().as_u16(), 403, "{from} {to}");
     }
 
-    // A body that is no JSON or too large is refused, the latter without being read to its end: the connection goes with it.
+    // A body that is no JSON or too large is refused, the latter without being read to its end: the
+    // connection goes with it.
     let garbled = cluster
         .post(1, PATH_HEARTBEAT)
         .header("content-type", "application/json");

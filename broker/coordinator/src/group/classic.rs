@@ -6,8 +6,8 @@
 //!   └─────────────────────┼───┘                                    │                           │
 //!                         └────── somebody joins, leaves or is not heard of ───────────────────┘
 //! ```
-//! Law: one generation at a time. What a member of an older one asks for is refused, and an assignment is told only when its
-//! record is committed.
+//! Law: one generation at a time. What a member of an older one asks for is refused, and an
+//! assignment is told only when its record is committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -131,7 +131,8 @@ enum Phase {
         until: Monotonic,
         first: Option<First>,
     },
-    /// Until then each member must have asked for its assignment. `None`: each has, and it is being written.
+    /// Until then each member must have asked for its assignment. `None`: each has, and it is being
+    /// written.
     Completing {
         until: Option<Monotonic>,
         /// The leader's is being written. A generation has one: what it sends later may differ.
@@ -410,7 +411,8 @@ impl<T> Classic<T> {
         self.rebalance(now, settings, step);
     }
 
-    /// Takes over what a member says of itself now. Who still waited under its id has lost its connection.
+    /// Takes over what a member says of itself now. Who still waited under its id has lost its
+    /// connection.
     fn update(&mut self, join: Join, token: T, now: Now, step: &mut Step<T>) {
         let member_id = join.member_id.clone();
         let waiting = Waiting::Join { token, until: None };
@@ -771,8 +773,8 @@ impl<T> Classic<T> {
         Some(&mut member.commits_over)
     }
 
-    /// Whether offsets may be committed: by a member in its generation, or by anybody while the group
-    /// has no members.
+    /// Whether offsets may be committed: by a member in its generation, or by anybody while the
+    /// group has no members.
     pub(crate) fn may_commit(&mut self, who: &Committer, now: Now) -> Result<(), ErrorCode> {
         let is_outsider = who.generation < 0 && who.member_id.is_empty();
         if is_outsider {
@@ -879,7 +881,8 @@ impl<T> Classic<T> {
         members.chain(promised).chain(phase).min()
     }
 
-    /// Does what is due: members that were not heard of are dead, and who waits is waited for no longer.
+    /// Does what is due: members that were not heard of are dead, and who waits is waited for no
+    /// longer.
     pub(crate) fn tick(&mut self, now: Now, settings: &Settings, step: &mut Step<T>) {
         let at = now.monotonic;
         self.promised.retain(|_, until| *until > at);

@@ -13,7 +13,8 @@ use crate::records::MemberValue;
 #[derive(Clone, Debug)]
 pub(crate) enum Waiting<T> {
     Nothing,
-    /// For the others to join. One that is new may have given up without a word: it is kept until then.
+    /// For the others to join. One that is new may have given up without a word: it is kept until
+    /// then.
     Join {
         token: T,
         until: Option<Monotonic>,

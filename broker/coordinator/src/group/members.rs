@@ -42,7 +42,8 @@ pub enum Members<T> {
 }
 
 impl<T> Members<T> {
-    /// Nobody. Until somebody joins, the group is of neither protocol; it is kept as one of the classic.
+    /// Nobody. Until somebody joins, the group is of neither protocol; it is kept as one of the
+    /// classic.
     pub(crate) fn new(group: &str, now: Now) -> Self {
         Self::Classic(Classic::new(group, now))
     }
@@ -63,7 +64,8 @@ impl<T> Members<T> {
         }
     }
 
-    /// Since when it has been in its state. If the coordinator assigns the partitions, it is when it last did.
+    /// Since when it has been in its state. If the coordinator assigns the partitions, it is when
+    /// it last did.
     #[must_use]
     pub fn since(&self) -> Timestamp {
         match self {
@@ -153,7 +155,8 @@ impl<T> Members<T> {
         }
     }
 
-    /// The same in a transaction. Older producers do not say for whom they commit: their own epoch is what fences them.
+    /// The same in a transaction. Older producers do not say for whom they commit: their own epoch
+    /// is what fences them.
     #[cfg_attr(feature = "mutations", without(OldGenerationsCommit => Ok(())))]
     pub(crate) fn may_commit_in_transaction(&self, who: &Committer) -> Result<(), ErrorCode> {
         let says_nothing =

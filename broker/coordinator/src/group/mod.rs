@@ -32,8 +32,8 @@ pub struct Committer {
     pub connection: u64,
 }
 
-/// In place of the connection over which a member has last committed, if that was to another coordinator: any that comes here may be one that
-/// it has given up.
+/// In place of the connection over which a member has last committed, if that was to another
+/// coordinator: any that comes here may be one that it has given up.
 pub(crate) const ELSEWHERE: u64 = u64::MAX;
 
 /// One group.
@@ -195,9 +195,9 @@ impl<T> Group<T> {
         entries
     }
 
-    /// What has outlived its retention. Offsets of a group count from when its last member left, those
-    /// of somebody who only commits from the commit; while a group has members, only topics that
-    /// nobody subscribes to any more expire. What an open transaction may change stays.
+    /// What has outlived its retention. Offsets of a group count from when its last member left,
+    /// those of somebody who only commits from the commit; while a group has members, only topics
+    /// that nobody subscribes to any more expire. What an open transaction may change stays.
     pub(crate) fn expired(&self, now: Timestamp, retention: Duration) -> Vec<Entry> {
         let retention = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
         let is_over = |since: Timestamp| now.0.saturating_sub(since.0) >= retention;

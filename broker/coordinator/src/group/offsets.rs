@@ -1,6 +1,7 @@
 //! How far a group has read.
-//! Law: the last commit in the log wins, whoever answered first. One of a transaction has its place in the log where it was
-//! written and not where the transaction ended, so that a log that was compacted says the same.
+//! Law: the last commit in the log wins, whoever answered first. One of a transaction has its place
+//! in the log where it was written and not where the transaction ended, so that a log that was
+//! compacted says the same.
 
 use std::collections::BTreeMap;
 
@@ -56,8 +57,8 @@ impl Place {
         !self.staged.is_empty()
     }
 
-    /// What a transaction has staged counts as if it had been committed where it stands in the log: what others staged before
-    /// it never will.
+    /// What a transaction has staged counts as if it had been committed where it stands in the log:
+    /// what others staged before it never will.
     fn end(&mut self, producer: ProducerId, committed: bool) {
         let found = self
             .staged

@@ -14,7 +14,8 @@ pub const REMEMBERED: usize = 10;
 /// So many members are remembered of what led to one rebalance.
 const MOST_CAUSES: usize = 10;
 
-/// The longest text about what led to a rebalance, in bytes. Events hold 256, and may say a little more.
+/// The longest text about what led to a rebalance, in bytes. Events hold 256, and may say a little
+/// more.
 const WORDS: usize = 200;
 
 /// The longest part of a member's id in such a text, in letters.
@@ -25,7 +26,8 @@ const ID_LETTERS: usize = 60;
 pub enum Change {
     /// It is new.
     Joined,
-    /// It was in the group and has joined again: it wants other topics, or it leads and asks for another assignment.
+    /// It was in the group and has joined again: it wants other topics, or it leads and asks for
+    /// another assignment.
     JoinedAgain,
     /// It said so, or an operator did.
     Left,
@@ -164,8 +166,8 @@ impl Rebalances {
         }
     }
 
-    /// Whether this is what consumers do that start and are closed in good order. Each start still counts once, so that whoever starts
-    /// without end is found.
+    /// Whether this is what consumers do that start and are closed in good order. Each start still
+    /// counts once, so that whoever starts without end is found.
     fn is_usual(&self, causes: &[(String, Change)]) -> bool {
         let is_usual = |(id, change): &(String, Change)| match change {
             Change::Left => true,
@@ -182,7 +184,8 @@ impl Rebalances {
         self.count
     }
 
-    /// When the last [`REMEMBERED`] began that may be a sign of trouble, the first of them; `None` if there were fewer.
+    /// When the last [`REMEMBERED`] began that may be a sign of trouble, the first of them; `None`
+    /// if there were fewer.
     #[must_use]
     pub fn tenth_last(&self) -> Option<Timestamp> {
         let first = self.began.front().copied();
@@ -249,7 +252,8 @@ mod tests {
 
     #[test]
     fn a_consumer_that_is_started_and_closed_again_is_no_trouble() {
-        // How many others are in the group, how often one comes and goes, and whether that looks like trouble.
+        // How many others are in the group, how often one comes and goes, and whether that looks
+        // like trouble.
         for (others, times, is_trouble) in [(0, 4, false), (3, 9, false), (0, 10, true)] {
             let mut rebalances = Rebalances::default();
             for _ in 0..times {

@@ -1,5 +1,6 @@
 //! The records of groups whose partitions the coordinator assigns (KIP-848).
-//! Law: each is one place in a table. A value takes the place, a tombstone empties it, and nothing else follows from either.
+//! Law: each is one place in a table. A value takes the place, a tombstone empties it, and nothing
+//! else follows from either.
 
 use std::collections::{BTreeMap, BTreeSet};
 

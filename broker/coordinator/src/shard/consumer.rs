@@ -1,6 +1,6 @@
 //! What a shard does for groups whose partitions the coordinator assigns (KIP-848).
-//! Law: their members change when something is decided and not when it is committed, so that the next decision sees it. Nobody
-//! hears of it before.
+//! Law: their members change when something is decided and not when it is committed, so that the
+//! next decision sees it. Nobody hears of it before.
 
 use std::sync::Arc;
 

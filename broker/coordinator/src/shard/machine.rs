@@ -139,7 +139,8 @@ impl<T> Machine for Shard<T> {
 
     fn tick(&mut self, now: Now, fx: &mut Effects<T>) {
         let now = self.awake(now);
-        // What a group plans meanwhile waits for the next tick: none keeps the others from their turn.
+        // What a group plans meanwhile waits for the next tick: none keeps the others from their
+        // turn.
         let mut due = Vec::new();
         while let Some(Reverse((at, _))) = self.timers.peek()
             && *at <= now.monotonic

@@ -1,6 +1,7 @@
 //! What a shard does for the offsets of its groups.
-//! Law: a commit that comes late takes no group back, and what is deleted or expires is so in the log first. Who is to begin at an
-//! offset hears it from a coordinator that nobody had replaced when he asked.
+//! Law: a commit that comes late takes no group back, and what is deleted or expires is so in the
+//! log first. Who is to begin at an offset hears it from a coordinator that nobody had replaced
+//! when he asked.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -63,8 +64,9 @@ impl<T> Shard<T> {
         });
     }
 
-    /// Whether the member has committed over a later connection: what still comes over this one was asked before that. If it was to
-    /// another coordinator nobody knows, and who means it says it again.
+    /// Whether the member has committed over a later connection: what still comes over this one was
+    /// asked before that. If it was to another coordinator nobody knows, and who means it says it
+    /// again.
     fn is_given_up(&mut self, group: &str, who: &Committer) -> bool {
         let group = self.groups.get_mut(group);
         let Some(newest) = group.and_then(|group| group.members.commits_over(&who.member_id))
@@ -103,9 +105,9 @@ impl<T> Shard<T> {
         newest.is_some_and(|newest| commit.offset < newest.offset)
     }
 
-    /// Tells how far a group has read. This broker may have been replaced and not know it; then the group has gone on elsewhere, and
-    /// whoever began at what is known here would repeat that. So `stable` offsets are told when something is committed that was
-    /// written after the question.
+    /// Tells how far a group has read. This broker may have been replaced and not know it; then the
+    /// group has gone on elsewhere, and whoever began at what is known here would repeat that. So
+    /// `stable` offsets are told when something is committed that was written after the question.
     #[cfg_attr(feature = "mutations", without(
         OffsetsUnconfirmed
             => fx.answers.push((token, self.find_offsets(group, &wanted).map(Answer::Offsets)))
@@ -160,7 +162,8 @@ impl<T> Shard<T> {
         Ok(found)
     }
 
-    /// What a group has committed for a partition. An offset of an earlier topic of that name is none.
+    /// What a group has committed for a partition. An offset of an earlier topic of that name is
+    /// none.
     pub fn offset(&self, group: &str, topic: &str, partition: i32) -> Option<&CommittedOffset> {
         let offset = self.groups.get(group)?.offsets.get(topic, partition)?;
         self.is_current(topic, offset).then_some(offset)
@@ -181,7 +184,8 @@ impl<T> Shard<T> {
     /// Takes back offsets of topics that nobody in the group reads. One result for each.
     ///
     /// # Errors
-    /// If the group is not there, or what its members read cannot be known. `token` is answered all the same.
+    /// If the group is not there, or what its members read cannot be known. `token` is answered all
+    /// the same.
     pub fn delete_offsets(
         &mut self,
         group: &str,
@@ -216,8 +220,9 @@ impl<T> Shard<T> {
         Ok(deleted.unwrap_or_default())
     }
 
-    /// Topics that were deleted leave no offsets behind, also if there are others of their names now. Offsets that do not say
-    /// which topic they are of belong to the deleted one if its name is among `deleted`.
+    /// Topics that were deleted leave no offsets behind, also if there are others of their names
+    /// now. Offsets that do not say which topic they are of belong to the deleted one if its name
+    /// is among `deleted`.
     pub fn forget_deleted(&mut self, deleted: &BTreeSet<String>, fx: &mut Effects<T>) {
         let topics = Arc::clone(&self.topics);
         let is_there = |name: &str, offset: &CommittedOffset| match topics.find(name) {

@@ -1,5 +1,6 @@
 //! What a shard does for transactions that commit offsets (KIP-98, KIP-447).
-//! Law: what a transaction has committed counts from when its marker is in the log and committed, and for nobody before.
+//! Law: what a transaction has committed counts from when its marker is in the log and committed,
+//! and for nobody before.
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use crate::step::{Effects, Then};
 use crate::transaction::Producer;
 
 impl<T> Shard<T> {
-    /// Commits offsets in a transaction, which must be known to be open. A member that its group has given up cannot.
+    /// Commits offsets in a transaction, which must be known to be open. A member that its group
+    /// has given up cannot.
     #[allow(
         clippy::too_many_arguments,
         reason = "who, where, in which transaction, what"

@@ -1,5 +1,6 @@
-//! Members of KIP-848 in every short order of events, and in long orders from seeds: answers are lost, members die, give back
-//! late or never, topics grow, the coordinator moves. The real shard is driven.
+//! Members of KIP-848 in every short order of events, and in long orders from seeds: answers are
+//! lost, members die, give back late or never, topics grow, the coordinator moves. The real shard
+//! is driven.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -134,7 +134,8 @@ impl Run {
     }
 
     fn check(&self, events: &[Event]) {
-        // Each member's assignment is its own id, so that nobody else may ever hear it in the same generation.
+        // Each member's assignment is its own id, so that nobody else may ever hear it in the same
+        // generation.
         let distinct: BTreeSet<_> = self.told.iter().collect();
         for (generation, assignment) in &distinct {
             let owners = self

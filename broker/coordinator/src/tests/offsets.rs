@@ -39,8 +39,9 @@ fn who_begins_at_an_offset_hears_it_from_who_still_coordinates() {
     type Row = (bool, bool, Heard, Fate, Heard);
     const REPLACED: Fate = Err(NotCoordinator);
     const REFUSED: Fate = Err(CoordinatorNotAvailable);
-    // 5 is committed when somebody asks, and 7 is on its way. Whether a transaction has an offset, whether the answer is to be final, what is heard at once,
-    // what becomes of the writes, and what is heard then.
+    // 5 is committed when somebody asks, and 7 is on its way. Whether a transaction has an offset,
+    // whether the answer is to be final, what is heard at once, what becomes of the writes, and
+    // what is heard then.
     let rows: [Row; 7] = [
         (false, false, Some(Ok(5)), Ok(()), None),
         (false, true, None, Ok(()), Some(Ok(7))),
@@ -172,7 +173,8 @@ fn offsets_are_deleted_of_topics_that_nobody_in_the_group_reads() {
 /// What the cluster does with the topic that was read, and what is left of the offset.
 #[test]
 fn a_deleted_topic_leaves_no_offsets_whoever_looked_after_the_group() {
-    // Whether the offset says which topic it is of, whether the group's coordinator saw the deletion, the topic of that name now.
+    // Whether the offset says which topic it is of, whether the group's coordinator saw the
+    // deletion, the topic of that name now.
     for (says_topic, saw_it, now, expected) in [
         (true, true, None, None),
         (true, false, None, None),

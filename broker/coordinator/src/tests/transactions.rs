@@ -67,7 +67,8 @@ fn candidates(log: &[Logged]) -> Vec<(usize, bool)> {
     found.collect()
 }
 
-/// What the log says by itself: the last record that counts, and whether a later one may come to count.
+/// What the log says by itself: the last record that counts, and whether a later one may come to
+/// count.
 fn said_by(log: &[Logged]) -> (Option<i64>, bool) {
     let candidates = candidates(log);
     let last = candidates.iter().rposition(|(_, counts)| *counts);
@@ -147,7 +148,8 @@ fn a_member_that_its_group_has_given_up_commits_in_no_transaction() {
         let expected = refused.map_or(Ok(Answer::Done), Err);
         assert_eq!(world.outcome(asked), Some(expected), "{who:?}");
     }
-    // The next generation does not begin before everybody has joined: until then the partitions are theirs.
+    // The next generation does not begin before everybody has joined: until then the partitions are
+    // theirs.
     world.join(member("late"));
     let during = world.stage(1, &of(&ids[0], generation), 6);
     assert_eq!(world.outcome(during), Some(Ok(Answer::Done)));

@@ -8,7 +8,8 @@ use super::{
     LAST_EPOCH, NO_EPOCH, Partitions, Producer, RAISES_EPOCHS, Settings, State, Transaction,
 };
 
-/// What a producer asks for. `fresh` is an id that nobody has; without one the answer may be [`Answer::NeedsId`].
+/// What a producer asks for. `fresh` is an id that nobody has; without one the answer may be
+/// [`Answer::NeedsId`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ask {
     Init(Init),
@@ -151,7 +152,8 @@ fn begin(id: ProducerId, timeout_ms: i32, now: Timestamp) -> Decision {
 }
 
 impl Transaction {
-    /// Whether somebody who thinks to be this producer is the one who has the id now, or was when it last heard.
+    /// Whether somebody who thinks to be this producer is the one who has the id now, or was when
+    /// it last heard.
     fn is_of(&self, expected: Producer) -> bool {
         let is_last = expected.epoch == self.last_epoch;
         match expected.id == self.producer.id {
@@ -249,7 +251,8 @@ impl Transaction {
         }
     }
 
-    /// Ends it for a client that keeps its epoch. An end that comes twice cannot be told from the next.
+    /// Ends it for a client that keeps its epoch. An end that comes twice cannot be told from the
+    /// next.
     fn end(&self, end: &End, now: Timestamp) -> Decision {
         if let Err(error) = self.is_from(end.producer) {
             return Decision::refuse(error);
@@ -261,7 +264,8 @@ impl Transaction {
         }
     }
 
-    /// Ends it for a client that gets a new epoch with each end, so that one that comes twice is known by its epoch.
+    /// Ends it for a client that gets a new epoch with each end, so that one that comes twice is
+    /// known by its epoch.
     fn end_and_raise(&self, end: &End, now: Timestamp) -> Decision {
         let (asks, current) = (end.producer, self.producer);
         let is_over = !self.state.is_prepared() && self.state.outcome().is_some();
@@ -287,7 +291,8 @@ impl Transaction {
             _ if asks != current => Decision::refuse(ErrorCode::ProducerFenced),
             // It ends a transaction that never got here, while the one before is still ending.
             _ if self.state.is_prepared() => Decision::Wait,
-            // Without a partition there is nothing to commit, but a client that lost count may begin anew.
+            // Without a partition there is nothing to commit, but a client that lost count may
+            // begin anew.
             _ if self.state != State::Ongoing && end.is_commit => {
                 Decision::refuse(ErrorCode::InvalidTxnState)
             }
@@ -334,8 +339,8 @@ impl Transaction {
         end.version >= RAISES_EPOCHS
     }
 
-    /// What its producer has begun is aborted, in an epoch that nobody has. Only one that asked for that itself `goes_on`, and may
-    /// ask with its old epoch for the new one.
+    /// What its producer has begun is aborted, in an epoch that nobody has. Only one that asked for
+    /// that itself `goes_on`, and may ask with its old epoch for the new one.
     pub(super) fn fence(&self, goes_on: bool, now: Timestamp) -> Self {
         let mut next = self.clone();
         next.state = State::PrepareAbort;

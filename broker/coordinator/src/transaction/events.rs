@@ -6,7 +6,8 @@ use crate::ration::Worth;
 /// What others are to act on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The outcome of a transaction is committed. [`Shard::marked`](super::Shard::marked) is to hear of each partition that has taken it.
+    /// The outcome of a transaction is committed. [`Shard::marked`](super::Shard::marked) is to
+    /// hear of each partition that has taken it.
     Decided(Markers),
     Fenced(Fenced),
 }

@@ -1,5 +1,7 @@
-//! Transactions as replicated state machines, one for each partition of `__transaction_state` (KIP-98, KIP-360, KIP-890).
-//! Law: an outcome is committed here before any partition hears of it, and never changes after that.
+//! Transactions as replicated state machines, one for each partition of `__transaction_state`
+//! (KIP-98, KIP-360, KIP-890).
+//! Law: an outcome is committed here before any partition hears of it, and never changes after
+//! that.
 
 mod decide;
 mod events;
@@ -94,9 +96,11 @@ pub struct Transaction {
     pub producer: Producer,
     /// The id with which the last transaction ended.
     pub previous_id: ProducerId,
-    /// The id that follows when this transaction is complete, because the epochs of this one are used up.
+    /// The id that follows when this transaction is complete, because the epochs of this one are
+    /// used up.
     pub next_id: ProducerId,
-    /// The epoch that the same producer had before: it may not have heard of the one that it has now.
+    /// The epoch that the same producer had before: it may not have heard of the one that it has
+    /// now.
     pub last_epoch: ProducerEpoch,
     /// Of one transaction.
     pub timeout_ms: i32,

@@ -1,5 +1,6 @@
 //! The records of `__transaction_state`, in Kafka's formats, so that Kafka's tools read them.
-//! Law: what is written here is read here, and every version that Kafka has written is read too. What a newer version adds is skipped.
+//! Law: what is written here is read here, and every version that Kafka has written is read too.
+//! What a newer version adds is skipped.
 
 use bytes::Bytes;
 use kuorum_protocol::wire::{Decoder, Encoder, Tagged, WireError};

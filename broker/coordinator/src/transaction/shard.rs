@@ -1,6 +1,6 @@
 //! All transactional ids of one partition of `__transaction_state`.
-//! Law: what is committed is the truth. While something of an id is being written, or partitions hear of an outcome, whoever asks
-//! next waits for a moment.
+//! Law: what is committed is the truth. While something of an id is being written, or partitions
+//! hear of an outcome, whoever asks next waits for a moment.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -18,7 +18,8 @@ use super::{
 use crate::machine::{self, Machine, Write};
 use crate::ration::Ration;
 
-/// How long a request waits for what was before it, and then hears CONCURRENT_TRANSACTIONS: clients come back later than that.
+/// How long a request waits for what was before it, and then hears CONCURRENT_TRANSACTIONS: clients
+/// come back later than that.
 const PATIENCE: Duration = Duration::from_millis(100);
 
 /// So many records go into one batch when ids expire.
@@ -27,7 +28,8 @@ const EXPIRED_AT_ONCE: usize = 1000;
 /// Everything that one or more calls have led to.
 pub type Effects<T> = machine::Effects<T, Answer, Event>;
 
-/// Requests that wait for what was before them. Those that add partitions for the same producer wait as one.
+/// Requests that wait for what was before them. Those that add partitions for the same producer
+/// wait as one.
 #[derive(Clone, Debug)]
 struct Waiting<T> {
     ask: Ask,
@@ -79,7 +81,8 @@ impl<T> Default for Place<T> {
     }
 }
 
-/// The transactional ids of one partition, while this broker leads it. `T` is who waits for an answer.
+/// The transactional ids of one partition, while this broker leads it. `T` is who waits for an
+/// answer.
 #[derive(Clone, Debug)]
 pub struct Shard<T> {
     settings: Settings,
@@ -159,7 +162,8 @@ impl<T> Shard<T> {
         let Ask::Add(add) = &waiting.ask else {
             return place.waiting.push(waiting);
         };
-        // Leaders of partitions ask at the same moment when a transaction begins: one write is enough for them.
+        // Leaders of partitions ask at the same moment when a transaction begins: one write is
+        // enough for them.
         for other in &mut place.waiting {
             if let Ask::Add(known) = &mut other.ask
                 && (known.producer, known.version) == (add.producer, add.version)
@@ -411,8 +415,8 @@ impl<T> Shard<T> {
     /// Whether a partition is part of a producer's transaction.
     ///
     /// # Errors
-    /// TRANSACTION_ABORTABLE if it is not; CONCURRENT_TRANSACTIONS if the transaction is ending; what [`Ask::Add`] hears of a
-    /// producer that does not have the id.
+    /// TRANSACTION_ABORTABLE if it is not; CONCURRENT_TRANSACTIONS if the transaction is ending;
+    /// what [`Ask::Add`] hears of a producer that does not have the id.
     pub fn verify(
         &self,
         id: &str,

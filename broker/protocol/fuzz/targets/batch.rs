@@ -1,5 +1,5 @@
-//! Batches as they come: views, the walk over several, the checks of Produce. The second pass mends magic, length and
-//! CRC first, so that the checks behind them are reached too.
+//! Batches as they come: views, the walk over several, the checks of Produce. The second pass mends
+//! magic, length and CRC first, so that the checks behind them are reached too.
 
 #![no_main]
 

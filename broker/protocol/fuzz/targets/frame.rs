@@ -1,4 +1,5 @@
-//! A frame as a broker meets it: header, then body. It is read or refused, and what is read can be written again.
+//! A frame as a broker meets it: header, then body. It is read or refused, and what is read can be
+//! written again.
 
 #![no_main]
 

@@ -1,5 +1,6 @@
-//! The records of a batch that is whole and has a good CRC: one byte chooses the codec, two the count, the rest is the
-//! payload. No payload grows beyond its limit. What is valid stays so when it is compressed in another way.
+//! The records of a batch that is whole and has a good CRC: one byte chooses the codec, two the
+//! count, the rest is the payload. No payload grows beyond its limit. What is valid stays so when
+//! it is compressed in another way.
 
 #![no_main]
 

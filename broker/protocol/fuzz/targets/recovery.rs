@@ -1,6 +1,6 @@
-//! A restart after damage: a log is written, its process killed, bytes of its files changed, and the log opened again.
-//! It opens or says why not; what it hands out is sound and in order; and opening it once more loses nothing in
-//! silence.
+//! A restart after damage: a log is written, its process killed, bytes of its files changed, and
+//! the log opened again. It opens or says why not; what it hands out is sound and in order; and
+//! opening it once more loses nothing in silence.
 
 #![no_main]
 
@@ -133,7 +133,8 @@ fuzz_target!(|data: &[u8]| {
     let (log, recovery) = again.expect("what opened once opens again");
     assert_eq!(log.start_offset(), start);
     assert!(log.end_offset() <= end);
-    // The first opening believed what lies below the recovery point; a later one may look, and then has to say so.
+    // The first opening believed what lies below the recovery point; a later one may look, and then
+    // has to say so.
     assert!(log.end_offset() == end || recovery.corruption.is_some());
     read_all(&log);
 });

@@ -1,5 +1,5 @@
-//! The body of a request: two bytes choose the API and the version, the rest is the body. What is read can be written, and
-//! reads the same again.
+//! The body of a request: two bytes choose the API and the version, the rest is the body. What is
+//! read can be written, and reads the same again.
 
 #![no_main]
 

@@ -56,7 +56,8 @@ fn request_headers() {
     }
 }
 
-/// Latin-1, a cut character, nothing but bad bytes: a name that is only shown is no reason to leave.
+/// Latin-1, a cut character, nothing but bad bytes: a name that is only shown is no reason to
+/// leave.
 #[test]
 fn a_client_that_is_not_called_in_utf_8_is_read() {
     for (client_id, shown) in [

@@ -1,4 +1,5 @@
-//! AddOffsetsToTxn (25): tells a transaction's coordinator that a group's offsets will be committed in it (KIP-98).
+//! AddOffsetsToTxn (25): tells a transaction's coordinator that a group's offsets will be committed
+//! in it (KIP-98).
 
 use crate::message::message;
 

@@ -1,5 +1,5 @@
-//! AddPartitionsToTxn (24): tells a transaction's coordinator which partitions the transaction writes to (KIP-98), or asks
-//! whether it knows of them (KIP-890).
+//! AddPartitionsToTxn (24): tells a transaction's coordinator which partitions the transaction
+//! writes to (KIP-98), or asks whether it knows of them (KIP-890).
 
 use crate::message::message;
 

@@ -1,4 +1,5 @@
-//! AlterConfigs (33): replaces all settings of a resource; what is not named goes back to its default.
+//! AlterConfigs (33): replaces all settings of a resource; what is not named goes back to its
+//! default.
 
 use crate::message::message;
 

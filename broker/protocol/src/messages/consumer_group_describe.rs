@@ -1,4 +1,5 @@
-//! ConsumerGroupDescribe (69): who is in a group whose partitions the coordinator assigns (KIP-848).
+//! ConsumerGroupDescribe (69): who is in a group whose partitions the coordinator assigns
+//! (KIP-848).
 
 use uuid::Uuid;
 

@@ -1,11 +1,13 @@
-//! ConsumerGroupHeartbeat (68): a member of a group whose partitions the coordinator assigns (KIP-848).
+//! ConsumerGroupHeartbeat (68): a member of a group whose partitions the coordinator assigns
+//! (KIP-848).
 
 use uuid::Uuid;
 
 use crate::message::message;
 
 message! {
-    /// Joins, stays, gives partitions back, or leaves. What has not changed since the last one may be null.
+    /// Joins, stays, gives partitions back, or leaves. What has not changed since the last one may
+    /// be null.
     ConsumerGroupHeartbeatRequest (ConsumerGroupHeartbeat) {
         /// The group.
         group_id: String [0..],

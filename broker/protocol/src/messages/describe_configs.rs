@@ -53,7 +53,8 @@ message! {
         value: Option<String> [1..],
         /// Whether it cannot be changed.
         read_only: bool [1..],
-        /// 1 topic, 2 broker, 3 default of all brokers, 4 file, 5 default, 6 logger, 7 client metrics, 8 group.
+        /// 1 topic, 2 broker, 3 default of all brokers, 4 file, 5 default, 6 logger, 7 client
+        /// metrics, 8 group.
         config_source: i8 [1..] = -1,
         /// Whether its value is hidden.
         is_sensitive: bool [1..],

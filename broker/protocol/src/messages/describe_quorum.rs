@@ -1,4 +1,5 @@
-//! DescribeQuorum (55): the controllers' quorum, and who follows its log (KIP-595, KIP-836, KIP-853).
+//! DescribeQuorum (55): the controllers' quorum, and who follows its log (KIP-595, KIP-836,
+//! KIP-853).
 
 use uuid::Uuid;
 
@@ -73,7 +74,8 @@ message! {
         replica_directory_id: Uuid [2..],
         /// Where its log ends, or −1 if nobody knows.
         log_end_offset: i64 [0..],
-        /// When it last asked the leader, by the leader's clock; −1 for the leader and where nobody knows.
+        /// When it last asked the leader, by the leader's clock; −1 for the leader and where nobody
+        /// knows.
         last_fetch_timestamp: i64 [1..] = -1,
         /// When it last had all the leader had, by the leader's clock; −1 where nobody knows.
         last_caught_up_timestamp: i64 [1..] = -1,

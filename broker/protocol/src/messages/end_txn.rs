@@ -1,5 +1,5 @@
-//! EndTxn (26): commits or aborts a transaction (KIP-98). Since version 5 the producer goes on with the epoch in the answer
-//! (KIP-890).
+//! EndTxn (26): commits or aborts a transaction (KIP-98). Since version 5 the producer goes on with
+//! the epoch in the answer (KIP-890).
 
 use crate::message::message;
 

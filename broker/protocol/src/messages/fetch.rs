@@ -128,7 +128,8 @@ message! {
         aborted_transactions: Option<Vec<AbortedTransaction>> [4..],
         /// A nearer replica to read from; −1 for none (KIP-392).
         preferred_read_replica: i32 [11..] = -1,
-        /// Whole batches, the first of which may begin before the offset asked for; a slice of the frame.
+        /// Whole batches, the first of which may begin before the offset asked for; a slice of the
+        /// frame.
         records: Option<Bytes> [4..],
     }
 

@@ -2,7 +2,8 @@
 
 use crate::message::message;
 
-/// `timestamp` asking for the end: the high watermark, or the last stable offset for readers of committed data.
+/// `timestamp` asking for the end: the high watermark, or the last stable offset for readers of
+/// committed data.
 pub const LATEST: i64 = -1;
 /// `timestamp` asking for the beginning.
 pub const EARLIEST: i64 = -2;

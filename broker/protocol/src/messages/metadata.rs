@@ -6,8 +6,9 @@ use uuid::Uuid;
 use crate::message::{Message, message};
 use crate::wire::{Decoder, WireError};
 
-/// librdkafka (2.16 and before), asking for all topics in a flexible version, writes an array count of four bytes where a
-/// null takes one, so that three bytes follow the message it seems to be. Kafka ignores whatever follows; we ignore just this.
+/// librdkafka (2.16 and before), asking for all topics in a flexible version, writes an array count
+/// of four bytes where a null takes one, so that three bytes follow the message it seems to be.
+/// Kafka ignores whatever follows; we ignore just this.
 const LIBRDKAFKA_LEFTOVER: usize = 3;
 
 /// Reads a request to its last byte, or to librdkafka's leftover.

@@ -1,6 +1,6 @@
 //! The messages, one file per API, in the order of their keys.
-//! Law: struct and field names are those of Kafka's schemas; values are plain. Where a request and a response of one
-//! API use the same struct name, the response's has the suffix `Response`.
+//! Law: struct and field names are those of Kafka's schemas; values are plain. Where a request and
+//! a response of one API use the same struct name, the response's has the suffix `Response`.
 
 use bytes::Bytes;
 
@@ -29,8 +29,8 @@ macro_rules! apis {
 
         impl Request {
             #[allow(unreachable_patterns)] // the apis that are read in their own way stand before their rows
-            /// Reads the body of a request to its last byte; bytes left over are an error, but for the ones that
-            /// [`metadata::decode_request`] knows of.
+            /// Reads the body of a request to its last byte; bytes left over are an error, but for
+            /// the ones that [`metadata::decode_request`] knows of.
             pub fn decode(api: ApiKey, version: i16, body: Bytes) -> Result<Self, WireError> {
                 match api {
                     ApiKey::Metadata => metadata::decode_request(version, body).map(Self::Metadata),

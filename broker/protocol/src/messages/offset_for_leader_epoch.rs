@@ -1,4 +1,5 @@
-//! OffsetForLeaderEpoch (23): where an epoch ends, to find the place where two logs part (KIP-101, KIP-320).
+//! OffsetForLeaderEpoch (23): where an epoch ends, to find the place where two logs part (KIP-101,
+//! KIP-320).
 
 use crate::message::message;
 

@@ -1,4 +1,5 @@
-//! Produce (0): appends batches to partitions. Version 0–2 are advertised for old clients but never read.
+//! Produce (0): appends batches to partitions. Version 0–2 are advertised for old clients but never
+//! read.
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -10,7 +11,8 @@ message! {
     ProduceRequest (Produce) {
         /// The producer's transactional id (KIP-98).
         transactional_id: Option<String> [3..],
-        /// How many must have it before the answer: 0 nobody (no answer at all), 1 the leader, −1 everybody in sync.
+        /// How many must have it before the answer: 0 nobody (no answer at all), 1 the leader, −1
+        /// everybody in sync.
         acks: i16 [3..],
         /// How long to wait for them, in milliseconds.
         timeout_ms: i32 [3..],
@@ -64,7 +66,8 @@ message! {
         error_code: i16 [3..],
         /// The offset of the first record.
         base_offset: i64 [3..],
-        /// When it was appended, in milliseconds since 1970; −1 where the producer's timestamps count.
+        /// When it was appended, in milliseconds since 1970; −1 where the producer's timestamps
+        /// count.
         log_append_time_ms: i64 [3..] = -1,
         /// Where the log begins.
         log_start_offset: i64 [5..] = -1,

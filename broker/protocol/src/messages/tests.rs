@@ -1,4 +1,5 @@
-//! Every message at every version: against itself, against another implementation, and against hostile bytes.
+//! Every message at every version: against itself, against another implementation, and against
+//! hostile bytes.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message as TheirMessage};
@@ -32,7 +33,8 @@ fn encode<M: Message>(version: i16, message: &M) -> Bytes {
     out.finish()
 }
 
-/// `{:?}` of both implementations says the same once names of types, and what only one of them keeps, are gone.
+/// `{:?}` of both implementations says the same once names of types, and what only one of them
+/// keeps, are gone.
 fn normalised(debug: &str) -> String {
     const WRAPPERS: [&str; 5] = [
         "BrokerId",
@@ -85,7 +87,8 @@ fn normalised(debug: &str) -> String {
             c => out.push(c),
         }
     }
-    // An absent nullable field is null here and empty there; the bytes tell the two apart where they matter.
+    // An absent nullable field is null here and empty there; the bytes tell the two apart where
+    // they matter.
     out.replace(", unknown_tagged_fields: {}", "")
         // Fields of versions that are not stable yet, which this crate does not have.
         .replace(", enable_2_pc: false, keep_prepared_txn: false", "")
@@ -100,7 +103,8 @@ fn normalised(debug: &str) -> String {
         .replace("Some([])", "None")
 }
 
-/// What the other implementation does not have yet: offsets by topic id (KIP-848), markers that say their version (KIP-1228).
+/// What the other implementation does not have yet: offsets by topic id (KIP-848), markers that say
+/// their version (KIP-1228).
 const ONLY_HERE: [(&str, i16); 5] = [
     ("OffsetCommitRequest", 10),
     ("OffsetFetchRequest", 10),

@@ -1,4 +1,5 @@
-//! WriteTxnMarkers (27): a transaction's coordinator ends it in the partitions that it wrote to (KIP-98).
+//! WriteTxnMarkers (27): a transaction's coordinator ends it in the partitions that it wrote to
+//! (KIP-98).
 
 use crate::message::message;
 

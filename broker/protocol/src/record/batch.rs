@@ -1,6 +1,6 @@
 //! The header of a record batch, read and patched where it lies.
-//! Law: no copy and no allocation. The base offset, the length, the leader epoch and the magic lie outside the CRC, so
-//! a log can assign offset and epoch without touching the rest.
+//! Law: no copy and no allocation. The base offset, the length, the leader epoch and the magic lie
+//! outside the CRC, so a log can assign offset and epoch without touching the rest.
 
 use std::ops::Range;
 
@@ -98,7 +98,8 @@ impl std::fmt::Debug for BatchView<'_> {
     }
 }
 
-/// The size the batch at the head of `bytes` claims, checked for magic and sense but not for being all here.
+/// The size the batch at the head of `bytes` claims, checked for magic and sense but not for being
+/// all here.
 ///
 /// # Errors
 /// `Truncated` if not even the magic is here, `BadMagic`, `BadLength`.
@@ -246,7 +247,8 @@ impl<'a> BatchView<'a> {
         Sequence(i32::from_be_bytes(field(self.bytes, BASE_SEQUENCE)))
     }
 
-    /// The sequence of the last record, or [`Sequence::NONE`]. It may be lower than the first: sequences wrap.
+    /// The sequence of the last record, or [`Sequence::NONE`]. It may be lower than the first:
+    /// sequences wrap.
     pub fn last_sequence(&self) -> Sequence {
         match self.base_sequence() {
             Sequence::NONE => Sequence::NONE,
@@ -341,8 +343,8 @@ impl<'a> BatchMut<'a> {
         self.bytes[LEADER_EPOCH].copy_from_slice(&epoch.0.to_be_bytes());
     }
 
-    /// Makes `timestamp` the time of every record (LogAppendTime) and renews the CRC. The records stay as they are,
-    /// compressed or not.
+    /// Makes `timestamp` the time of every record (LogAppendTime) and renews the CRC. The records
+    /// stay as they are, compressed or not.
     pub fn set_log_append_time(&mut self, timestamp: Timestamp) {
         let attributes = self.view().attributes() | attributes::LOG_APPEND_TIME;
         self.bytes[ATTRIBUTES].copy_from_slice(&attributes.to_be_bytes());
@@ -350,14 +352,15 @@ impl<'a> BatchMut<'a> {
         self.renew_crc();
     }
 
-    /// Says what the highest timestamp of the records is and renews the CRC. The records stay as they are.
+    /// Says what the highest timestamp of the records is and renews the CRC. The records stay as
+    /// they are.
     pub fn set_max_timestamp(&mut self, timestamp: Timestamp) {
         self.bytes[MAX_TIMESTAMP].copy_from_slice(&timestamp.0.to_be_bytes());
         self.renew_crc();
     }
 
-    /// Renumbers the batch for another incarnation of its producer and renews the CRC. Only its producer may do this,
-    /// and only while no log holds it.
+    /// Renumbers the batch for another incarnation of its producer and renews the CRC. Only its
+    /// producer may do this, and only while no log holds it.
     pub fn set_producer(&mut self, id: ProducerId, epoch: ProducerEpoch, base: Sequence) {
         self.bytes[PRODUCER_ID].copy_from_slice(&id.0.to_be_bytes());
         self.bytes[PRODUCER_EPOCH].copy_from_slice(&epoch.0.to_be_bytes());
@@ -385,8 +388,8 @@ pub(crate) struct HeaderFields {
     pub(crate) record_count: i32,
 }
 
-/// Fills in the first [`HEADER_SIZE`] bytes of `batch`, which must be a whole batch but for them. The base offset is 0
-/// and the leader epoch unknown.
+/// Fills in the first [`HEADER_SIZE`] bytes of `batch`, which must be a whole batch but for them.
+/// The base offset is 0 and the leader epoch unknown.
 pub(crate) fn write_header(batch: &mut [u8], fields: &HeaderFields) {
     let length = i32::try_from(batch.len() - LOG_OVERHEAD).expect("a batch is smaller than 2 GiB");
     batch[BASE_OFFSET].copy_from_slice(&0i64.to_be_bytes());
@@ -404,8 +407,8 @@ pub(crate) fn write_header(batch: &mut [u8], fields: &HeaderFields) {
     BatchMut { bytes: batch }.renew_crc();
 }
 
-/// Makes the header that `batch` begins with, another batch's, true of the records behind it, which are the same and
-/// compressed with `codec`.
+/// Makes the header that `batch` begins with, another batch's, true of the records behind it, which
+/// are the same and compressed with `codec`.
 ///
 /// # Panics
 /// If the batch is 2 GiB or larger.
@@ -418,8 +421,9 @@ pub(crate) fn amend_header(batch: &mut [u8], codec: Codec) {
     batch.renew_crc();
 }
 
-/// Makes the header that `batch` begins with, another batch's, true of the `count` records behind it, which are some of its own:
-/// the base and the highest time, and whether the base is a delete horizon from now on.
+/// Makes the header that `batch` begins with, another batch's, true of the `count` records behind
+/// it, which are some of its own: the base and the highest time, and whether the base is a delete
+/// horizon from now on.
 ///
 /// # Panics
 /// If the batch is 2 GiB or larger.

@@ -1,6 +1,7 @@
 //! The four codecs a batch may be compressed with.
-//! Law: what comes out is never larger than the caller's limit. What a producer may send can be read by librdkafka, the
-//! Java client and franz-go alike; the files beside this one say which options one of them refuses.
+//! Law: what comes out is never larger than the caller's limit. What a producer may send can be
+//! read by librdkafka, the Java client and franz-go alike; the files beside this one say which
+//! options one of them refuses.
 
 mod gzip;
 mod lz4;
@@ -146,7 +147,8 @@ pub struct DecompressLimit {
 }
 
 impl DecompressLimit {
-    /// What a broker allows a batch of a client. It reads the batch as a stream, so this bounds time and not memory.
+    /// What a broker allows a batch of a client. It reads the batch as a stream, so this bounds
+    /// time and not memory.
     pub const PRODUCED: Self = Self {
         max_bytes: Self::CONSUMED.max_bytes,
         max_ratio: 64,
@@ -193,7 +195,8 @@ pub fn compress(codec: Codec, input: &[u8]) -> Result<Vec<u8>, CompressionError>
     Ok(out)
 }
 
-/// Compresses all of `input`, which holds `size` bytes. An error is one of `input` or `out`, or a [`CompressionError`].
+/// Compresses all of `input`, which holds `size` bytes. An error is one of `input` or `out`, or a
+/// [`CompressionError`].
 pub(crate) fn compress_into(
     to: Compression,
     input: &mut impl Read,
@@ -210,9 +213,9 @@ pub(crate) fn compress_into(
     }
 }
 
-/// Whether librdkafka, the Java client and franz-go all take the options that `input` was compressed with. Logs may hold
-/// others, from before this was asked, and they can be decompressed too. That the input is whole and sound only shows
-/// when it is.
+/// Whether librdkafka, the Java client and franz-go all take the options that `input` was
+/// compressed with. Logs may hold others, from before this was asked, and they can be decompressed
+/// too. That the input is whole and sound only shows when it is.
 ///
 /// # Errors
 /// `Malformed` if one of them does not.
@@ -257,8 +260,8 @@ impl CompressionError {
     }
 }
 
-/// What a library has not read yet of its input. Some stop where what they know ends, and say nothing of what follows;
-/// other libraries refuse it.
+/// What a library has not read yet of its input. Some stop where what they know ends, and say
+/// nothing of what follows; other libraries refuse it.
 #[derive(Clone, Debug)]
 struct Rest<'a>(Rc<Cell<&'a [u8]>>);
 
@@ -281,8 +284,8 @@ impl BufRead for Rest<'_> {
     }
 }
 
-/// What comes out of a decompression, as it is read: in memory are the codec's own buffers and no more. Its errors are
-/// [`CompressionError`]s in an `io::Error`, or the library's.
+/// What comes out of a decompression, as it is read: in memory are the codec's own buffers and no
+/// more. Its errors are [`CompressionError`]s in an `io::Error`, or the library's.
 pub(crate) struct Decompressor<'a> {
     codec: Codec,
     input: Box<dyn Read + 'a>,

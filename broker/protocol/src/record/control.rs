@@ -76,7 +76,8 @@ impl EndMarker {
     }
 }
 
-/// How a coordinator ends the transaction of a producer, in each of its partitions (WriteTxnMarkers).
+/// How a coordinator ends the transaction of a producer, in each of its partitions
+/// (WriteTxnMarkers).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionEnd {
     pub producer_id: ProducerId,
@@ -86,13 +87,15 @@ pub struct TransactionEnd {
     pub committed: bool,
     /// Which leader of the coordinator's partition says so.
     pub coordinator_epoch: i32,
-    /// From 2 on every transaction ends with an epoch of its own (KIP-890), so that an end that comes late is known as one.
+    /// From 2 on every transaction ends with an epoch of its own (KIP-890), so that an end that
+    /// comes late is known as one.
     pub transaction_version: i8,
 }
 
 impl TransactionEnd {
-    /// Whether this is the end of what a producer does in that epoch. The next transaction may ask for something before the marker of this one
-    /// is everywhere; where each has an epoch of its own, that one does not end with it.
+    /// Whether this is the end of what a producer does in that epoch. The next transaction may ask
+    /// for something before the marker of this one is everywhere; where each has an epoch of its
+    /// own, that one does not end with it.
     #[must_use]
     pub fn ends(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         let is_next = self.transaction_version >= 2 && epoch >= self.producer_epoch;

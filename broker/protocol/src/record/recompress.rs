@@ -12,7 +12,8 @@ use super::validate::{InvalidBatch, ProduceLimits, Produced};
 /// The batch as the topic keeps it, or `None` if it came like that.
 ///
 /// # Errors
-/// `TooLargeCompressed` if it would be larger than the topic allows; no more than that is ever in memory.
+/// `TooLargeCompressed` if it would be larger than the topic allows; no more than that is ever in
+/// memory.
 pub fn recompress(
     produced: &Produced<'_>,
     limits: &ProduceLimits,

@@ -1,6 +1,6 @@
 //! Single records inside a batch.
-//! Law: a record is a slice of its batch (or of the batch's decompressed payload), and what the bytes cannot hold is an
-//! error before it is an allocation.
+//! Law: a record is a slice of its batch (or of the batch's decompressed payload), and what the
+//! bytes cannot hold is an error before it is an allocation.
 
 use std::io::{self, BufRead, BufReader};
 
@@ -14,7 +14,8 @@ use super::writer::{nullable_size, write_nullable};
 use crate::ids::Offset;
 use crate::time::Timestamp;
 
-/// What no record is smaller than: its length, attributes, timestamp, offset, key, value and header count.
+/// What no record is smaller than: its length, attributes, timestamp, offset, key, value and header
+/// count.
 pub const SMALLEST_RECORD: usize = 7;
 
 /// Bytes of the longest number.
@@ -97,8 +98,8 @@ fn take_nullable<'a>(input: &mut &'a [u8]) -> Result<Option<&'a [u8]>, &'static 
 }
 
 impl<'a> RawRecord<'a> {
-    /// Reads one record from the head of `payload` and moves it on. Everything but the UTF-8 of header names is
-    /// checked.
+    /// Reads one record from the head of `payload` and moves it on. Everything but the UTF-8 of
+    /// header names is checked.
     pub(crate) fn read(payload: &mut &'a [u8]) -> Result<Self, &'static str> {
         let length = read_int(payload).ok_or("its length is cut off")?;
         let length = usize::try_from(length).map_err(|_| "its length is negative")?;
@@ -162,7 +163,8 @@ impl<'a> RawRecord<'a> {
 
     /// Its headers, in order. A name that is not UTF-8 is kept with replacement characters.
     fn owned_headers(&self, source: &Bytes) -> Vec<(String, Option<Bytes>)> {
-        // The walk in `read` has proved that so many headers fit into the bytes, two at least for each.
+        // The walk in `read` has proved that so many headers fit into the bytes, two at least for
+        // each.
         let mut headers = Vec::with_capacity(self.header_count as usize);
         let mut walk = self.headers;
         for _ in 0..self.header_count {
@@ -235,8 +237,8 @@ pub(crate) struct RecordHead {
     pub(crate) has_key: bool,
 }
 
-/// Looks at all records of a batch in turn and keeps none of them, compressed or not. After an error there is nothing
-/// more to be had.
+/// Looks at all records of a batch in turn and keeps none of them, compressed or not. After an
+/// error there is nothing more to be had.
 pub(crate) enum RecordHeads<'a> {
     Plain(RawRecords<'a>),
     Compressed(StreamedRecords<'a>),
@@ -308,7 +310,8 @@ pub fn find_record(
     Ok(None)
 }
 
-/// A header may have two bytes only and costs whoever reads it far more: it counts as so many decompressed ones.
+/// A header may have two bytes only and costs whoever reads it far more: it counts as so many
+/// decompressed ones.
 const HEADER_COST: usize = 256;
 
 /// The records of a compressed batch. However large one is, none is ever in memory.
@@ -466,8 +469,8 @@ pub struct RecordsReader {
 }
 
 impl RecordsReader {
-    /// The records of the first batch in `bytes`, which they keep alive: without compression nothing is copied. The CRC
-    /// is the caller's business.
+    /// The records of the first batch in `bytes`, which they keep alive: without compression
+    /// nothing is copied. The CRC is the caller's business.
     ///
     /// # Errors
     /// If the bytes are no batch or cannot be decompressed within `limit`.

@@ -1,5 +1,6 @@
 //! A batch without some of its records, as compaction leaves it.
-//! Law: what stays keeps its offset and its time, and the batch covers the offsets that it always did.
+//! Law: what stays keeps its offset and its time, and the batch covers the offsets that it always
+//! did.
 
 use std::borrow::Cow;
 
@@ -49,8 +50,8 @@ pub fn look_at_records(
     Ok(())
 }
 
-/// Keeps the records that `keep` says. A tombstone or a marker that stays for the first time gives the batch its `horizon`: the time from
-/// which it may go (KIP-534).
+/// Keeps the records that `keep` says. A tombstone or a marker that stays for the first time gives
+/// the batch its `horizon`: the time from which it may go (KIP-534).
 ///
 /// # Errors
 /// If the records cannot be read.
@@ -111,7 +112,8 @@ pub fn without_records(batch: &BatchView<'_>) -> Vec<u8> {
     bytes
 }
 
-/// A batch without records from `base` to before `next`, in the place of batches that are gone, so that a log has no gaps.
+/// A batch without records from `base` to before `next`, in the place of batches that are gone, so
+/// that a log has no gaps.
 ///
 /// # Panics
 /// If those are no offsets, or more than a batch can cover.
@@ -138,7 +140,8 @@ pub fn filler(base: Offset, next: Offset, epoch: LeaderEpoch) -> Vec<u8> {
     bytes
 }
 
-/// Whether a batch only stands for offsets that are gone: [`filler`] can be made anew for any part of them.
+/// Whether a batch only stands for offsets that are gone: [`filler`] can be made anew for any part
+/// of them.
 pub fn is_filler(batch: &BatchView<'_>) -> bool {
     batch.record_count() == 0 && batch.producer_id() == ProducerId::NONE
 }

@@ -25,7 +25,8 @@ const CODECS: [Codec; 5] = [
     Codec::Zstd,
 ];
 
-/// One batch as a Java client of 2017 sent it: one record, no key, value "123", one broker's epoch 1.
+/// One batch as a Java client of 2017 sent it: one record, no key, value "123", one broker's
+/// epoch 1.
 const GOLDEN: &[u8] = b"\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00;\x00\x00\x00\x01\x02\x03\x18\xa2p\x00\x00\
     \x00\x00\x00\x00\x00\x00\x01]\xff{\x06<\x00\x00\x01]\xff{\x06<\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\
     \xff\xff\xff\x00\x00\x00\x01\x12\x00\x00\x00\x01\x06123\x00";
@@ -137,7 +138,8 @@ fn a_written_batch_is_the_one_the_oracle_writes() {
     };
     oracle::RecordBatchEncoder::encode(&mut theirs, &records, &options).unwrap();
 
-    // The oracle takes the lowest timestamp as the base and we take the first, as Java does: compare what it reads.
+    // The oracle takes the lowest timestamp as the base and we take the first, as Java does:
+    // compare what it reads.
     let mut ours = story().build();
     let read = oracle::RecordBatchDecoder::decode(&mut ours)
         .unwrap()

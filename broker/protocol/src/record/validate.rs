@@ -1,5 +1,6 @@
 //! What a broker checks of a batch before it appends it for a producer.
-//! Law: pure; the order of the checks is Kafka's, so that a batch with two faults gets the answer clients know.
+//! Law: pure; the order of the checks is Kafka's, so that a batch with two faults gets the answer
+//! clients know.
 
 use thiserror::Error;
 
@@ -61,8 +62,8 @@ impl Default for ProduceLimits {
 }
 
 impl ProduceLimits {
-    /// How the records of `batch` are to be compressed, unless it came like that. One of the right codec stays, whatever
-    /// its level.
+    /// How the records of `batch` are to be compressed, unless it came like that. One of the right
+    /// codec stays, whatever its level.
     pub fn recompresses(&self, batch: &BatchView<'_>) -> Option<Compression> {
         self.compression
             .filter(|to| to.codec != batch.compression())
@@ -77,7 +78,8 @@ const NAMED_AT_MOST: usize = 1_000;
 pub struct Produced<'a> {
     /// The batch.
     pub batch: BatchView<'a>,
-    /// The highest timestamp of its records, whatever its header says; `Timestamp::NONE` if none is higher.
+    /// The highest timestamp of its records, whatever its header says; `Timestamp::NONE` if none is
+    /// higher.
     pub max_timestamp: Timestamp,
     /// Bytes of its records, not compressed.
     pub records_size: usize,
@@ -89,7 +91,8 @@ pub enum InvalidBatch {
     /// No whole batch is there.
     #[error("the request holds no whole record batch for this partition")]
     NoBatch,
-    /// A batch of another format than 2. A later one, which Kafka calls corrupt, is refused alike: sent again it would be no better.
+    /// A batch of another format than 2. A later one, which Kafka calls corrupt, is refused alike:
+    /// sent again it would be no better.
     #[error("record format {0} is not accepted: format 2 is needed")]
     Magic(i8),
     /// Bytes follow the batch.
@@ -115,7 +118,8 @@ pub enum InvalidBatch {
         /// The topic's limit.
         max: usize,
     },
-    /// It fits as its producer compressed it, and no longer as the topic's `compression.type` has it.
+    /// It fits as its producer compressed it, and no longer as the topic's `compression.type` has
+    /// it.
     #[error(
         "compressed as the topic's compression.type asks, {codec}, the record batch has more than {max} bytes, which is max.message.bytes"
     )]
@@ -219,9 +223,10 @@ impl From<&InvalidBatch> for ErrorCode {
     }
 }
 
-/// Checks the bytes that a Produce request holds for one partition: rows 3 to 5 and 7 to 17 of Kafka's checks, but for
-/// leadership. Every record is looked at, in compressed batches too: what is acknowledged can be read. Kafka puts the
-/// highest timestamp it finds into the header; so should the caller.
+/// Checks the bytes that a Produce request holds for one partition: rows 3 to 5 and 7 to 17 of
+/// Kafka's checks, but for leadership. Every record is looked at, in compressed batches too: what
+/// is acknowledged can be read. Kafka puts the highest timestamp it finds into the header; so
+/// should the caller.
 ///
 /// # Errors
 /// The first fault in Kafka's order.
@@ -233,7 +238,8 @@ pub fn validate_produced<'a>(
     validate_within(bytes, limits, &mut room)
 }
 
-/// The same for one of several batches that may decompress to no more than `room` together, which is lowered by what this one took.
+/// The same for one of several batches that may decompress to no more than `room` together, which
+/// is lowered by what this one took.
 ///
 /// # Errors
 /// As [`validate_produced`]; too large if there is no room left.
@@ -360,7 +366,8 @@ fn records(
             no_key.push(index);
         }
     }
-    // Kafka reports the faults of single records by the first kind it meets; a missing key is looked at first.
+    // Kafka reports the faults of single records by the first kind it meets; a missing key is
+    // looked at first.
     if !no_key.is_empty() {
         return Err(InvalidBatch::KeyMissing { indexes: no_key });
     }

@@ -1,7 +1,8 @@
 //! Variable-length integers, zig-zag encoded, as records use them.
 //! Law: a number that is longer than its type is an error, and so is one that the bytes cut off.
 
-/// Reads a signed 64-bit number from the head of `input` and moves it on. `None` if it is cut off or too long.
+/// Reads a signed 64-bit number from the head of `input` and moves it on. `None` if it is cut off
+/// or too long.
 pub fn read_long(input: &mut &[u8]) -> Option<i64> {
     let mut value = 0u64;
     for (index, &byte) in input.iter().enumerate().take(10) {
@@ -17,7 +18,8 @@ pub fn read_long(input: &mut &[u8]) -> Option<i64> {
     None
 }
 
-/// Reads a signed 32-bit number from the head of `input` and moves it on. `None` if it is cut off or too long.
+/// Reads a signed 32-bit number from the head of `input` and moves it on. `None` if it is cut off
+/// or too long.
 pub fn read_int(input: &mut &[u8]) -> Option<i32> {
     let mut value = 0u32;
     for (index, &byte) in input.iter().enumerate().take(5) {

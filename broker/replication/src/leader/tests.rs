@@ -1,4 +1,5 @@
-//! The leader's rules as rows, its dealings with the controllers as stories, and two properties under random events.
+//! The leader's rules as rows, its dealings with the controllers as stories, and two properties
+//! under random events.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -499,8 +500,8 @@ fn event() -> impl Strategy<Value = Event> {
 }
 
 proptest! {
-    /// The high watermark never falls, never passes what every member of the maximal set has reported, and never
-    /// moves while too few are in sync.
+    /// The high watermark never falls, never passes what every member of the maximal set has
+    /// reported, and never moves while too few are in sync.
     #[test]
     fn the_high_watermark_is_safe(events in prop::collection::vec(event(), 1..80)) {
         let mut leader = leader(&[1, 2, 3], 2);
@@ -568,8 +569,8 @@ fn the_lag_is_the_configured_one() {
     assert_eq!(Terms::default().replica_lag_time_max, LAG);
 }
 
-/// Replicas that come are followed from their first fetch on, and those that leave count until they have left; what must
-/// be in sync is held against what there will be.
+/// Replicas that come are followed from their first fetch on, and those that leave count until they
+/// have left; what must be in sync is held against what there will be.
 #[test]
 fn the_replica_set_changes_under_a_leader_that_stays() {
     const F4: BrokerId = BrokerId(4);
@@ -609,7 +610,8 @@ fn the_replica_set_changes_under_a_leader_that_stays() {
     assert_eq!(proposal.partition_epoch, PartitionEpoch(8));
     assert_eq!(proposal.new_isr.len(), 4);
 
-    // The end of the move raises the leader epoch, which the answer tells: the metadata will say the rest.
+    // The end of the move raises the leader epoch, which the answer tells: the metadata will say
+    // the rest.
     let completed = IsrReply::Accepted {
         leader_epoch: LeaderEpoch(6),
         partition_epoch: PartitionEpoch(9),
@@ -621,8 +623,8 @@ fn the_replica_set_changes_under_a_leader_that_stays() {
     assert_eq!(leader.isr().maximal(), brokers(&[1, 2, 3, 4]));
 }
 
-/// The answer to a proposal tells of a partition epoch before the metadata does; what else the metadata says of that epoch
-/// counts all the same.
+/// The answer to a proposal tells of a partition epoch before the metadata does; what else the
+/// metadata says of that epoch counts all the same.
 #[test]
 fn an_answer_that_is_faster_than_the_metadata_hides_no_replica() {
     let mut leader = leader(&[1, 2], 1);
@@ -637,8 +639,8 @@ fn an_answer_that_is_faster_than_the_metadata_hides_no_replica() {
     assert!(leader.followers().any(|(broker, _)| broker == BrokerId(4)));
 }
 
-/// The controllers know of a higher minimum before this leader does, and let its ISR shrink under it: who left may be
-/// elected, so nothing may become visible that it does not have.
+/// The controllers know of a higher minimum before this leader does, and let its ISR shrink under
+/// it: who left may be elected, so nothing may become visible that it does not have.
 #[test]
 fn the_high_watermark_waits_while_somebody_else_may_lead() {
     let mut leader = leader(&[1, 2], 1);
@@ -670,7 +672,8 @@ fn the_high_watermark_waits_while_somebody_else_may_lead() {
     assert_eq!(leader.high_watermark(), Offset(20));
 }
 
-/// KIP-704: after an unclean election the leader says that its log is in order before anybody joins.
+/// KIP-704: after an unclean election the leader says that its log is in order before anybody
+/// joins.
 #[test]
 fn recovered_is_said_before_anybody_joins() {
     let recovering = Assignment {

@@ -1,4 +1,5 @@
-//! DescribeAcls, CreateAcls and DeleteAcls (APIs 29 to 31): there are no rules of who may do what, and clients are told so.
+//! DescribeAcls, CreateAcls and DeleteAcls (APIs 29 to 31): there are no rules of who may do what,
+//! and clients are told so.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::create_acls::{

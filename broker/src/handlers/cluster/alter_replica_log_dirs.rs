@@ -1,4 +1,5 @@
-//! AlterReplicaLogDirs (API 34): in which of this broker's directories replicas are to be made (KIP-113).
+//! AlterReplicaLogDirs (API 34): in which of this broker's directories replicas are to be made
+//! (KIP-113).
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::alter_replica_log_dirs::{
@@ -8,7 +9,8 @@ use kuorum_protocol::messages::alter_replica_log_dirs::{
 
 use crate::context::Context;
 
-/// Hands the wishes to whoever makes replicas. An answer has no room for a reason; the broker's log has it.
+/// Hands the wishes to whoever makes replicas. An answer has no room for a reason; the broker's log
+/// has it.
 pub async fn alter_replica_log_dirs(
     cx: &Context,
     request: AlterReplicaLogDirsRequest,

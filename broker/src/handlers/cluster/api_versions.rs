@@ -13,7 +13,8 @@ use crate::handlers::TABLE;
 /// The first version in which a client introduces its software (KIP-511).
 const INTRODUCES_ITSELF: i16 = 3;
 
-/// Before this version clients cannot read of a feature that is supported from level 0 on (KAFKA-17492).
+/// Before this version clients cannot read of a feature that is supported from level 0 on
+/// (KAFKA-17492).
 const LEVEL_0: i16 = 4;
 
 /// Answers from the API table.

@@ -1,6 +1,7 @@
-//! What both ways of altering configurations share: resources are judged each for itself, forwarded together, and looked for
-//! in the own image before the client hears of success.
-//! Law: one outcome for each resource that was asked for, in that order. One named twice is changed by neither.
+//! What both ways of altering configurations share: resources are judged each for itself, forwarded
+//! together, and looked for in the own image before the client hears of success.
+//! Law: one outcome for each resource that was asked for, in that order. One named twice is changed
+//! by neither.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -21,7 +22,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// How long an answer waits for the own image to show the change.
 const SIGHT: Duration = Duration::from_secs(1);
 
-/// One resource of a request: what the client calls it, and what it wants of it, or why that makes no sense.
+/// One resource of a request: what the client calls it, and what it wants of it, or why that makes
+/// no sense.
 #[derive(Debug)]
 pub struct Asked<'a, W> {
     pub kind: i8,
@@ -29,7 +31,8 @@ pub struct Asked<'a, W> {
     pub wanted: Result<W, Outcome>,
 }
 
-/// Asks the controllers for what makes sense, as one `command`. `shows` tells whether the image shows a change.
+/// Asks the controllers for what makes sense, as one `command`. `shows` tells whether the image
+/// shows a change.
 pub async fn change<W: Clone>(
     cx: &Context,
     asked: Vec<Asked<'_, W>>,
@@ -104,7 +107,8 @@ pub fn shows_value(
     stored == wanted.flatten().as_ref()
 }
 
-/// What can be configured through the wire: topics, single brokers, and with an empty name the whole cluster.
+/// What can be configured through the wire: topics, single brokers, and with an empty name the
+/// whole cluster.
 pub fn target(kind: i8, name: &str) -> Result<ConfigResource, Outcome> {
     match kind {
         resource_type::TOPIC => Ok(ConfigResource::Topic(name.to_owned())),

@@ -1,4 +1,5 @@
-//! CreatePartitions (API 37): decided by the controller, answered when this broker shows the new partitions.
+//! CreatePartitions (API 37): decided by the controller, answered when this broker shows the new
+//! partitions.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,5 @@
-//! DeleteTopics (API 20): decided by the controller, answered when this broker no longer shows the topic.
+//! DeleteTopics (API 20): decided by the controller, answered when this broker no longer shows the
+//! topic.
 
 use kuorum_metadata::control::command::{
     Command, CommandReply, DeleteTopicResult, DeleteTopics, Outcome, TopicSelector,

@@ -1,5 +1,7 @@
-//! DescribeConfigs: every key of a topic or of a broker, the value in force and where it comes from (API 32).
-//! Law: all known keys are in the answer: clients of AlterConfigs read, change and write back what they were told.
+//! DescribeConfigs: every key of a topic or of a broker, the value in force and where it comes from
+//! (API 32).
+//! Law: all known keys are in the answer: clients of AlterConfigs read, change and write back what
+//! they were told.
 
 use std::collections::BTreeMap;
 

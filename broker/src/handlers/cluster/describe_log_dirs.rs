@@ -1,4 +1,5 @@
-//! DescribeLogDirs: what this broker's directories hold, and how much room is left (API 35, KIP-113).
+//! DescribeLogDirs: what this broker's directories hold, and how much room is left (API 35,
+//! KIP-113).
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
@@ -90,7 +91,8 @@ pub async fn describe_log_dirs(
     }
 }
 
-/// The size of a directory's file system, and how much of it may still be written; −1 if nobody knows.
+/// The size of a directory's file system, and how much of it may still be written; −1 if nobody
+/// knows.
 fn room(path: &Path) -> (i64, i64) {
     let Ok(stat) = rustix::fs::statvfs(path) else {
         return (-1, -1);

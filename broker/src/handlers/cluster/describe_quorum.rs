@@ -1,4 +1,5 @@
-//! DescribeQuorum (API 55): the controllers, and the brokers that follow their log, as the active controller sees them.
+//! DescribeQuorum (API 55): the controllers, and the brokers that follow their log, as the active
+//! controller sees them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -93,8 +94,8 @@ fn described(quorum: &QuorumReply) -> PartitionDataResponse {
     }
 }
 
-/// Where they can be reached, by id. A controller and a broker may have the same one; the names of the listeners
-/// tell whose address it is.
+/// Where they can be reached, by id. A controller and a broker may have the same one; the names of
+/// the listeners tell whose address it is.
 fn nodes(image: &MetadataImage, quorum: &QuorumReply) -> Vec<Node> {
     let mut nodes: BTreeMap<i32, Vec<Listener>> = BTreeMap::new();
     for voter in &quorum.voters {

@@ -1,4 +1,5 @@
-//! DescribeTopicPartitions: partitions page by page, with the eligible leader replicas (API 75, KIP-966).
+//! DescribeTopicPartitions: partitions page by page, with the eligible leader replicas (API 75,
+//! KIP-966).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

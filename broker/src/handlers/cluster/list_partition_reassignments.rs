@@ -1,4 +1,5 @@
-//! ListPartitionReassignments (API 46): which partitions are being moved. Tools ask before they describe a topic.
+//! ListPartitionReassignments (API 46): which partitions are being moved. Tools ask before they
+//! describe a topic.
 
 use std::collections::BTreeMap;
 

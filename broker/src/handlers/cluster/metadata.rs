@@ -1,4 +1,5 @@
-//! Metadata: which topics there are, who leads their partitions, and how to reach the brokers (API 3).
+//! Metadata: which topics there are, who leads their partitions, and how to reach the brokers (API
+//! 3).
 //! Law: one answer shows one image, through the listener the question came in by.
 
 use std::collections::BTreeMap;
@@ -23,13 +24,15 @@ use crate::handlers::forward;
 /// How long a request that makes topics waits for them before it answers with a retriable error.
 const CREATION_PATIENCE: Duration = Duration::from_millis(1500);
 
-/// How long, from the moment when a leader is lost from sight, a question about it waits for the controllers' word: the default of
-/// `broker.disconnect.grace.ms`, and an election. A client that is told that nobody leads may rest for most of a second.
+/// How long, from the moment when a leader is lost from sight, a question about it waits for the
+/// controllers' word: the default of `broker.disconnect.grace.ms`, and an election. A client that
+/// is told that nobody leads may rest for most of a second.
 const WORD_PATIENCE: Duration = Duration::from_millis(400);
 /// How soon it is noticed that such a leader was found again.
 const LOOK_AGAIN: Duration = Duration::from_millis(25);
 
-/// Answers from the newest image; topics that do not exist are made if both the request and the broker allow it.
+/// Answers from the newest image; topics that do not exist are made if both the request and the
+/// broker allow it.
 pub async fn metadata(
     cx: &Context,
     request: MetadataRequest,
@@ -86,7 +89,8 @@ fn answer(
     question.answer(&cx.metadata.image(), &cluster, version)
 }
 
-/// Waits until others lead what is asked, its leaders are found again, or the controllers have had their time.
+/// Waits until others lead what is asked, its leaders are found again, or the controllers have had
+/// their time.
 pub(super) async fn wait_for_word(
     metadata: &MetadataCache,
     question: &Question,
@@ -189,7 +193,8 @@ impl Question {
         })
     }
 
-    /// A leader of what is asked that was lost so short a time ago that the controllers may still have their word.
+    /// A leader of what is asked that was lost so short a time ago that the controllers may still
+    /// have their word.
     fn doubted(&self, image: &MetadataImage, lost: &[(BrokerId, Instant)]) -> Option<BrokerId> {
         lost.iter()
             .filter(|(_, since)| since.elapsed() < WORD_PATIENCE)
@@ -323,7 +328,8 @@ impl Question {
     }
 }
 
-/// Why a topic that was asked for by name is not there. While one is being made the answer is retriable.
+/// Why a topic that was asked for by name is not there. While one is being made the answer is
+/// retriable.
 fn missing(name: &str, cluster: &Cluster<'_>) -> ErrorCode {
     if !view::is_valid_topic_name(name) {
         return ErrorCode::InvalidTopicException;

@@ -57,8 +57,8 @@ fn topic(name: &str, number: u128) -> MetadataRecord {
     }
 }
 
-/// Brokers 1 and 2 in service, 3 fenced, 4 only for brokers. `a` has two partitions, `b` one without a leader, `c` one
-/// whose leader clients cannot reach.
+/// Brokers 1 and 2 in service, 3 fenced, 4 only for brokers. `a` has two partitions, `b` one
+/// without a leader, `c` one whose leader clients cannot reach.
 pub(super) fn image() -> MetadataImage {
     let mut image = MetadataImage::default();
     let records = [

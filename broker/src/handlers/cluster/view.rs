@@ -1,4 +1,5 @@
-//! What a client may see of the image: addresses by listener, leaders, and the bits of what it may do.
+//! What a client may see of the image: addresses by listener, leaders, and the bits of what it may
+//! do.
 //! Law: pure; one image in, plain values out.
 
 use kuorum_metadata::image::{BrokerImage, MetadataImage, PartitionImage};
@@ -7,10 +8,11 @@ use kuorum_protocol::error_code::ErrorCode;
 
 /// "Not asked for" in every field of authorized operations.
 pub const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
-/// Everything that may be done with a topic: read, write, create, delete, alter, describe, describe and alter configs.
+/// Everything that may be done with a topic: read, write, create, delete, alter, describe, describe
+/// and alter configs.
 pub const TOPIC_OPERATIONS: i32 = bits(&[3, 4, 5, 6, 7, 8, 10, 11]);
-/// Everything that may be done with a cluster: create, alter, describe, cluster action, describe and alter configs,
-/// idempotent write.
+/// Everything that may be done with a cluster: create, alter, describe, cluster action, describe
+/// and alter configs, idempotent write.
 pub const CLUSTER_OPERATIONS: i32 = bits(&[5, 7, 8, 9, 10, 11, 12]);
 
 const fn bits(operations: &[u32]) -> i32 {
@@ -73,10 +75,10 @@ pub struct Answering {
     pub draw: u64,
 }
 
-/// Whom clients send what a controller must decide: any broker in service passes it on. Clients stay
-/// with the one they are told, librdkafka until it answers or the request's time is over, so it must
-/// live. Who answers does, and names itself. Who is not in service, or is about to go, names another.
-/// −1 if there is none.
+/// Whom clients send what a controller must decide: any broker in service passes it on. Clients
+/// stay with the one they are told, librdkafka until it answers or the request's time is over, so
+/// it must live. Who answers does, and names itself. Who is not in service, or is about to go,
+/// names another. −1 if there is none.
 pub fn controller_id(nodes: &[Node], who: &Answering) -> i32 {
     let stays = |node: &&Node| !node.leaving;
     let is_me = |node: &&Node| who.me == Some(BrokerId(node.id));
@@ -140,8 +142,8 @@ pub fn partition(
     }
 }
 
-/// Whether a broker's replica lies in a directory that is not online. One that has not said where it
-/// lies is new.
+/// Whether a broker's replica lies in a directory that is not online. One that has not said where
+/// it lies is new.
 fn has_failed_disk(partition: &PartitionImage, broker: &BrokerImage) -> bool {
     let directory = partition.directory(broker.id);
     directory.is_some_and(|directory| !broker.directories.contains(&directory))

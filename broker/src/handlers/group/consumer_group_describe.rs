@@ -1,4 +1,5 @@
-//! ConsumerGroupDescribe (API 69): who is in a group of KIP-848, what each has and what it is to have.
+//! ConsumerGroupDescribe (API 69): who is in a group of KIP-848, what each has and what it is to
+//! have.
 
 use kuorum_coordinator::{ConsumerDescription, ConsumerMember, Partitions};
 use kuorum_metadata::image::MetadataImage;

@@ -1,4 +1,5 @@
-//! ConsumerGroupHeartbeat (API 68): all that a member of KIP-848 ever says to its coordinator, and all that it hears.
+//! ConsumerGroupHeartbeat (API 68): all that a member of KIP-848 ever says to its coordinator, and
+//! all that it hears.
 
 use kuorum_coordinator::group::consumer::JOINS;
 use kuorum_coordinator::{Answer, Heartbeat, Outcome, Partitions};

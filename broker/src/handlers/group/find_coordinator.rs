@@ -1,5 +1,6 @@
-//! FindCoordinator (API 10): who looks after a group or a transactional id: the leader of its partition of `__consumer_offsets` or
-//! `__transaction_state`, which is made when the first one asks.
+//! FindCoordinator (API 10): who looks after a group or a transactional id: the leader of its
+//! partition of `__consumer_offsets` or `__transaction_state`, which is made when the first one
+//! asks.
 
 use std::time::Duration;
 
@@ -36,7 +37,8 @@ pub async fn find_coordinator(
     };
     let is_missing = |name: &&str| cx.metadata.image().topic(name).is_none();
     if let Some(name) = recorded_in.filter(is_missing) {
-        // Whether it could be made is seen in the image; why it could not, in this broker's log and the cluster's health.
+        // Whether it could be made is seen in the image; why it could not, in this broker's log and
+        // the cluster's health.
         forward::create_missing_topics(cx, vec![name.to_owned()], PATIENCE).await;
     }
     let image = cx.metadata.image();

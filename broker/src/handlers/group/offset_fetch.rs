@@ -1,5 +1,5 @@
-//! OffsetFetch (API 9): how far groups have read. "Nothing committed" is said only by a coordinator that has loaded the group:
-//! clients begin anew when they hear it.
+//! OffsetFetch (API 9): how far groups have read. "Nothing committed" is said only by a coordinator
+//! that has loaded the group: clients begin anew when they hear it.
 
 use futures_util::future::join_all;
 use kuorum_coordinator::{Answer, CommittedOffset, FoundOffsets, OffsetsWanted};
@@ -137,7 +137,8 @@ async fn of_group(
     }
 }
 
-/// Where a consumer begins is told once that is confirmed, or NOT_COORDINATOR after a while: then clients look for the one who knows.
+/// Where a consumer begins is told once that is confirmed, or NOT_COORDINATOR after a while: then
+/// clients look for the one who knows.
 async fn fetch(cx: &Context, group: &str, wanted: OffsetsWanted) -> Result<Found, ErrorCode> {
     allowed(cx, Operation::Describe, group)?;
     let asked = cx

@@ -1,4 +1,5 @@
-//! Groups over their requests, against a real partition of `__consumer_offsets` that one broker leads.
+//! Groups over their requests, against a real partition of `__consumer_offsets` that one broker
+//! leads.
 
 mod consumer;
 mod transactions;

@@ -1,4 +1,5 @@
-//! TxnOffsetCommit (API 28): how far a group has read becomes part of a transaction, and counts when that is committed.
+//! TxnOffsetCommit (API 28): how far a group has read becomes part of a transaction, and counts
+//! when that is committed.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,8 @@ use crate::coordinators::groups::Groups;
 use crate::handlers::transaction::is_verified;
 use crate::transactions::verifier::Wish;
 
-/// From this version on clients leave it to the coordinator to add the offsets to the transaction (KIP-890).
+/// From this version on clients leave it to the coordinator to add the offsets to the transaction
+/// (KIP-890).
 const ADDS: i16 = 5;
 /// From this version on clients know TRANSACTION_ABORTABLE.
 const KNOWS_ABORTABLE: i16 = 4;

@@ -1,6 +1,7 @@
 //! DeleteRecords: moves the beginning of logs (API 21).
-//! Law: the leader moves its own log, durably, and answers when every replica in service has followed (KIP-107), so that the
-//! next leader does not bring back what was deleted. No thread that serves waits for the disk.
+//! Law: the leader moves its own log, durably, and answers when every replica in service has
+//! followed (KIP-107), so that the next leader does not bring back what was deleted. No thread that
+//! serves waits for the disk.
 
 use std::time::Duration;
 
@@ -22,8 +23,9 @@ const TO_THE_HIGH_WATERMARK: i64 = -1;
 /// A wait for replicas is bounded whatever the client says.
 const MAX_WAIT: Duration = Duration::from_secs(600);
 
-/// Answers partition by partition: where its log begins now, or REQUEST_TIMED_OUT if it begins there on the leader, and not
-/// every other replica in service has said the same within the request's timeout.
+/// Answers partition by partition: where its log begins now, or REQUEST_TIMED_OUT if it begins
+/// there on the leader, and not every other replica in service has said the same within the
+/// request's timeout.
 pub async fn delete_records(
     cx: &Context,
     request: DeleteRecordsRequest,

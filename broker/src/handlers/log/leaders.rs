@@ -1,5 +1,6 @@
 //! Where a partition is, for requests that need its leader, and whom to ask instead (KIP-951).
-//! Law: "unknown" is said only of what the image does not have; a partition that exists and is not here is "not the leader".
+//! Law: "unknown" is said only of what the image does not have; a partition that exists and is not
+//! here is "not the leader".
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -80,7 +81,8 @@ pub struct Endpoint {
 }
 
 impl Endpoints {
-    /// Adds the leader of a hint, as it is reached through `listener`. Returns the leader to name, −1 when there is none.
+    /// Adds the leader of a hint, as it is reached through `listener`. Returns the leader to name,
+    /// −1 when there is none.
     pub fn add(&mut self, image: &MetadataImage, listener: &str, hint: LeaderHint) -> BrokerId {
         let Some(leader) = hint.leader else {
             return BrokerId::NONE;

@@ -85,7 +85,8 @@ fn named_twice(request: &ListOffsetsRequest) -> HashSet<(String, i32)> {
         .collect()
 }
 
-/// What a timestamp asks for in that version; `None` for LATEST_TIERED, which is nowhere without tiers.
+/// What a timestamp asks for in that version; `None` for LATEST_TIERED, which is nowhere without
+/// tiers.
 fn query(timestamp: i64, version: i16) -> Result<Option<OffsetQuery>, ErrorCode> {
     let (since, query) = match timestamp {
         LATEST => (1, Some(OffsetQuery::Latest)),

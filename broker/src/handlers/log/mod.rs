@@ -1,5 +1,6 @@
 //! Requests about the records of partitions.
-//! Law: a handler finds the partition, asks it under its lock, and says on the wire what it answered.
+//! Law: a handler finds the partition, asks it under its lock, and says on the wire what it
+//! answered.
 
 pub mod delete_records;
 pub mod describe_producers;

@@ -1,6 +1,7 @@
-//! OffsetForLeaderEpoch: where an epoch ends, to find the place where two logs part (API 23; KIP-101, KIP-320).
-//! Law: an epoch the log does not know is not an error; it has no end. Everybody gets the same answer, whatever replica he
-//! says he is.
+//! OffsetForLeaderEpoch: where an epoch ends, to find the place where two logs part (API 23;
+//! KIP-101, KIP-320).
+//! Law: an epoch the log does not know is not an error; it has no end. Everybody gets the same
+//! answer, whatever replica he says he is.
 
 use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::error_code::ErrorCode;

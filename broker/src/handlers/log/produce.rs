@@ -1,6 +1,7 @@
 //! Produce: appends one batch per partition (API 0).
-//! Law: two phases. Everything is appended before the next request of the connection begins; only the wait for replicas
-//! (acks=all) overlaps what follows. An answer never claims more than the epoch that appended has kept.
+//! Law: two phases. Everything is appended before the next request of the connection begins; only
+//! the wait for replicas (acks=all) overlaps what follows. An answer never claims more than the
+//! epoch that appended has kept.
 
 mod verification;
 
@@ -37,8 +38,8 @@ const BY_ID: i16 = 13;
 /// TRANSACTION_ABORTABLE is known to clients from this version on.
 const KNOWS_ABORTABLE: i16 = 11;
 
-/// From this version on clients leave it to the leader to make a partition part of their transaction, and each transaction has an epoch of its
-/// own (KIP-890).
+/// From this version on clients leave it to the leader to make a partition part of their
+/// transaction, and each transaction has an epoch of its own (KIP-890).
 const ADDS_PARTITIONS: i16 = 12;
 
 /// The client id that may write to internal topics, as in Kafka: that of its own tools.
@@ -127,7 +128,8 @@ struct Settled {
 }
 
 enum State {
-    /// Not appended yet. The first batch of a transaction has the question that its coordinator has answered.
+    /// Not appended yet. The first batch of a transaction has the question that its coordinator has
+    /// answered.
     ToDo(Bytes, Option<Question>),
     /// Its coordinator is to be asked first.
     ToVerify(verification::Unverified),
@@ -172,7 +174,8 @@ enum Place {
     Beside,
 }
 
-/// Checks a batch, compresses it as its topic asks, and appends it, unless that takes too long for this place.
+/// Checks a batch, compresses it as its topic asks, and appends it, unless that takes too long for
+/// this place.
 fn append_one(
     cx: &Context,
     image: &MetadataImage,
@@ -259,7 +262,8 @@ fn append_one(
         Err(error) if error.is_gap() && acks != Acks::None => {
             return Ok(State::Doubted(error, receiver));
         }
-        // Another error tells a client to abort; one that writes plainly into its own transaction has to be mended.
+        // Another error tells a client to abort; one that writes plainly into its own transaction
+        // has to be mended.
         Err(ProduceError::Refused(AppendError::InvalidTransactionState)) if is_transactional => {
             let refused = ErrorCode::InvalidTxnState;
             return Err(Refusal::Unverified(verification::told(refused, terms)));
@@ -276,7 +280,8 @@ fn append_one(
     })
 }
 
-/// The batch as bytes that can be patched: where it lies if the request holds nothing else, a copy otherwise.
+/// The batch as bytes that can be patched: where it lies if the request holds nothing else, a copy
+/// otherwise.
 fn writable(records: Bytes) -> BytesMut {
     records
         .try_into_mut()
@@ -348,7 +353,8 @@ impl Progress {
         })
     }
 
-    /// Waits for the replicas. Partitions are waited for one after the other; all of them share one deadline.
+    /// Waits for the replicas. Partitions are waited for one after the other; all of them share one
+    /// deadline.
     async fn settle(self) -> Settled {
         let mut topics = Vec::with_capacity(self.topics.len());
         for topic in self.topics {

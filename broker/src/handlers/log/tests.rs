@@ -397,7 +397,8 @@ async fn a_topic_keeps_batches_compressed_as_its_compression_type_says() {
         let cx = desk.client();
         let now = desk.rooms.clock.now().wall;
         let mut next = 0;
-        // A small batch is compressed where it is, a large one beside the threads that serve everybody.
+        // A small batch is compressed where it is, a large one beside the threads that serve
+        // everybody.
         let sizes = [10, 50_000];
         let codecs = [Codec::None, Codec::Gzip, Codec::Lz4, Codec::Zstd];
         for (codec, size) in codecs
@@ -653,7 +654,8 @@ async fn a_followers_fetch_completes_a_parked_produce() {
         "a follower sees the tail"
     );
     assert_eq!(the_partition(&read).high_watermark, 0);
-    // The leader counts itself only once it has flushed, the follower once it asks for what comes next.
+    // The leader counts itself only once it has flushed, the follower once it asks for what comes
+    // next.
     loop {
         let read = fetch(&desk.internal(), follower_fetch(2), 15).await;
         if the_partition(&read).high_watermark == 2 {
@@ -806,7 +808,8 @@ async fn a_fetch_waits_for_what_comes() {
     assert_eq!(base_offsets(the_partition(&response)), [0]);
 }
 
-/// Records that were not enough are read again when there are more; who had none is asked only after a change.
+/// Records that were not enough are read again when there are more; who had none is asked only
+/// after a change.
 #[tokio::test]
 async fn a_fetch_waits_until_all_its_partitions_have_enough() {
     let desk = Desk::with(&[Topic {
@@ -847,7 +850,8 @@ async fn a_fetch_waits_until_all_its_partitions_have_enough() {
     assert_eq!(found, [vec![0], vec![], vec![0, 1]]);
 }
 
-/// A follower asks for everyone again when it has something new to say; what it had parked ends without an answer for anybody.
+/// A follower asks for everyone again when it has something new to say; what it had parked ends
+/// without an answer for anybody.
 #[tokio::test]
 async fn a_followers_newer_fetch_lets_the_older_one_go() {
     let desk = Desk::with(&[Topic {
@@ -875,7 +879,8 @@ async fn a_followers_newer_fetch_lets_the_older_one_go() {
     assert_eq!(base_offsets(the_partition(&response)), [0]);
 }
 
-/// Metadata reaches a follower before its leader as often as not. It is refused only if the leader does not hear of the epoch soon.
+/// Metadata reaches a follower before its leader as often as not. It is refused only if the leader
+/// does not hear of the epoch soon.
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_knows_more_is_not_refused_at_once() {
     let desk = Desk::with(&[Topic {
@@ -998,7 +1003,8 @@ async fn consumers_that_take_nothing_leave_others_a_batch_at_a_time_and_follower
     assert_eq!(cx.fetch_memory.used(), 0);
 }
 
-/// Where memory is short a fetch returns one batch; it is not always that of the partition that is asked for first.
+/// Where memory is short a fetch returns one batch; it is not always that of the partition that is
+/// asked for first.
 #[tokio::test]
 async fn no_partition_keeps_another_from_its_turn() {
     let desk = Desk::with(&[Topic {
@@ -1178,7 +1184,8 @@ async fn a_session_tells_only_what_is_new() {
     assert!(out_of_step.responses.is_empty());
 }
 
-/// KAFKA-9338: the leader epoch that is compared is the one the consumer named last, not the one its session began with.
+/// KAFKA-9338: the leader epoch that is compared is the one the consumer named last, not the one
+/// its session began with.
 #[tokio::test]
 async fn a_session_carries_the_leader_epoch() {
     let desk = Desk::with(&[Topic {
@@ -1230,8 +1237,8 @@ async fn a_session_carries_the_leader_epoch() {
 
 // ----- Nobody leads -----
 
-/// NOT_LEADER_OR_FOLLOWER, never LEADER_NOT_AVAILABLE, which is for Metadata: whether this broker has the log or not, and
-/// at once, however long the client would wait.
+/// NOT_LEADER_OR_FOLLOWER, never LEADER_NOT_AVAILABLE, which is for Metadata: whether this broker
+/// has the log or not, and at once, however long the client would wait.
 #[tokio::test]
 async fn a_partition_that_nobody_leads() {
     let desk = Desk::with(&[
@@ -1461,7 +1468,8 @@ async fn the_beginning_can_be_deleted() {
     assert!(desk.rooms.replicas.get(unknown, 0).is_none());
 }
 
-/// What is the latest of its key is no more to be had, and what brokers keep for themselves is theirs.
+/// What is the latest of its key is no more to be had, and what brokers keep for themselves is
+/// theirs.
 #[tokio::test]
 async fn what_clients_may_not_write_or_delete() {
     let topic = |name, policy| Topic {
@@ -1516,7 +1524,8 @@ async fn what_clients_may_not_write_or_delete() {
     }
 }
 
-/// KIP-107. A follower that waits for records is told at once, and what it says next is what the answer waits for.
+/// KIP-107. A follower that waits for records is told at once, and what it says next is what the
+/// answer waits for.
 #[tokio::test]
 async fn a_deletion_is_answered_when_every_replica_in_service_has_followed() {
     let desk = Desk::with(&[Topic {

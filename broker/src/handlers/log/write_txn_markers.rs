@@ -1,5 +1,6 @@
 //! WriteTxnMarkers: a coordinator ends transactions in the partitions that they wrote to (API 27).
-//! Law: a marker is admitted and waited for like a produce with acks=all. It may come again, and is written once.
+//! Law: a marker is admitted and waited for like a produce with acks=all. It may come again, and is
+//! written once.
 
 use std::time::Duration;
 

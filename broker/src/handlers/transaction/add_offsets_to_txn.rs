@@ -1,4 +1,5 @@
-//! AddOffsetsToTxn (API 25): the offsets that a group is about to commit become part of a transaction, as a partition like any other.
+//! AddOffsetsToTxn (API 25): the offsets that a group is about to commit become part of a
+//! transaction, as a partition like any other.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! AddPartitionsToTxn (API 24): partitions become part of a transaction before something is written to them. Clients ask so for
-//! themselves; since version 4 leaders ask for their clients, and may only want to know (KIP-890).
+//! AddPartitionsToTxn (API 24): partitions become part of a transaction before something is written
+//! to them. Clients ask so for themselves; since version 4 leaders ask for their clients, and may
+//! only want to know (KIP-890).
 
 use futures_util::future::join_all;
 use kuorum_coordinator::transaction::{Add, Ask, Partitions, Producer};

@@ -1,4 +1,5 @@
-//! EndTxn (API 26): commits or aborts. It is answered when that is decided for good; the partitions hear of it after that.
+//! EndTxn (API 26): commits or aborts. It is answered when that is decided for good; the partitions
+//! hear of it after that.
 
 use kuorum_coordinator::transaction::{Ask, End, Producer, RAISES_EPOCHS};
 use kuorum_protocol::error_code::ErrorCode;

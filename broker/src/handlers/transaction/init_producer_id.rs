@@ -1,5 +1,5 @@
-//! InitProducerId (API 22): who a producer is. Without a transactional id, one that nobody was before; with it, the one that
-//! fences whoever had the id.
+//! InitProducerId (API 22): who a producer is. Without a transactional id, one that nobody was
+//! before; with it, the one that fences whoever had the id.
 
 use kuorum_coordinator::transaction::{Ask, Init, Producer};
 use kuorum_protocol::error_code::ErrorCode;

@@ -1,4 +1,5 @@
-//! ListTransactions (API 66): the transactional ids that this broker coordinates. Clients ask every broker.
+//! ListTransactions (API 66): the transactional ids that this broker coordinates. Clients ask every
+//! broker.
 
 use std::time::Duration;
 

@@ -29,7 +29,8 @@ fn open(disk: &SimDir, known: Known) -> Log<SimDir> {
     Log::open(dir, config(), known, now(0)).unwrap().0
 }
 
-/// A follower of broker 1 that has so many records, each in a batch of its own, all of them flushed.
+/// A follower of broker 1 that has so many records, each in a batch of its own, all of them
+/// flushed.
 fn follower(disk: &SimDir, records: i64) -> Partition<SimDir, ()> {
     let mut log = open(disk, Known::default());
     for at in 0..records {
@@ -92,7 +93,8 @@ fn hears_of_start(follower: &mut Partition<SimDir, ()>, start: i64) {
     assert_eq!(follower.log().start_offset(), Offset(start));
 }
 
-/// One task fetches for all partitions of a leader: it must not wait for the disk once for each whose retention has moved.
+/// One task fetches for all partitions of a leader: it must not wait for the disk once for each
+/// whose retention has moved.
 #[test]
 fn a_start_that_rises_with_the_leaders_waits_for_no_disk() {
     let disk = SimDir::new(7);
@@ -148,8 +150,8 @@ fn a_start_that_rose_outlasts_a_power_cut_once_something_is_deleted() {
     }
 }
 
-/// A log that was begun anew at its leader's start holds nothing that says so to the next, who was elected uncleanly and
-/// may have records before it.
+/// A log that was begun anew at its leader's start holds nothing that says so to the next, who was
+/// elected uncleanly and may have records before it.
 #[test]
 fn where_an_empty_log_begins_is_not_kept_over_an_unclean_election() {
     let disk = SimDir::new(7);
@@ -180,7 +182,8 @@ fn where_an_empty_log_begins_is_not_kept_over_an_unclean_election() {
     }
 }
 
-/// A leader answers DeleteRecords with what lasts, also where it had only heard of it while it followed.
+/// A leader answers DeleteRecords with what lasts, also where it had only heard of it while it
+/// followed.
 #[test]
 fn delete_records_makes_a_start_last_that_was_only_heard_of() {
     for seed in 0..20 {

@@ -39,7 +39,8 @@ impl Replica {
     }
 }
 
-/// The last stable offset moves with the high watermark, and whoever waits for news is woken by that.
+/// The last stable offset moves with the high watermark, and whoever waits for news is woken by
+/// that.
 #[test]
 fn a_marker_counts_when_the_followers_have_it() {
     for committed in [true, false] {

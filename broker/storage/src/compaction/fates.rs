@@ -1,6 +1,7 @@
 //! What became of the transactions that a compaction comes by.
-//! Law: the records of those that were given up go. A marker stays for as long as anything of its transaction does, or nothing else tells of its
-//! producer's epoch; then it goes as late as a tombstone.
+//! Law: the records of those that were given up go. A marker stays for as long as anything of its
+//! transaction does, or nothing else tells of its producer's epoch; then it goes as late as a
+//! tombstone.
 
 use std::collections::{HashMap, HashSet};
 

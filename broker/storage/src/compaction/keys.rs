@@ -1,5 +1,6 @@
 //! Where the last record of each key is, for as many keys as fit.
-//! Law: two hashes with keys of their own, 128 bits together, stand for a key: no two keys of a log share them.
+//! Law: two hashes with keys of their own, 128 bits together, stand for a key: no two keys of a log
+//! share them.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};

@@ -1,6 +1,7 @@
 //! Compaction: of the records with the same key the last one stays.
-//! Law: reading and writing happen without the log's lock, into files of their own; under the lock one segment takes the place of those
-//! that it was made of, if the log still has them. A compacted log has no gaps: where whole batches are gone stands one without records.
+//! Law: reading and writing happen without the log's lock, into files of their own; under the lock
+//! one segment takes the place of those that it was made of, if the log still has them. A compacted
+//! log has no gaps: where whole batches are gone stands one without records.
 
 pub(crate) mod fates;
 mod keys;
@@ -110,7 +111,8 @@ impl<D: Dir> Compaction<D> {
         self.is_due
     }
 
-    /// Keeps every tombstone, however old: a replica that is away may still have what they delete, and would bring it back.
+    /// Keeps every tombstone, however old: a replica that is away may still have what they delete,
+    /// and would bring it back.
     #[must_use]
     pub fn with_all_tombstones(self) -> Self {
         Self {
@@ -119,8 +121,8 @@ impl<D: Dir> Compaction<D> {
         }
     }
 
-    /// Reads what is new and learns where each key's last record is, in `memory` bytes. `pace` is told of the bytes that are read, and may
-    /// end it.
+    /// Reads what is new and learns where each key's last record is, in `memory` bytes. `pace` is
+    /// told of the bytes that are read, and may end it.
     ///
     /// # Errors
     /// If the log cannot be read, or not even one segment's keys fit.
@@ -204,7 +206,8 @@ impl<D: Dir> Rewriting<D> {
         self.round.history
     }
 
-    /// Writes the next segment, out of as many as fit into one; `None` when all is done. The one before must have been installed.
+    /// Writes the next segment, out of as many as fit into one; `None` when all is done. The one
+    /// before must have been installed.
     ///
     /// # Errors
     /// If the log cannot be read, or the disk takes no more. What was written is removed.
@@ -465,7 +468,8 @@ pub(crate) fn discard<D: Dir>(dir: &D, base: Offset) {
     }
 }
 
-/// The part of a batch without records from `from` on, for one who has all before; `None` if the batch is another, or begins there.
+/// The part of a batch without records from `from` on, for one who has all before; `None` if the
+/// batch is another, or begins there.
 pub(crate) fn part_of_filler(batch: &BatchView<'_>, from: Offset) -> Option<Vec<u8>> {
     let is_inside = batch.base_offset() < from && from < batch.next_offset();
     (is_filler(batch) && is_inside).then(|| filler(from, batch.next_offset(), batch.leader_epoch()))

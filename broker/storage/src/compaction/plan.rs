@@ -1,5 +1,6 @@
 //! Which segments of a log may be compacted now, and whether it is time to.
-//! Law: pure. The active segment stays as it is, and so does whatever is not on all in-sync replicas.
+//! Law: pure. The active segment stays as it is, and so does whatever is not on all in-sync
+//! replicas.
 
 use kuorum_protocol::{Offset, Timestamp};
 
@@ -45,7 +46,8 @@ pub(crate) struct Plan {
     pub(crate) is_due: bool,
 }
 
-/// The log was compacted up to `cleaned`, and may be up to `until`. The last of the `segments` is the active one.
+/// The log was compacted up to `cleaned`, and may be up to `until`. The last of the `segments` is
+/// the active one.
 pub(crate) fn plan(
     segments: &[Candidate],
     config: &LogConfig,
@@ -105,7 +107,8 @@ mod tests {
             max_compaction_lag_ms: max,
             ..LogConfig::default()
         };
-        // Its settings, up to where it was compacted and may be; how many segments, their new and all bytes, and whether it is time to at 5,000.
+        // Its settings, up to where it was compacted and may be; how many segments, their new and
+        // all bytes, and whether it is time to at 5,000.
         let rows = [
             ("all that is sealed", &usual, 0, 40, (3, 400, 400, true)),
             ("half of it is clean", &usual, 20, 40, (3, 200, 400, false)),

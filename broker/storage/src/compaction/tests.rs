@@ -80,7 +80,8 @@ fn fill(log: &mut Log<SimDir>, key: u8, times: u8) {
     flush(log);
 }
 
-/// The records that a consumer gets who goes on at `from`, with their offsets. It is never sent back, and no offset is without a batch.
+/// The records that a consumer gets who goes on at `from`, with their offsets. It is never sent
+/// back, and no offset is without a batch.
 fn read(log: &Log<SimDir>, from: Offset, until: Offset) -> Vec<(i64, Record)> {
     let (mut next, mut records) = (from, Vec::<(i64, Record)>::new());
     while next < until {

@@ -1,4 +1,5 @@
-//! What both the disk and its twin must do: one suite, run by each; and what only the twin can show.
+//! What both the disk and its twin must do: one suite, run by each; and what only the twin can
+//! show.
 
 use super::*;
 use crate::any_dir::AnyDir;

@@ -125,7 +125,8 @@ fn taken(flushes: &mut Flushes) -> Option<DueFlush> {
     }
 }
 
-/// Without threads a flush happens when it is taken and run, and covers what was submitted until then.
+/// Without threads a flush happens when it is taken and run, and covers what was submitted until
+/// then.
 #[test]
 fn borrowed_hands_flush_when_they_are_lent() {
     let (mut flusher, mut flushes) = Flusher::borrowed();

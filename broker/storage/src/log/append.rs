@@ -1,4 +1,5 @@
-//! How batches get into a log: as its leader's, as a follower's, or with an offset that they have already.
+//! How batches get into a log: as its leader's, as a follower's, or with an offset that they have
+//! already.
 //! Law: nothing is written before all of it was found sound, and to follow the log's end.
 
 use std::io;
@@ -22,7 +23,8 @@ pub struct AppendInfo {
     pub last_offset: Offset,
     /// The time the log gave the records, or `Timestamp::NONE` with CreateTime.
     pub log_append_time: Timestamp,
-    /// The batch was here already: the offsets are those of the first time, and nothing was appended.
+    /// The batch was here already: the offsets are those of the first time, and nothing was
+    /// appended.
     pub duplicate: bool,
     /// Bytes appended.
     pub bytes: usize,
@@ -42,13 +44,13 @@ impl AppendInfo {
 }
 
 impl<D: Dir> Log<D> {
-    /// Appends one validated batch as the leader of `epoch`: gives it its offsets, epoch and, with LogAppendTime, its
-    /// time, all in place. A batch of an idempotent producer that is here already is not appended again; the answer has
-    /// its original offsets.
+    /// Appends one validated batch as the leader of `epoch`: gives it its offsets, epoch and, with
+    /// LogAppendTime, its time, all in place. A batch of an idempotent producer that is here
+    /// already is not appended again; the answer has its original offsets.
     ///
     /// # Errors
-    /// `TooLarge`, `LargerThanSegment`, `Corrupt` and `WrongEpoch` for the batch; the producer's `OutOfOrderSequence`,
-    /// `InvalidProducerEpoch` and `InvalidTransactionState`; `Storage`.
+    /// `TooLarge`, `LargerThanSegment`, `Corrupt` and `WrongEpoch` for the batch; the producer's
+    /// `OutOfOrderSequence`, `InvalidProducerEpoch` and `InvalidTransactionState`; `Storage`.
     pub fn append_as_leader(
         &mut self,
         batch: &mut [u8],
@@ -100,12 +102,12 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// Appends what the leader of `fetch_epoch` sent: whole batches that begin exactly where this log ends. Nothing is
-    /// appended unless all of them are sound.
+    /// Appends what the leader of `fetch_epoch` sent: whole batches that begin exactly where this
+    /// log ends. Nothing is appended unless all of them are sound.
     ///
     /// # Errors
-    /// `Corrupt`, `OutOfSequence`, `WrongEpoch` if a batch is of an epoch above the fetch's or below the log's last
-    /// (KAFKA-18723); `Storage`.
+    /// `Corrupt`, `OutOfSequence`, `WrongEpoch` if a batch is of an epoch above the fetch's or
+    /// below the log's last (KAFKA-18723); `Storage`.
     pub fn append_as_follower(
         &mut self,
         records: &[u8],
@@ -162,8 +164,8 @@ impl<D: Dir> Log<D> {
         Ok(AppendInfo::new(first_offset, expected, records.len()))
     }
 
-    /// Appends one batch that has its offset already, which must be the log's end: the Raft log, where neither epochs
-    /// nor producers mean anything.
+    /// Appends one batch that has its offset already, which must be the log's end: the Raft log,
+    /// where neither epochs nor producers mean anything.
     ///
     /// # Errors
     /// `Corrupt`, `OutOfSequence`, `LargerThanSegment`; `Storage`.
@@ -219,7 +221,8 @@ impl<D: Dir> Log<D> {
         self.segments.len() == 1 && self.segments.active().size == 0
     }
 
-    /// Writes sound batches that follow the log's end, as many at once as fit into the active segment.
+    /// Writes sound batches that follow the log's end, as many at once as fit into the active
+    /// segment.
     fn write_run(&mut self, bytes: &[u8]) -> Result<(), StorageFailure> {
         let written = self.try_write_run(bytes);
         written.map_err(|cause| self.fail_or_pass("append", cause))
@@ -264,7 +267,8 @@ impl<D: Dir> Log<D> {
         Ok(())
     }
 
-    /// Seals the active segment and begins a new one at `base`, with a snapshot of the producers beside it.
+    /// Seals the active segment and begins a new one at `base`, with a snapshot of the producers
+    /// beside it.
     pub(super) fn roll(&mut self, base: Offset) -> io::Result<()> {
         let active = self.segments.active_mut();
         active.seal()?;

@@ -1,4 +1,5 @@
-//! What compaction needs the log's lock for: to choose segments, and to put a compacted one in their place.
+//! What compaction needs the log's lock for: to choose segments, and to put a compacted one in
+//! their place.
 
 use std::collections::VecDeque;
 use std::io;
@@ -41,7 +42,8 @@ impl<D: Dir> Log<D> {
         plan(&candidates, &self.config, self.cleaned, until, now)
     }
 
-    /// What can be compacted, if anything is new since the last time. Nothing at or above `until` is touched, or what is not flushed.
+    /// What can be compacted, if anything is new since the last time. Nothing at or above `until`
+    /// is touched, or what is not flushed.
     pub fn plan_compaction(&self, until: Offset, now: Timestamp) -> Option<Compaction<D>> {
         if !self.config.compact || self.usable().is_err() {
             return None;
@@ -76,7 +78,8 @@ impl<D: Dir> Log<D> {
         })
     }
 
-    /// Puts a compacted segment in the place of those that it was made of; `false` if the log has been cut since, or has lost one of them.
+    /// Puts a compacted segment in the place of those that it was made of; `false` if the log has
+    /// been cut since, or has lost one of them.
     ///
     /// # Errors
     /// `Storage`.
@@ -111,8 +114,8 @@ impl<D: Dir> Log<D> {
         let name = |extension, ending: &str| format!("{}{ending}", file_name(base, extension));
         let mut from = CLEANED;
         if !others.is_empty() {
-            // From here on a restart finishes what a crash cuts short. The others are gone before the new one has its name, or two
-            // segments would hold the same offsets.
+            // From here on a restart finishes what a crash cuts short. The others are gone before
+            // the new one has its name, or two segments would hold the same offsets.
             self.dir.rename(&name(LOG, CLEANED), &name(LOG, SWAP))?;
             self.dir.sync()?;
             for other in others {
@@ -127,7 +130,8 @@ impl<D: Dir> Log<D> {
                 .rename(&name(extension, CLEANED), &name(extension, ""))?;
         }
         self.dir.rename(&name(LOG, from), &name(LOG, ""))?;
-        // If a power cut took this exchange and left a later one, a key that was deleted there would be back here.
+        // If a power cut took this exchange and left a later one, a key that was deleted there
+        // would be back here.
         self.dir.sync()?;
         let segment = compacted.segment.renamed(&self.dir)?;
         self.segments.replace(place, compacted.bases.len(), segment);
@@ -136,8 +140,9 @@ impl<D: Dir> Log<D> {
         Ok(())
     }
 
-    /// Before markers are gone from the log nothing else may speak of their transactions: a reader would miss the end of one that was given up, and
-    /// a replay that of one that a snapshot calls open.
+    /// Before markers are gone from the log nothing else may speak of their transactions: a reader
+    /// would miss the end of one that was given up, and a replay that of one that a snapshot calls
+    /// open.
     fn let_markers_go(&mut self, markers: &[Offset]) -> io::Result<()> {
         let Some(last) = markers.last() else {
             return Ok(());

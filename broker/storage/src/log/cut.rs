@@ -1,6 +1,6 @@
 //! What is cut off a log's end, up to all of it, and set aside before.
-//! Law: a cut is durable when it returns. What is left if it is cut short is a beginning of what was here, and no checkpoint
-//! calls more of it flushed.
+//! Law: a cut is durable when it returns. What is left if it is cut short is a beginning of what
+//! was here, and no checkpoint calls more of it flushed.
 
 use std::io;
 
@@ -15,8 +15,9 @@ use crate::scan::BatchHeader;
 use crate::segment::{Segment, SegmentError};
 
 impl<D: Dir> Log<D> {
-    /// Cuts the log back to `end` and loads the producers' state again; durable when it returns. Answers with the new
-    /// end, which is lower than `end` if a batch straddles it. An `end` at or below the start empties the log.
+    /// Cuts the log back to `end` and loads the producers' state again; durable when it returns.
+    /// Answers with the new end, which is lower than `end` if a batch straddles it. An `end` at or
+    /// below the start empties the log.
     ///
     /// # Errors
     /// `Corrupt` if the place to cut cannot be found; `Storage`.
@@ -44,12 +45,14 @@ impl<D: Dir> Log<D> {
         Ok(self.end_offset())
     }
 
-    /// Sets aside everything from the batch that holds `from` on, or from the start if `from` lies below it, before it is cut
-    /// away: durable when it returns. Nothing comes of it if nothing is there to be cut; more than one item where a bound left a gap.
-    /// The log does not change. What goes wrong with the copy is told in the outcome and is no error: a cut must not fail for it.
+    /// Sets aside everything from the batch that holds `from` on, or from the start if `from` lies
+    /// below it, before it is cut away: durable when it returns. Nothing comes of it if nothing is
+    /// there to be cut; more than one item where a bound left a gap. The log does not change. What
+    /// goes wrong with the copy is told in the outcome and is no error: a cut must not fail for it.
     ///
     /// # Errors
-    /// `Corrupt` if the place to cut cannot be found; `Storage` if the log's own bytes cannot be made durable.
+    /// `Corrupt` if the place to cut cannot be found; `Storage` if the log's own bytes cannot be
+    /// made durable.
     pub fn set_aside(
         &mut self,
         from: Offset,
@@ -66,7 +69,8 @@ impl<D: Dir> Log<D> {
         let first = boundary
             .map_err(|error| self.fail_segment("set aside", error))?
             .max(self.start.at);
-        // A name may lead to the bytes of another file by the time the power is back; bytes that were synced are there.
+        // A name may lead to the bytes of another file by the time the power is back; bytes that
+        // were synced are there.
         let mut unflushed = self.segments.from(first.max(self.flushed.end)).iter();
         let synced = unflushed.try_for_each(|segment| segment.log.sync_data());
         synced.map_err(|cause| self.fail("set aside", cause))?;
@@ -148,8 +152,9 @@ impl<D: Dir> Log<D> {
         self.restart_at(start, start)
     }
 
-    /// Replaces every segment by an empty one at `base`, in a log that begins at `start`. If it is cut short, any beginning
-    /// of what was here may be left, also when the new start lies above: so first no checkpoint calls it flushed.
+    /// Replaces every segment by an empty one at `base`, in a log that begins at `start`. If it is
+    /// cut short, any beginning of what was here may be left, also when the new start lies above:
+    /// so first no checkpoint calls it flushed.
     pub(super) fn restart_at(&mut self, base: Offset, start: Offset) -> io::Result<()> {
         self.settle_raised_start()?;
         let lowest = base.min(self.start.at);

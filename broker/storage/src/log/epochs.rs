@@ -12,14 +12,15 @@ use crate::leader_epochs::before_a_flip;
 use crate::recovery;
 
 impl<D: Dir> Log<D> {
-    /// `epoch` begins at `start`, which is the log's end: on becoming leader, even with no data (KAFKA-7415). As durable as
-    /// the first record of that epoch.
+    /// `epoch` begins at `start`, which is the log's end: on becoming leader, even with no data
+    /// (KAFKA-7415). As durable as the first record of that epoch.
     pub fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
         self.epochs.assign(epoch, start);
     }
 
-    /// Nobody has led in an epoch above `newest`. If this log knows one all the same, a bit of its last batch has flipped where no checksum
-    /// covers it, and a restart has learnt the epoch from it: the batch gets back the epoch that it was written in. If that cannot be told for
+    /// Nobody has led in an epoch above `newest`. If this log knows one all the same, a bit of its
+    /// last batch has flipped where no checksum covers it, and a restart has learnt the epoch from
+    /// it: the batch gets back the epoch that it was written in. If that cannot be told for
     /// certain, nothing changes: a wrong one could hide that histories differ.
     ///
     /// # Errors

@@ -1,4 +1,5 @@
-//! What a log needs its lock for when it is flushed, and when a checkpoint is to say how far it was.
+//! What a log needs its lock for when it is flushed, and when a checkpoint is to say how far it
+//! was.
 //! Law: what a flush covers is of one history; if the log was cut since, it has covered nothing.
 
 use std::io;
@@ -16,7 +17,8 @@ use crate::flush::FlushJob;
 /// pile up and go all at once, and every sync on the same disk would wait for them.
 const WRITE_BEHIND_BYTES: u64 = 4 * 1024 * 1024;
 
-/// A flushed end that may be written into the recovery-point checkpoint; see [`Log::prepare_checkpoint`].
+/// A flushed end that may be written into the recovery-point checkpoint; see
+/// [`Log::prepare_checkpoint`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecoveryPoint {
     /// Everything below is durable.
@@ -41,8 +43,8 @@ impl<D: Dir> Log<D> {
         self.unsynced.is_named()
     }
 
-    /// What is dirty now, to be made durable without the lock; `None` when nothing is, or a flush is under way already.
-    /// Every job must come back through [`finish_flush`](Self::finish_flush).
+    /// What is dirty now, to be made durable without the lock; `None` when nothing is, or a flush
+    /// is under way already. Every job must come back through [`finish_flush`](Self::finish_flush).
     pub fn begin_flush(&mut self) -> Option<FlushJob<D>> {
         if self.unsynced.is_taken() || !self.is_dirty() || self.usable().is_err() {
             return None;
@@ -56,8 +58,8 @@ impl<D: Dir> Log<D> {
         })
     }
 
-    /// Takes note of how a flush ended, and answers with the flushed end. A truncation since it began makes it count for
-    /// nothing.
+    /// Takes note of how a flush ended, and answers with the flushed end. A truncation since it
+    /// began makes it count for nothing.
     ///
     /// # Errors
     /// `Storage`: a failed flush is data lost, and ends the log for good.
@@ -81,8 +83,9 @@ impl<D: Dir> Log<D> {
         Ok(self.flushed.end)
     }
 
-    /// The flushed end, for the recovery-point checkpoint, after writing the epochs and a snapshot of the producers so that the next
-    /// restart need not read what lies below. Once the checkpoint is written, hand it to `checkpointed`.
+    /// The flushed end, for the recovery-point checkpoint, after writing the epochs and a snapshot
+    /// of the producers so that the next restart need not read what lies below. Once the checkpoint
+    /// is written, hand it to `checkpointed`.
     ///
     /// # Errors
     /// `Storage`.
@@ -104,8 +107,8 @@ impl<D: Dir> Log<D> {
         remove_old_snapshots(&self.dir, &self.segments)
     }
 
-    /// The flushed end, for one who keeps it elsewhere and reads all of the log at a restart. Once that is written, hand it to
-    /// `checkpointed`.
+    /// The flushed end, for one who keeps it elsewhere and reads all of the log at a restart. Once
+    /// that is written, hand it to `checkpointed`.
     pub fn flushed_point(&self) -> RecoveryPoint {
         RecoveryPoint {
             offset: self.flushed.end,
@@ -120,8 +123,8 @@ impl<D: Dir> Log<D> {
     pub fn checkpointed(&mut self, point: RecoveryPoint) -> Result<(), LogError> {
         self.usable()?;
         let start = self.start.at;
-        // The batch that holds the start may not be flushed, although nothing above the start is claimed: a checkpoint cannot
-        // say that.
+        // The batch that holds the start may not be flushed, although nothing above the start is
+        // claimed: a checkpoint cannot say that.
         let is_more = self.flushed.end <= start && self.segments.first().base < start;
         if point.history != self.history || is_more {
             return Ok(());

@@ -1,5 +1,6 @@
 //! The idempotent producers of one log, and the snapshots of them beside its segments.
-//! Law: a snapshot is a shortcut while the batches below it are here, and all that is known of them once they are deleted.
+//! Law: a snapshot is a shortcut while the batches below it are here, and all that is known of them
+//! once they are deleted.
 
 use std::io;
 use std::sync::Arc;
@@ -27,8 +28,9 @@ pub(crate) struct Producers {
 }
 
 impl Producers {
-    /// From the newest sound snapshot at or below `end`, and every batch after it: when those were appended nothing tells, so
-    /// they count as of `now`, which is later. Answers with the bytes that were read, too.
+    /// From the newest sound snapshot at or below `end`, and every batch after it: when those were
+    /// appended nothing tells, so they count as of `now`, which is later. Answers with the bytes
+    /// that were read, too.
     pub(crate) fn load<D: Dir>(
         dir: &D,
         segments: &Segments<D>,
@@ -70,7 +72,8 @@ impl Producers {
         Ok(Self::default())
     }
 
-    /// Writes a snapshot at `end`, which is the log's; durable with the next flush. A torn one is recognised by its CRC.
+    /// Writes a snapshot at `end`, which is the log's; durable with the next flush. A torn one is
+    /// recognised by its CRC.
     pub(super) fn write<D: Dir>(
         &mut self,
         dir: &D,
@@ -103,7 +106,8 @@ impl Producers {
     }
 }
 
-/// Has `states` take note of every batch from `from` on that begins before `end`. Answers with the bytes that were read.
+/// Has `states` take note of every batch from `from` on that begins before `end`. Answers with the
+/// bytes that were read.
 pub(crate) fn replay<D: Dir>(
     segments: &Segments<D>,
     from: Offset,
@@ -169,8 +173,9 @@ pub(super) fn remove_old_snapshots<D: Dir>(dir: &D, segments: &Segments<D>) -> i
     Ok(())
 }
 
-/// The producers whose batches lie below `first` are known from the snapshot that was taken there at the roll. It is made
-/// durable in case no flush has covered it; if a power cut took it, it is made again while the batches are here.
+/// The producers whose batches lie below `first` are known from the snapshot that was taken there
+/// at the roll. It is made durable in case no flush has covered it; if a power cut took it, it is
+/// made again while the batches are here.
 pub(super) fn keep_snapshot<D: Dir>(
     dir: &D,
     segments: &Segments<D>,

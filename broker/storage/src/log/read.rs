@@ -17,11 +17,13 @@ use crate::segment::SegmentError;
 pub(super) const TOLD_AT_MOST: usize = 32;
 
 impl<D: Dir> Log<D> {
-    /// Whole batches from the one that contains `from`, none that reaches beyond `until`, about `max_bytes` of them; with
-    /// `at_least_one` the first even if it alone is larger. Empty when `from` is at the end, or nothing is below `until`.
+    /// Whole batches from the one that contains `from`, none that reaches beyond `until`, about
+    /// `max_bytes` of them; with `at_least_one` the first even if it alone is larger. Empty when
+    /// `from` is at the end, or nothing is below `until`.
     ///
     /// # Errors
-    /// `OutOfRange` below the start or above the end; `Corrupt` if the bytes are not what was written; `Storage`.
+    /// `OutOfRange` below the start or above the end; `Corrupt` if the bytes are not what was
+    /// written; `Storage`.
     pub fn read(
         &self,
         from: Offset,
@@ -39,8 +41,8 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// The same in steps, for one who does not hold the lock while the disk is read: this one reads nothing. `None` if there is
-    /// nothing to read.
+    /// The same in steps, for one who does not hold the lock while the disk is read: this one reads
+    /// nothing. `None` if there is nothing to read.
     ///
     /// # Errors
     /// `OutOfRange`, `Storage`.
@@ -87,7 +89,8 @@ impl<D: Dir> Log<D> {
         }))
     }
 
-    /// What was read for a plan; `None` if the log has been cut or has lost its beginning since, so that another plan is needed.
+    /// What was read for a plan; `None` if the log has been cut or has lost its beginning since, so
+    /// that another plan is needed.
     ///
     /// # Errors
     /// `Corrupt` if the bytes are not what was written; `Storage`.
@@ -131,13 +134,15 @@ impl<D: Dir> Log<D> {
         damaged.range(self.start.at..).next().copied()
     }
 
-    /// Whether damage at `offset` has not been told of; readers come back for as long as it is there.
+    /// Whether damage at `offset` has not been told of; readers come back for as long as it is
+    /// there.
     pub(super) fn is_news(&self, offset: Offset) -> bool {
         let mut damaged = self.damaged.lock().unwrap_or_else(PoisonError::into_inner);
         damaged.len() < TOLD_AT_MOST && damaged.insert(offset)
     }
 
-    /// The first record at or after the start and below `until` whose timestamp is at least `timestamp`.
+    /// The first record at or after the start and below `until` whose timestamp is at least
+    /// `timestamp`.
     ///
     /// # Errors
     /// `Corrupt`, `Storage`.
@@ -159,8 +164,9 @@ impl<D: Dir> Log<D> {
         Ok(None)
     }
 
-    /// How old the record at `offset` is, or the next one below `until`: the first time of its batch, which costs one look at the
-    /// index and one at a header. `None` if there is no such record, or it has no time.
+    /// How old the record at `offset` is, or the next one below `until`: the first time of its
+    /// batch, which costs one look at the index and one at a header. `None` if there is no such
+    /// record, or it has no time.
     ///
     /// # Errors
     /// `Corrupt`, `Storage`.

@@ -1,5 +1,7 @@
-//! What a log loses at its beginning: what retention no longer keeps, and what lies below a start that was moved.
-//! Law: before a segment is deleted, where the log begins is durable, and what the segment tells of its producers.
+//! What a log loses at its beginning: what retention no longer keeps, and what lies below a start
+//! that was moved.
+//! Law: before a segment is deleted, where the log begins is durable, and what the segment tells of
+//! its producers.
 
 use std::io;
 
@@ -13,9 +15,10 @@ use crate::retention::{self, Candidate, Deletion};
 use crate::segment::Segment;
 
 impl<D: Dir> Log<D> {
-    /// Moves the start up to `start`, never back, and touches no disk: nothing is deleted, and a restart may find the start
-    /// where it was. [`Self::delete_expired`] makes it durable and deletes what lies below. For a follower, whose leader says
-    /// it again. The caller keeps it at or below the high watermark.
+    /// Moves the start up to `start`, never back, and touches no disk: nothing is deleted, and a
+    /// restart may find the start where it was. [`Self::delete_expired`] makes it durable and
+    /// deletes what lies below. For a follower, whose leader says it again. The caller keeps it at
+    /// or below the high watermark.
     ///
     /// # Errors
     /// `OutOfRange` above the end; `Storage`.
@@ -25,8 +28,8 @@ impl<D: Dir> Log<D> {
         Ok(self.start.at)
     }
 
-    /// Moves the start up to `start` and deletes the segments below it; never back. Answers with the start, which is durable
-    /// then. The caller keeps it at or below the high watermark.
+    /// Moves the start up to `start` and deletes the segments below it; never back. Answers with
+    /// the start, which is durable then. The caller keeps it at or below the high watermark.
     ///
     /// # Errors
     /// `OutOfRange` above the end; `Storage`.
@@ -78,9 +81,10 @@ impl<D: Dir> Log<D> {
         Ok(())
     }
 
-    /// Deletes segments that retention no longer keeps, and those below a start that was raised; never above
-    /// `high_watermark`, never the active one. Rolls the active segment if all of it has expired, so that it can go the next
-    /// time. Forgets expired producers. Answers with what was deleted; the start is durable then.
+    /// Deletes segments that retention no longer keeps, and those below a start that was raised;
+    /// never above `high_watermark`, never the active one. Rolls the active segment if all of it
+    /// has expired, so that it can go the next time. Forgets expired producers. Answers with what
+    /// was deleted; the start is durable then.
     ///
     /// # Errors
     /// `Storage`.
@@ -132,7 +136,8 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// Nothing may be left below the start of a log that is about to lose its newest segments first: it would end before its start.
+    /// Nothing may be left below the start of a log that is about to lose its newest segments
+    /// first: it would end before its start.
     pub(super) fn settle_raised_start(&mut self) -> io::Result<()> {
         let start = self.start.at;
         match self.segments.first().base < start {

@@ -470,7 +470,8 @@ fn duplicates_are_answered_and_gaps_refused_across_roll_restart_and_retention() 
     assert!(!append(&mut log, produced(9, 0, 12, 2)).duplicate);
 }
 
-/// Old events, or a replay of what was set aside long ago: the records' time says nothing about when they were written.
+/// Old events, or a replay of what was set aside long ago: the records' time says nothing about
+/// when they were written.
 #[test]
 fn a_retry_of_old_records_is_recognised_for_as_long_as_any_other() {
     const HOUR: u64 = 3_600_000;
@@ -971,7 +972,8 @@ fn damage_below_the_flushed_point_is_not_a_torn_tail() {
     }
 }
 
-/// Deletion never goes beyond the high watermark, so a start that the log does not reach proves that records are missing.
+/// Deletion never goes beyond the high watermark, so a start that the log does not reach proves
+/// that records are missing.
 #[test]
 fn a_log_that_ends_before_its_start_is_not_what_it_was() {
     let dir = SimDir::new(1);
@@ -990,7 +992,8 @@ fn a_log_that_ends_before_its_start_is_not_what_it_was() {
     );
 }
 
-/// What is left of a log must not be taken for all of it: it would be trusted, lead, and have everybody delete the rest.
+/// What is left of a log must not be taken for all of it: it would be trusted, lead, and have
+/// everybody delete the rest.
 #[test]
 fn a_log_without_its_oldest_segment_is_not_what_it_was() {
     let restarts = [("clean", true), ("killed", false)];
@@ -1032,7 +1035,8 @@ fn a_log_without_its_oldest_segment_is_not_what_it_was() {
     }
 }
 
-/// A mark that is damaged leaves the checkpoint to say where the log begins, and no room for a segment to be missing.
+/// A mark that is damaged leaves the checkpoint to say where the log begins, and no room for a
+/// segment to be missing.
 #[test]
 fn a_damaged_mark_is_not_one_that_never_was() {
     for (lost, corrupt) in [(false, false), (true, true)] {
@@ -1096,7 +1100,8 @@ fn a_log_of_an_older_version_begins_where_its_first_segment_does() {
     assert_eq!(recovery.corruption.unwrap().at, segments[1].base_offset);
 }
 
-/// Neither what an epochs file says too little, nor what it says wrongly, moves the start: it is learnt anew.
+/// Neither what an epochs file says too little, nor what it says wrongly, moves the start: it is
+/// learnt anew.
 #[test]
 fn epochs_that_do_not_cover_the_log_are_learnt_again() {
     for text in [
@@ -1138,8 +1143,8 @@ fn epochs_that_do_not_cover_the_log_are_learnt_again() {
     }
 }
 
-/// No checksum covers a batch's epoch either. One flipped bit is no reason to believe nothing else, and costs no other batch; where
-/// a restart reads it, it is put right.
+/// No checksum covers a batch's epoch either. One flipped bit is no reason to believe nothing else,
+/// and costs no other batch; where a restart reads it, it is put right.
 #[test]
 fn a_flipped_bit_in_one_epoch_costs_nothing() {
     let size = plain(1, 100, 1).len() as u64;
@@ -1172,7 +1177,8 @@ fn a_flipped_bit_in_one_epoch_costs_nothing() {
     }
 }
 
-/// Where no checkpoint reaches, or the file of epochs is lost, the batches on both sides tell what epoch one was written in.
+/// Where no checkpoint reaches, or the file of epochs is lost, the batches on both sides tell what
+/// epoch one was written in.
 #[test]
 fn neighbours_give_a_batch_its_epoch_back() {
     for file in [None, Some("0\n1\n3 500\n")] {
@@ -1218,7 +1224,8 @@ fn flip_in_epoch(dir: &SimDir, segment: Offset, position: u64, bit: u32) {
     file.write_at(&flipped.to_be_bytes(), at).unwrap();
 }
 
-/// Above the recovery point a restart learns epochs from the batches. What a flipped bit of the last one says no leader knows.
+/// Above the recovery point a restart learns epochs from the batches. What a flipped bit of the
+/// last one says no leader knows.
 #[test]
 fn an_epoch_that_nobody_has_led_in_is_disowned() {
     let size = plain(1, 100, 1).len() as u64;
@@ -1306,7 +1313,8 @@ fn a_batch_that_the_log_begins_in_gets_its_epoch_back_too() {
     assert_eq!(everything(&log), bytes);
 }
 
-/// What lies below the start needs no epochs: a restart reads no more of a log without records than of any other.
+/// What lies below the start needs no epochs: a restart reads no more of a log without records than
+/// of any other.
 #[test]
 fn a_log_that_was_deleted_up_to_its_end_is_not_read_whole_at_each_restart() {
     let dir = SimDir::new(1);
@@ -1336,7 +1344,8 @@ fn a_log_that_was_deleted_up_to_its_end_is_not_read_whole_at_each_restart() {
     }
 }
 
-/// One flipped bit must not look like a program that is newer than this one, whose log nobody may touch.
+/// One flipped bit must not look like a program that is newer than this one, whose log nobody may
+/// touch.
 #[test]
 fn a_mark_with_a_flipped_bit_is_damaged_and_not_newer() {
     let dir = SimDir::new(1).subdirectory("t-0");
@@ -1358,8 +1367,9 @@ fn a_mark_with_a_flipped_bit_is_damaged_and_not_newer() {
     assert_eq!(START.read(&dir).unwrap(), Marked::Newer { version, known });
 }
 
-/// The power goes, or the process is killed, at every single step of a life in which the start moves in every way, while
-/// the log-start checkpoint was never written: what is missing was deleted, and nothing that was deleted comes back.
+/// The power goes, or the process is killed, at every single step of a life in which the start
+/// moves in every way, while the log-start checkpoint was never written: what is missing was
+/// deleted, and nothing that was deleted comes back.
 #[test]
 fn whatever_moves_the_start_may_be_cut_short() {
     for killed in [true, false] {
@@ -1393,7 +1403,8 @@ fn whatever_moves_the_start_may_be_cut_short() {
     }
 }
 
-/// A retry must be recognised also when the batch that it repeats is deleted, and the power goes at any step of that.
+/// A retry must be recognised also when the batch that it repeats is deleted, and the power goes at
+/// any step of that.
 #[test]
 fn a_producer_is_known_whenever_the_power_goes_while_its_batches_are_deleted() {
     type Move = fn(&mut Log<SimDir>, Offset) -> Result<Offset, LogError>;
@@ -1456,7 +1467,8 @@ fn a_start_that_was_only_raised_is_settled_by_closing_the_log() {
     );
 }
 
-/// An unclean election and back: the new leader's records are of an epoch below those that were here.
+/// An unclean election and back: the new leader's records are of an epoch below those that were
+/// here.
 #[test]
 fn a_log_that_begins_anew_in_an_older_epoch_survives_a_kill() {
     let dir = SimDir::new(1);
@@ -1484,7 +1496,8 @@ fn a_log_that_begins_anew_in_an_older_epoch_survives_a_kill() {
     assert_eq!(log.leader_epochs().epoch_at(Offset(200)), Some(EPOCH));
 }
 
-/// The recovery point of before the damage lies above all that is copied anew, until the next checkpoint is written.
+/// The recovery point of before the damage lies above all that is copied anew, until the next
+/// checkpoint is written.
 #[test]
 fn epochs_that_a_damaged_log_gets_anew_do_not_wait_for_a_checkpoint() {
     let dir = SimDir::new(1);
@@ -1541,8 +1554,9 @@ fn a_log_that_begins_anew_below_while_its_checkpoints_are_written_is_not_measure
     assert_eq!(everything(&log), bytes);
 }
 
-/// The same for a log that begins anew, above and below what it has, while the checkpoints tell of all it had and are
-/// written again on the way: what a reset leaves when it is cut short is less than they tell of, and is not damage.
+/// The same for a log that begins anew, above and below what it has, while the checkpoints tell of
+/// all it had and are written again on the way: what a reset leaves when it is cut short is less
+/// than they tell of, and is not damage.
 #[test]
 fn a_reset_may_be_cut_short_whatever_the_checkpoints_say() {
     for to in [2, 20, 500] {
@@ -1906,7 +1920,8 @@ fn a_recovery_point_from_before_a_truncation_is_not_believed() {
     }
 }
 
-/// The power goes at every single step of a life with rolls and a truncation, and again during recovery, up to twice.
+/// The power goes at every single step of a life with rolls and a truncation, and again during
+/// recovery, up to twice.
 #[test]
 fn the_power_may_go_at_any_step() {
     for steps in 0..220 {
@@ -2225,7 +2240,8 @@ impl Model {
         self.check();
     }
 
-    /// What is lost below a start that is settled is for nobody to miss; here it would have to be known which producers it told of.
+    /// What is lost below a start that is settled is for nobody to miss; here it would have to be
+    /// known which producers it told of.
     fn flush_up_to_start(&mut self) {
         if self.durable < self.start {
             self.run(&Step::FinishFlush);
@@ -2300,7 +2316,8 @@ impl Model {
     }
 }
 
-/// A start that was only raised deleted, at a restart, the batches below it and with them what was known of their producers.
+/// A start that was only raised deleted, at a restart, the batches below it and with them what was
+/// known of their producers.
 #[test]
 #[rustfmt::skip] // one row, one history
 fn producers_of_deleted_batches_are_remembered_after_these_histories() {
@@ -2433,7 +2450,8 @@ fn the_layout_on_disk() {
         bytes,
         "batches and nothing else, no reserved space"
     );
-    // 279 bytes a batch, an entry every 200: each batch but the first, by its last offset and position.
+    // 279 bytes a batch, an entry every 200: each batch but the first, by its last offset and
+    // position.
     let index: Vec<u8> = (1..7u32)
         .flat_map(|at| [(at * 2 + 1).to_be_bytes(), (at * size).to_be_bytes()].concat())
         .collect();
@@ -2468,7 +2486,8 @@ fn a_new_epoch_makes_no_flush_longer_and_is_written_before_a_recovery_point_pass
     assert_eq!(text, format!("0\n2\n{EPOCH} 0\n{next} 1\n"));
 }
 
-/// Neither field is checked anew at a start that trusts what was flushed, and the first is not even in the checksum.
+/// Neither field is checked anew at a start that trusts what was flushed, and the first is not even
+/// in the checksum.
 #[test]
 fn a_batch_whose_place_was_changed_is_refused_and_not_passed_over() {
     const BASE_OFFSET: u64 = 0;

@@ -1,5 +1,5 @@
-//! What a log does for transactions: it takes the markers that end them, and knows how far a read_committed consumer may read and which of the
-//! records there do not count.
+//! What a log does for transactions: it takes the markers that end them, and knows how far a
+//! read_committed consumer may read and which of the records there do not count.
 
 use std::io;
 
@@ -12,8 +12,8 @@ use crate::error::{AppendError, ReadError};
 use crate::read_plan::ReadPlan;
 
 impl<D: Dir> Log<D> {
-    /// Ends a producer's transaction as the leader of `epoch`. A marker that is here already is not written again; the answer has the log's last
-    /// offset then, before which it is.
+    /// Ends a producer's transaction as the leader of `epoch`. A marker that is here already is not
+    /// written again; the answer has the log's last offset then, before which it is.
     ///
     /// # Errors
     /// `InvalidProducerEpoch`, `CoordinatorFenced`; `Storage`.
@@ -38,7 +38,8 @@ impl<D: Dir> Log<D> {
         })
     }
 
-    /// Every transaction before this has ended, and all replicas know of it: a read_committed consumer may read up to here.
+    /// Every transaction before this has ended, and all replicas know of it: a read_committed
+    /// consumer may read up to here.
     pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
         let unstable = self.producers.states.first_unstable(high_watermark);
         // What is left of a transaction whose beginning was deleted.
@@ -53,7 +54,8 @@ impl<D: Dir> Log<D> {
             .settle(high_watermark.min(self.flushed.end));
     }
 
-    /// As [`plan_read`](Self::plan_read), and what is read tells of the transactions in it that were given up.
+    /// As [`plan_read`](Self::plan_read), and what is read tells of the transactions in it that
+    /// were given up.
     ///
     /// # Errors
     /// `OutOfRange`, `Storage`.

@@ -181,9 +181,10 @@ fn everything(log: &Log<SimDir>) -> Vec<u8> {
     bytes
 }
 
-/// A directory's checkpoint that is lost or garbage says nothing: more of the log is read at the start, and where it begins
-/// its own mark knows. No flushed record goes, none that was deleted comes back, and nothing is called damaged. The high
-/// watermark of a follower that knows none is the leader's to tell; a leader counts it anew.
+/// A directory's checkpoint that is lost or garbage says nothing: more of the log is read at the
+/// start, and where it begins its own mark knows. No flushed record goes, none that was deleted
+/// comes back, and nothing is called damaged. The high watermark of a follower that knows none is
+/// the leader's to tell; a leader counts it anew.
 #[test]
 fn a_checkpoint_that_is_gone_or_garbage_takes_no_record() {
     // What is left of the file; `None` if it is not there any more.
@@ -545,7 +546,8 @@ fn new_partitions_cost_a_bounded_number_of_flushes() {
     assert_eq!((first, disk.sync_count() - before - first), (5, 1));
 }
 
-/// Whoever was told of a log takes its absence for a loss, so it must be there after a power cut although nothing was written.
+/// Whoever was told of a log takes its absence for a loss, so it must be there after a power cut
+/// although nothing was written.
 #[test]
 fn an_empty_log_that_is_named_outlasts_a_power_cut() {
     type Way = fn(&SimDir, &[SimDir], LogDirs<SimDir>, Log<SimDir>) -> Log<SimDir>;
@@ -586,7 +588,8 @@ fn an_empty_log_that_is_named_outlasts_a_power_cut() {
     }
 }
 
-/// A power cut may leave a directory without the file that says whose it is; the log that was made in its place counts.
+/// A power cut may leave a directory without the file that says whose it is; the log that was made
+/// in its place counts.
 #[test]
 fn a_log_without_a_topic_stands_in_the_way_of_none() {
     let disk = SimDir::new(1);
@@ -603,7 +606,8 @@ fn a_log_without_a_topic_stands_in_the_way_of_none() {
     assert_eq!(with_topic, ["/b/t-0"]);
 }
 
-/// Checkpoints name a topic and a partition, and outlive a topic if they cannot be written when it is deleted.
+/// Checkpoints name a topic and a partition, and outlive a topic if they cannot be written when it
+/// is deleted.
 #[test]
 fn what_checkpoints_say_of_a_deleted_topic_is_not_said_of_the_next_one_of_its_name() {
     for seed in 0..20 {

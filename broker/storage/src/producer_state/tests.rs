@@ -194,7 +194,8 @@ fn a_silent_producer_is_forgotten_and_may_go_on() {
     assert_eq!(story.produce(0, 57, 1, false), "1", "any sequence fits now");
 }
 
-/// The records say 1 000, whatever the clock says: an old event is no reason to forget who wrote it a moment ago.
+/// The records say 1 000, whatever the clock says: an old event is no reason to forget who wrote it
+/// a moment ago.
 #[test]
 fn it_is_forgotten_by_when_it_was_appended() {
     let mut story = Story::new();

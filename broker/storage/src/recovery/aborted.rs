@@ -10,8 +10,8 @@ use crate::log::producers::{Producers, replay};
 use crate::segment::SegmentError;
 use crate::segments::Segments;
 
-/// Opens the index, and learns from the batches again what a power cut, damage or somebody has taken of it. Answers with the bytes that were
-/// read, too.
+/// Opens the index, and learns from the batches again what a power cut, damage or somebody has
+/// taken of it. Answers with the bytes that were read, too.
 pub(super) fn open<D: Dir>(
     dir: &D,
     entries: &[Entry],

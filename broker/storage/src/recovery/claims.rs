@@ -1,5 +1,6 @@
 //! What is said of a log before any of it is read, and what is missing when it has been.
-//! Law: pure. The log's own marks know better than the checkpoints of its directory, which may be of an earlier history.
+//! Law: pure. The log's own marks know better than the checkpoints of its directory, which may be
+//! of an earlier history.
 
 use kuorum_protocol::Offset;
 
@@ -10,7 +11,8 @@ use crate::log::Known;
 pub(super) struct Claims {
     /// Where the log begins.
     pub(super) start: Offset,
-    /// Where it began when its records reached that far for certain: a start that was only marked may lie above what was flushed.
+    /// Where it began when its records reached that far for certain: a start that was only marked
+    /// may lie above what was flushed.
     reached: Offset,
     /// Everything below need not be read.
     pub(super) recovery_point: Offset,
@@ -19,7 +21,8 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    /// By the checkpoints, the mark of the log's start, and the floor: it was cut back to there since.
+    /// By the checkpoints, the mark of the log's start, and the floor: it was cut back to there
+    /// since.
     pub(super) fn new(known: &Known, marked: Option<Offset>, floor: Option<Offset>) -> Self {
         let limit = floor.unwrap_or(Offset(i64::MAX));
         let reached = match marked {
@@ -61,7 +64,8 @@ mod tests {
     #[test]
     #[rustfmt::skip] // a table
     fn what_is_said_and_what_is_left() {
-        // (log start, recovery point, high watermark), (mark of the start, floor), the end -> where it begins, where it is damaged
+        // (log start, recovery point, high watermark), (mark of the start, floor), the end -> where
+        // it begins, where it is damaged
         let rows = [
             ("a new log",                              (0, 0, 0),   (-1, -1), -1,  0,  -1),
             ("all of it is there",                     (5, 30, 40), (5, -1),  40,  5,  -1),

@@ -1,6 +1,7 @@
-//! The leader epochs that a restart finds: in their file, and in the batches, whose epoch no checksum covers.
-//! Law: a batch is given another epoch only where one flipped bit explains it, and in one way only; else it is the file that is
-//! wrong, and is learnt from the batches again.
+//! The leader epochs that a restart finds: in their file, and in the batches, whose epoch no
+//! checksum covers.
+//! Law: a batch is given another epoch only where one flipped bit explains it, and in one way only;
+//! else it is the file that is wrong, and is learnt from the batches again.
 
 use std::io;
 
@@ -17,8 +18,8 @@ use crate::segment::{LOG, Segment, file_name};
 const LEADER_EPOCH_AT: u64 = 12;
 
 impl<D: Dir> Recoverer<'_, D> {
-    /// As [`walk_all`](Self::walk_all), and once more if a batch was at odds with what is known and either has its epoch back, or there are only
-    /// batches to believe.
+    /// As [`walk_all`](Self::walk_all), and once more if a batch was at odds with what is known and
+    /// either has its epoch back, or there are only batches to believe.
     pub(super) fn walk_and_mend(
         &mut self,
         bases: &[Offset],
@@ -32,8 +33,9 @@ impl<D: Dir> Recoverer<'_, D> {
         self.walk_all(bases)
     }
 
-    /// No checksum covers a batch's epoch, nor the file of epochs. If a single one of many batches is at odds with the file, or where the file
-    /// does not reach with both its neighbours, and one flipped bit explains it, it gets its epoch back: `true`. Otherwise it is the file.
+    /// No checksum covers a batch's epoch, nor the file of epochs. If a single one of many batches
+    /// is at odds with the file, or where the file does not reach with both its neighbours, and one
+    /// flipped bit explains it, it gets its epoch back: `true`. Otherwise it is the file.
     fn mend_a_batch(&mut self, bases: &[Offset]) -> io::Result<bool> {
         self.doubted = true;
         let mut odd = Vec::new();
@@ -100,7 +102,8 @@ impl<D: Dir> Recoverer<'_, D> {
     }
 }
 
-/// A bit has flipped in the leader epoch of `batch`, which no checksum covers: what was written is written again.
+/// A bit has flipped in the leader epoch of `batch`, which no checksum covers: what was written is
+/// written again.
 pub(crate) fn write_epoch<D: Dir>(
     dir: &D,
     log: &D::File,

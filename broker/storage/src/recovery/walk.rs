@@ -1,4 +1,5 @@
-//! Reads the segments that a restart finds, as far as they have to be read, and takes out what is not sound.
+//! Reads the segments that a restart finds, as far as they have to be read, and takes out what is
+//! not sound.
 //! Law: bytes that are cut although sound ones may lie among them are set aside first.
 
 use std::io;
@@ -23,8 +24,8 @@ enum Ending {
 }
 
 impl<D: Dir> Recoverer<'_, D> {
-    /// Reads what is to be read of each segment, until one does not follow the one before; `None` if the epochs that were read from
-    /// their file turn out to be others.
+    /// Reads what is to be read of each segment, until one does not follow the one before; `None`
+    /// if the epochs that were read from their file turn out to be others.
     pub(super) fn walk_all(&mut self, bases: &[Offset]) -> io::Result<Option<Vec<Segment<D>>>> {
         let mut list: Vec<Segment<D>> = Vec::new();
         for (at, base) in bases.iter().enumerate() {
@@ -54,8 +55,8 @@ impl<D: Dir> Recoverer<'_, D> {
         Ok(Some(list))
     }
 
-    /// Learns what a segment holds: all of it if it is not known to be flushed, else from its last index entry on. `top`
-    /// is where the next one begins.
+    /// Learns what a segment holds: all of it if it is not known to be flushed, else from its last
+    /// index entry on. `top` is where the next one begins.
     fn walk(
         &mut self,
         segment: &mut Segment<D>,
@@ -75,7 +76,8 @@ impl<D: Dir> Recoverer<'_, D> {
                 .offsets
                 .lookup(self.claims.recovery_point.plus(-1))?
         };
-        // The walk begins with the batch that the index entry points to, if that batch is really there.
+        // The walk begins with the batch that the index entry points to, if that batch is really
+        // there.
         let landing = match begin_at {
             Some(place) => {
                 segment.size = segment.allocated;
@@ -92,7 +94,8 @@ impl<D: Dir> Recoverer<'_, D> {
         if learn_epochs && !self.epochs_lost {
             self.epochs.truncate_from_end(expected);
         }
-        // What the file says of offsets before the log's first batch may be of a history that a reset has ended.
+        // What the file says of offsets before the log's first batch may be of a history that a
+        // reset has ended.
         let before = self.epochs.epoch_at(expected.plus(-1));
         let mut last_epoch = before
             .filter(|_| position > 0 || !is_first)
@@ -190,8 +193,9 @@ impl<D: Dir> Recoverer<'_, D> {
         Ok(Ending::Cut)
     }
 
-    /// Below the flushed point it is corruption. Above it a power cut may have kept later bytes and lost earlier ones; but
-    /// while the kernel has not booted nothing written is lost, and then sound bytes after bad ones are corruption too.
+    /// Below the flushed point it is corruption. Above it a power cut may have kept later bytes and
+    /// lost earlier ones; but while the kernel has not booted nothing written is lost, and then
+    /// sound bytes after bad ones are corruption too.
     fn note_damage(&mut self, at: Offset, valid_after: bool, reason: String) {
         let (dir, offset) = (self.dir.path(), at.0);
         let noted = if at < self.claims.flushed || (self.known.same_boot && valid_after) {
@@ -223,7 +227,8 @@ impl<D: Dir> Recoverer<'_, D> {
         copy.sync_data()
     }
 
-    /// Takes segments that do not follow out of the log, newest first: renamed if they hold anything, else removed. Whether any does.
+    /// Takes segments that do not follow out of the log, newest first: renamed if they hold
+    /// anything, else removed. Whether any does.
     pub(super) fn set_segments_aside(&mut self, bases: &[Offset]) -> io::Result<bool> {
         let mut valid_batch = false;
         for base in bases.iter().rev() {
@@ -241,7 +246,8 @@ impl<D: Dir> Recoverer<'_, D> {
         Ok(valid_batch)
     }
 
-    /// Whether the indexes look like indexes; those that do not are emptied, and the walk fills them again.
+    /// Whether the indexes look like indexes; those that do not are emptied, and the walk fills
+    /// them again.
     fn trust_indexes(&self, segment: &mut Segment<D>, deep: bool) -> io::Result<bool> {
         let offsets = segment.offsets.is_plausible(segment.allocated, deep)?;
         let times = segment.times.is_plausible(deep)?;

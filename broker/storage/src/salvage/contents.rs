@@ -1,6 +1,7 @@
 //! What lies in an item: counted, and read record by record.
-//! Law: reads only. A batch counts if it is sound and of the epoch that the item says; control batches, aborted transactions
-//! and those without an end are not records. A record's index is its place among those that count, and never changes.
+//! Law: reads only. A batch counts if it is sound and of the epoch that the item says; control
+//! batches, aborted transactions and those without an end are not records. A record's index is its
+//! place among those that count, and never changes.
 
 use std::collections::HashMap;
 use std::io;
@@ -37,7 +38,8 @@ pub struct Summary {
     pub marks: Vec<Mark>,
     /// How many bytes of each file count.
     pub sound: Vec<u64>,
-    /// The first place where its bytes are not what was set aside, and why: the rest of that file does not count.
+    /// The first place where its bytes are not what was set aside, and why: the rest of that file
+    /// does not count.
     pub damage: Option<String>,
 }
 
@@ -125,7 +127,8 @@ impl<D: Dir> Contents<D> {
         })
     }
 
-    /// How many bytes of each file are sound, the damage, and the transactions that do not count; nothing is counted yet.
+    /// How many bytes of each file are sound, the damage, and the transactions that do not count;
+    /// nothing is counted yet.
     fn check(&self) -> io::Result<Summary> {
         let mut summary = Summary::default();
         let mut open: HashMap<ProducerId, Offset> = HashMap::new();
@@ -179,7 +182,8 @@ impl<D: Dir> Contents<D> {
         Ok(summary)
     }
 
-    /// Shows the batches that count, each with its place and how many of its records do, until `each` breaks.
+    /// Shows the batches that count, each with its place and how many of its records do, until
+    /// `each` breaks.
     fn walk(
         &self,
         summary: &Summary,

@@ -333,7 +333,8 @@ fn a_full_disk_does_not_stop_the_cut() {
     assert!(dir.list().unwrap().is_empty());
 }
 
-/// A replica was moved away, came back empty, and was moved away again: the store has one name for both.
+/// A replica was moved away, came back empty, and was moved away again: the store has one name for
+/// both.
 #[test]
 fn an_item_never_takes_the_place_of_other_records() {
     let disk = SimDir::new(1);
@@ -352,8 +353,8 @@ fn an_item_never_takes_the_place_of_other_records() {
     assert_eq!(dir.list().unwrap().len(), 1, "nothing unfinished is left");
 }
 
-/// The whole replica was set aside because it was moved away, twice: what it had the first time is not kept a second time,
-/// as far as it is the same.
+/// The whole replica was set aside because it was moved away, twice: what it had the first time is
+/// not kept a second time, as far as it is the same.
 #[test]
 fn a_later_item_begins_where_an_earlier_one_ends_or_parts_from_it() {
     // (what was cut after the first time, epochs of what came then) => where the second item begins
@@ -413,7 +414,8 @@ fn a_longer_item_takes_the_place_of_its_beginning() {
     assert_eq!(items(&dir).unwrap(), [whole]);
 }
 
-/// A replica sets aside and cuts; the power goes at every single step of it, and again at the second try.
+/// A replica sets aside and cuts; the power goes at every single step of it, and again at the
+/// second try.
 #[test]
 fn a_power_cut_at_any_step_leaves_one_item() {
     let cut = Offset(50);

@@ -1,5 +1,5 @@
-//! `make bench-failover`: how long writes stop when a leader dies or freezes, for our own producer and for other people's, and where each
-//! millisecond goes.
+//! `make bench-failover`: how long writes stop when a leader dies or freezes, for our own producer
+//! and for other people's, and where each millisecond goes.
 #![allow(clippy::print_stdout)] // a person watches
 
 mod page;
@@ -29,7 +29,8 @@ const OURS: &str = "our own producer";
 /// How often another client connects anew while the leader is frozen.
 const FRESH_EVERY: Duration = Duration::from_millis(250);
 
-/// Kills and freezes leaders under streams of acks=all writes, and measures the time without an acknowledgement.
+/// Kills and freezes leaders under streams of acks=all writes, and measures the time without an
+/// acknowledgement.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// How often the leader is killed.
@@ -41,7 +42,8 @@ struct Arguments {
     /// In how many of the kills, the first ones, other people's clients write as well; 0 for none.
     #[arg(long, env = "STOCK_KILLS", default_value_t = 50)]
     stock_kills: u32,
-    /// In how many of the freezes, the first ones; each lasts until they no longer wait for the frozen broker, which is a minute.
+    /// In how many of the freezes, the first ones; each lasts until they no longer wait for the
+    /// frozen broker, which is a minute.
     #[arg(long, env = "STOCK_PAUSES", default_value_t = 1)]
     stock_pauses: u32,
     /// Where other people's clients are, or are fetched to.
@@ -299,7 +301,8 @@ async fn kill(lab: &Lab, streams: &[&str]) -> Result<Vec<Phases>> {
     Ok(phases.map(|last| phases_until(moments, last)).collect())
 }
 
-/// Waits until each stream has an acknowledgement of the new leader's, and says how long after the fault that was.
+/// Waits until each stream has an acknowledgement of the new leader's, and says how long after the
+/// fault that was.
 async fn acknowledged_by(lab: &Lab, streams: &[&str], (wall, at): (f64, f64)) -> Result<Vec<f64>> {
     let mut led = None;
     let mut found = vec![None; streams.len()];
@@ -319,7 +322,8 @@ async fn acknowledged_by(lab: &Lab, streams: &[&str], (wall, at): (f64, f64)) ->
     Ok(found.into_iter().flatten().map(|when| when - at).collect())
 }
 
-/// From a fault at `wall`: until the broker was fenced, another leader decided, and that one knew. By the logs of controllers and brokers.
+/// From a fault at `wall`: until the broker was fenced, another leader decided, and that one knew.
+/// By the logs of controllers and brokers.
 fn moments(lab: &Lab, leader: i32, wall: f64) -> Result<[f64; 3]> {
     let leader = i64::from(leader);
     let fenced = said(lab, Process::Controller, wall, "broker fenced", |line| {
@@ -402,8 +406,9 @@ fn acknowledged(lab: &Lab, numbers: &Range<u64>, since: f64) -> Option<f64> {
     })
 }
 
-/// Freezes the leader under clients with requests in flight. Meanwhile our own client writes once on a fresh connection, and each of the others
-/// again and again, each time as a client that has just been started.
+/// Freezes the leader under clients with requests in flight. Meanwhile our own client writes once
+/// on a fresh connection, and each of the others again and again, each time as a client that has
+/// just been started.
 async fn freeze(lab: &Lab, round: u32, others: &mut [Streaming]) -> Result<Vec<Freeze>> {
     let first = (201 + u64::from(round)) * RANGE;
     let (in_flight_name, fresh_name): (Arc<str>, Arc<str>) = (
@@ -452,7 +457,8 @@ async fn freeze(lab: &Lab, round: u32, others: &mut [Streaming]) -> Result<Vec<F
         .collect())
 }
 
-/// Has clients start anew and write one record each, numbered from these on, until one of each kind is acknowledged.
+/// Has clients start anew and write one record each, numbered from these on, until one of each kind
+/// is acknowledged.
 async fn write_fresh(
     lab: &Lab,
     others: &mut [Streaming],

@@ -45,8 +45,8 @@ impl Phases {
     }
 }
 
-/// One freeze: the phases until a write on a fresh connection was acknowledged, how long the client waited that connected at the moment of
-/// the freeze, and how long one with a request in flight.
+/// One freeze: the phases until a write on a fresh connection was acknowledged, how long the client
+/// waited that connected at the moment of the freeze, and how long one with a request in flight.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Freeze {
     pub fresh: Phases,
@@ -438,7 +438,8 @@ impl Drawing {
     }
 }
 
-/// A bar for each client: the kill in the middle, and a line to the worst; beside what was wanted of both.
+/// A bar for each client: the kill in the middle, and a line to the worst; beside what was wanted
+/// of both.
 fn middle_kills(series: &[Series]) -> String {
     const ROW: f64 = 26.0;
     const TOP: f64 = 20.0;

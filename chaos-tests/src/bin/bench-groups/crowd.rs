@@ -1,6 +1,7 @@
-//! Hundreds of group members in one process, each with a connection of its own, because a broker answers one request after the other and a
-//! member that joins waits for the rest.
-//! Law: what they do is up to [`Member`]; here it is carried to their coordinators, and what happened to them is told with its time.
+//! Hundreds of group members in one process, each with a connection of its own, because a broker
+//! answers one request after the other and a member that joins waits for the rest.
+//! Law: what they do is up to [`Member`]; here it is carried to their coordinators, and what
+//! happened to them is told with its time.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -123,7 +124,8 @@ impl Crowd {
         std::iter::from_fn(|| self.seen.try_recv().ok()).collect()
     }
 
-    /// Waits until the members of each group have all partitions, all in the same generation. Returns since when.
+    /// Waits until the members of each group have all partitions, all in the same generation.
+    /// Returns since when.
     pub async fn settled(&mut self) -> Result<Instant> {
         let mut settled = HashSet::new();
         loop {
@@ -240,7 +242,8 @@ impl Carried {
         }
     }
 
-    /// A heartbeat is all that a member of KIP-848 ever says. It is sent at once when the member has taken or given back partitions.
+    /// A heartbeat is all that a member of KIP-848 ever says. It is sent at once when the member
+    /// has taken or given back partitions.
     async fn speak_consumer(mut self) {
         let member_id = Uuid::new_v4().to_string();
         let mut link: Option<(i32, Connection)> = None;

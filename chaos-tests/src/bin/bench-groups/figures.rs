@@ -25,7 +25,8 @@ use tokio::task::{JoinSet, block_in_place};
 
 use crate::crowd::{Crowd, Speaks};
 
-/// Kafka's defaults: how long an empty group waits for more members, and how often members of KIP-848 are heard of.
+/// Kafka's defaults: how long an empty group waits for more members, and how often members of
+/// KIP-848 are heard of.
 const FIRST_DELAY: Duration = Duration::from_secs(3);
 const HEARTBEAT: Duration = Duration::from_secs(5);
 const SETTINGS: &str = "log.format=json group.initial.rebalance.delay.ms=3000";
@@ -110,7 +111,8 @@ impl Bench {
             (
                 Speaks::Consumer,
                 "KIP-848",
-                // At one heartbeat a member is told to give partitions back, at the next another one gets them.
+                // At one heartbeat a member is told to give partitions back, at the next another
+                // one gets them.
                 2 * HEARTBEAT,
                 "two heartbeats",
             ),
@@ -163,7 +165,8 @@ impl Bench {
         Ok(())
     }
 
-    /// The 99th percentiles of a produce and of a commit, in milliseconds, both in turn and with the same broker.
+    /// The 99th percentiles of a produce and of a commit, in milliseconds, both in turn and with
+    /// the same broker.
     async fn latencies(&self) -> Result<(f64, f64)> {
         const LOG: &str = "bench-produce";
         let flushed = [("acks.durability", "flushed"), ("min.insync.replicas", "2")];
@@ -205,7 +208,8 @@ impl Bench {
         Ok((p99(produces), p99(commits)))
     }
 
-    /// Groups of which a broker coordinates each, and which partitions of the internal topic they may belong to.
+    /// Groups of which a broker coordinates each, and which partitions of the internal topic they
+    /// may belong to.
     async fn names(&self, kind: &str, count: usize, broker: i32) -> Result<Vec<String>> {
         let partitions = self.admin.partitions(OFFSETS).await?;
         let total = i32::try_from(partitions.len())?;
@@ -407,7 +411,8 @@ fn taken(outcome: &Outcome) -> Result<()> {
     }
 }
 
-/// One consumer for each group commits so many partitions at once, again as soon as that is taken, and so often. `done` counts.
+/// One consumer for each group commits so many partitions at once, again as soon as that is taken,
+/// and so often. `done` counts.
 fn committers(
     brokers: &Arc<Brokers>,
     groups: impl IntoIterator<Item = String>,

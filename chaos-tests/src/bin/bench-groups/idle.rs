@@ -1,4 +1,5 @@
-//! What a group costs that has nothing to read: its members say that they live, and ask for records that do not come.
+//! What a group costs that has nothing to read: its members say that they live, and ask for records
+//! that do not come.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ const REST: Duration = Duration::from_secs(5);
 const MEASURED: Duration = Duration::from_secs(10);
 const MOST_MEASURED: usize = 10;
 
-/// The processor time that a group of a hundred idle members takes of these processes, in milliseconds a second.
+/// The processor time that a group of a hundred idle members takes of these processes, in
+/// milliseconds a second.
 pub async fn cost(brokers: &Arc<Brokers>, pids: &[u32]) -> Result<f64> {
     let groups = [group("idle", MEMBERS)];
     let mut crowd = Crowd::join(brokers, Speaks::Classic, groups, MEMBERS);
@@ -90,7 +92,8 @@ async fn fetch(leader: &str, partition: i32, wait: Duration, answered: &AtomicU6
     }
 }
 
-/// Milliseconds a second, as soon as it does not become less any more: Java goes on compiling for a while.
+/// Milliseconds a second, as soon as it does not become less any more: Java goes on compiling for a
+/// while.
 async fn used(pids: &[u32]) -> Result<f64> {
     let mut least = f64::INFINITY;
     for _ in 0..MOST_MEASURED {

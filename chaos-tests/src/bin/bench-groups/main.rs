@@ -1,5 +1,5 @@
-//! The part of `make bench` that is about consumer groups: a cluster of three nodes, each figure with its limit. It ends with an error if one
-//! is missed.
+//! The part of `make bench` that is about consumer groups: a cluster of three nodes, each figure
+//! with its limit. It ends with an error if one is missed.
 
 mod crowd;
 mod figures;
@@ -19,8 +19,8 @@ use figures::Bench;
 struct Arguments {
     /// Which figures; all if left out.
     figures: Vec<Figure>,
-    /// A program that starts another cluster to measure beside this one: it understands `up DIRECTORY PORT`, `pids DIRECTORY` and
-    /// `clean DIRECTORY`.
+    /// A program that starts another cluster to measure beside this one: it understands
+    /// `up DIRECTORY PORT`, `pids DIRECTORY` and `clean DIRECTORY`.
     #[arg(long, env = "BENCH_PEER")]
     peer: Option<std::path::PathBuf>,
     #[command(flatten)]

@@ -95,7 +95,8 @@ fn records(number: u64) -> Vec<Vec<u8>> {
     vec![record; RECORDS]
 }
 
-/// Writes for so long, each producer over connections of its own. Returns how many batches were written.
+/// Writes for so long, each producer over connections of its own. Returns how many batches were
+/// written.
 async fn write(
     bootstrap: &str,
     producers: usize,
@@ -181,7 +182,8 @@ async fn seen(bootstrap: &str) -> Result<Vec<f64>> {
     took.collect()
 }
 
-/// Kills the coordinator of many open transactions. Returns after how many seconds the first one is committed, and the last.
+/// Kills the coordinator of many open transactions. Returns after how many seconds the first one is
+/// committed, and the last.
 async fn failover(bootstrap: &str, kill: &impl Fn(i32) -> Result<()>) -> Result<(f64, f64)> {
     const VICTIM: i32 = 1;
     let (finds, mut ids) = (Brokers::new(bootstrap), Vec::new());

@@ -1,5 +1,5 @@
-//! The part of `make bench` that is about transactions: the same load on this cluster and, if there is one, on a peer; each figure with its limit. It
-//! ends with an error if one is missed.
+//! The part of `make bench` that is about transactions: the same load on this cluster and, if there
+//! is one, on a peer; each figure with its limit. It ends with an error if one is missed.
 
 mod load;
 
@@ -17,8 +17,8 @@ use load::{Figures, Rate, measure};
 /// Measures transactions on a local cluster.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// A program that starts another cluster to measure beside this one: it understands `up DIRECTORY PORT`, `pids DIRECTORY`,
-    /// `kill DIRECTORY BROKER` and `clean DIRECTORY`.
+    /// A program that starts another cluster to measure beside this one: it understands
+    /// `up DIRECTORY PORT`, `pids DIRECTORY`, `kill DIRECTORY BROKER` and `clean DIRECTORY`.
     #[arg(long, env = "BENCH_PEER")]
     peer: Option<std::path::PathBuf>,
     /// How long each load is measured, in seconds.

@@ -1,4 +1,5 @@
-//! Every acknowledged record is read at the end, at the offset that was told ("unseen" in Jepsen's words).
+//! Every acknowledged record is read at the end, at the offset that was told ("unseen" in Jepsen's
+//! words).
 
 use std::collections::{BTreeSet, HashMap};
 

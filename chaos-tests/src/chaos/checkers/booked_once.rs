@@ -1,4 +1,5 @@
-//! Consume, transform, produce: what was consumed, as it is committed, and what came of it agree in the end.
+//! Consume, transform, produce: what was consumed, as it is committed, and what came of it agree in
+//! the end.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,4 +1,5 @@
-//! A group commits only what its members have read, from the first record on: what it would pass over nobody would ever read.
+//! A group commits only what its members have read, from the first record on: what it would pass
+//! over nobody would ever read.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -1,4 +1,5 @@
-//! Clients are told errors that mean something: never that the server does not know, nor that data is corrupt.
+//! Clients are told errors that mean something: never that the server does not know, nor that data
+//! is corrupt.
 
 use std::collections::BTreeSet;
 

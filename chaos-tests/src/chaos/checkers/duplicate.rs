@@ -1,4 +1,5 @@
-//! No record is in the log twice ("duplicate" in Jepsen's words), but for those of producers that are not idempotent.
+//! No record is in the log twice ("duplicate" in Jepsen's words), but for those of producers that
+//! are not idempotent.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,4 +1,5 @@
-//! Nobody is taken for dead who was heard of less than a session ago. Time in which the coordinator itself stood still does not count.
+//! Nobody is taken for dead who was heard of less than a session ago. Time in which the coordinator
+//! itself stood still does not count.
 
 use std::collections::BTreeMap;
 
@@ -42,8 +43,9 @@ fn check(run: &Run<'_>) -> Vec<String> {
                 broker,
                 heard,
             } => {
-                // A coordinator that still loads says yes to everybody, also to a member whom the others have gone on without. One that is
-                // cut off from the other brokers may have a successor, which hears nothing of whom it hears.
+                // A coordinator that still loads says yes to everybody, also to a member whom the
+                // others have gone on without. One that is cut off from the other brokers may have
+                // a successor, which hears nothing of whom it hears.
                 let own = last.get(&**member).copied().unwrap_or_default();
                 let mut later = generations.range((group, own + 1)..=(group, i32::MAX));
                 let is_cut = |fault: &Broken<'_>| {

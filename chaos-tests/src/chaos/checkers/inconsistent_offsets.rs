@@ -1,5 +1,5 @@
-//! An offset holds one value for whoever reads it and whenever ("inconsistent-offsets" in Jepsen's words). Only what an unclean
-//! election took away may be replaced, and then under another epoch.
+//! An offset holds one value for whoever reads it and whenever ("inconsistent-offsets" in Jepsen's
+//! words). Only what an unclean election took away may be replaced, and then under another epoch.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,5 @@
-//! No reader has passed an acknowledged record that nobody has ever read ("lost-write" in Jepsen's words).
+//! No reader has passed an acknowledged record that nobody has ever read ("lost-write" in Jepsen's
+//! words).
 
 use std::collections::{BTreeMap, BTreeSet};
 

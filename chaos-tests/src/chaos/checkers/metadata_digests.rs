@@ -1,4 +1,5 @@
-//! Every process makes the same of the metadata log: the controllers' decisions are facts, not opinions.
+//! Every process makes the same of the metadata log: the controllers' decisions are facts, not
+//! opinions.
 
 use super::{Checker, Event, Run};
 

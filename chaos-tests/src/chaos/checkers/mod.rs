@@ -1,6 +1,8 @@
-//! What a history of real processes must show: one property, one file. The table of anomalies is Jepsen's for logs; beside it what transactions,
-//! replicas, leaders and the controllers' metadata must be like.
-//! Law: pure, and knows nothing of how the history came about but what was allowed to be lost. Each has a history it must refuse.
+//! What a history of real processes must show: one property, one file. The table of anomalies is
+//! Jepsen's for logs; beside it what transactions, replicas, leaders and the controllers' metadata
+//! must be like.
+//! Law: pure, and knows nothing of how the history came about but what was allowed to be lost. Each
+//! has a history it must refuse.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -47,7 +49,8 @@ pub struct Loss {
 pub struct Run<'a> {
     pub entries: &'a [Entry],
     pub allowed: &'a [Loss],
-    /// Streams of producers that are not idempotent: what they send again may be there twice, and out of turn.
+    /// Streams of producers that are not idempotent: what they send again may be there twice, and
+    /// out of turn.
     pub repeating: &'a [Arc<str>],
 }
 

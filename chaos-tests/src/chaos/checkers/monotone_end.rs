@@ -1,4 +1,5 @@
-//! The end of a partition, as clients are told it, never goes back: what has been visible stays visible.
+//! The end of a partition, as clients are told it, never goes back: what has been visible stays
+//! visible.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Members that die hold up the others for their session, those that do not join again for the rebalance timeout. Each fault begins that anew.
+//! Members that die hold up the others for their session, those that do not join again for the
+//! rebalance timeout. Each fault begins that anew.
 
 use std::collections::BTreeMap;
 

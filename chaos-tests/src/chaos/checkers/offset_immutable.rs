@@ -1,4 +1,5 @@
-//! What was read at an offset under one epoch is what is there for ever, over restarts, truncations and elections of every kind.
+//! What was read at an offset under one epoch is what is there for ever, over restarts, truncations
+//! and elections of every kind.
 
 use std::collections::HashMap;
 

@@ -1,5 +1,5 @@
-//! A reader receives every offset in turn ("poll-skip" and "nonmonotonic-poll" in Jepsen's words). There are no markers in these logs, so
-//! offsets have no holes.
+//! A reader receives every offset in turn ("poll-skip" and "nonmonotonic-poll" in Jepsen's words).
+//! There are no markers in these logs, so offsets have no holes.
 
 use std::collections::HashMap;
 

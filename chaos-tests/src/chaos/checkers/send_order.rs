@@ -1,4 +1,5 @@
-//! What one producer sends into one partition lies there in the order in which it was sent ("nonmonotonic-send" in Jepsen's words).
+//! What one producer sends into one partition lies there in the order in which it was sent
+//! ("nonmonotonic-send" in Jepsen's words).
 
 use std::collections::BTreeMap;
 

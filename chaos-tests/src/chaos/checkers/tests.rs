@@ -1,5 +1,5 @@
-//! For every property a history that it must refuse, and alone; and one that all accept. These are the mutations of the checkers: a
-//! property nobody can break proves nothing.
+//! For every property a history that it must refuse, and alone; and one that all accept. These are
+//! the mutations of the checkers: a property nobody can break proves nothing.
 
 use super::*;
 use crate::chaos::history::Batch;

@@ -1,4 +1,5 @@
-//! Transactions move money, and none comes or goes: at every moment at which a reader has all that is committed, it finds the same total.
+//! Transactions move money, and none comes or goes: at every moment at which a reader has all that
+//! is committed, it finds the same total.
 
 use std::collections::HashMap;
 

@@ -50,7 +50,8 @@ async fn power_loss(lab: &Lab) -> Result<()> {
         &[MIN_ISR, ("segment.bytes", "1048576")],
     )
     .await?;
-    // Disks that take their time have more to lose: leaders that are slower than their followers, and the other way round.
+    // Disks that take their time have more to lose: leaders that are slower than their followers,
+    // and the other way round.
     for (broker, delay) in [(1, 150), (2, 60), (3, 20)] {
         let order = format!("sync bank-transfers delay={delay}\n");
         lab.faults.disk(Process::Broker(broker), &order)?;
@@ -85,9 +86,11 @@ async fn power_loss(lab: &Lab) -> Result<()> {
     stream.stop().await
 }
 
-/// Makes the disk of the leader, or of a follower, by far the slowest, and waits until all three are in sync with it. Returns whose.
+/// Makes the disk of the leader, or of a follower, by far the slowest, and waits until all three
+/// are in sync with it. Returns whose.
 async fn one_is_slow(lab: &Lab, stream: &Writing, leads: bool) -> Result<(i32, Partition)> {
-    // What controllers say just after they came back is from before: writes in between make it news.
+    // What controllers say just after they came back is from before: writes in between make it
+    // news.
     for _ in 0..10 {
         lab.flow(stream, RATE).await?;
         let led = lab
@@ -212,8 +215,8 @@ async fn torn_tail_and_bit_flips(lab: &Lab) -> Result<()> {
     stream.stop().await
 }
 
-/// All brokers die at once. One on which everything may hang (it was in sync, or is eligible) comes back alone, and not as
-/// it was: it must not lead. Then the others come back.
+/// All brokers die at once. One on which everything may hang (it was in sync, or is eligible) comes
+/// back alone, and not as it was: it must not lead. Then the others come back.
 async fn alone_at_first(lab: &Lab, how: &str, harm: impl Fn(i32) -> Result<()>) -> Result<()> {
     let all = [1, 2, 3].map(Process::Broker);
     lab.faults.kill_all(&all)?;
@@ -273,8 +276,8 @@ fn complaints(lab: &Lab, broker: i32, since: f64) -> Result<String> {
     })
 }
 
-/// Damages the middle of a dead broker's log. What the last checkpoint calls flushed is not looked at by a start, only when it is read; so the
-/// checkpoint is lost too.
+/// Damages the middle of a dead broker's log. What the last checkpoint calls flushed is not looked
+/// at by a start, only when it is read; so the checkpoint is lost too.
 fn flip_a_bit(log: &Path) -> Result<()> {
     let mut bytes = fs::read(log)?;
     let end = last_batch(&bytes)?.at.end;
@@ -585,7 +588,8 @@ pub(super) const CLOCK_JUMP: Scenario = Scenario {
 };
 
 async fn clock_jump(lab: &Lab) -> Result<()> {
-    // A broker an hour behind rightly refuses what claims to come from the future (message.timestamp.after.max.ms).
+    // A broker an hour behind rightly refuses what claims to come from the future
+    // (message.timestamp.after.max.ms).
     const JUMP: i64 = 50 * 60_000;
     lab.topic(TOPIC, PARTITIONS, 3, &[MIN_ISR]).await?;
     lab.whole().await?;

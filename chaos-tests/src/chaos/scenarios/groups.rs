@@ -1,4 +1,5 @@
-//! A consumer group whose members, coordinators and controllers die, freeze and are cut off: what it has committed it has read, and goes on from there.
+//! A consumer group whose members, coordinators and controllers die, freeze and are cut off: what
+//! it has committed it has read, and goes on from there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -109,7 +110,8 @@ async fn three_consumers(lab: &Lab) -> Result<()> {
 impl Bookkeeping<'_> {
     fn begin(&mut self) {
         self.begun += 1;
-        // Every third waits for its answers as long as most clients do, whatever becomes of the coordinator.
+        // Every third waits for its answers as long as most clients do, whatever becomes of the
+        // coordinator.
         let patience = match self.begun % 3 {
             0 => Duration::from_secs(30),
             _ => Duration::from_secs(3),
@@ -226,7 +228,8 @@ impl Bookkeeping<'_> {
         });
     }
 
-    /// For longer than its session: others have read on by the time that it wants to commit what it had read.
+    /// For longer than its session: others have read on by the time that it wants to commit what it
+    /// had read.
     async fn a_consumer_stands_still(&mut self, round: usize) -> Result<()> {
         let reader = &self.readers[round % self.readers.len()];
         self.note("paused", &reader.name, true);
@@ -238,7 +241,8 @@ impl Bookkeeping<'_> {
         self.goes_on().await
     }
 
-    /// Nobody takes its place meanwhile, and it must not take its own sleep for its members' silence.
+    /// Nobody takes its place meanwhile, and it must not take its own sleep for its members'
+    /// silence.
     async fn the_coordinator_naps(&mut self) -> Result<()> {
         let coordinator = Process::Broker(self.coordinator().await?);
         self.lab.faults.pause(coordinator)?;

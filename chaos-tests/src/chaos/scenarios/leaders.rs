@@ -1,4 +1,5 @@
-//! Leaders that die, freeze, are cut off or restarted: writes go on elsewhere, and nothing that was acknowledged is lost.
+//! Leaders that die, freeze, are cut off or restarted: writes go on elsewhere, and nothing that was
+//! acknowledged is lost.
 
 use std::time::{Duration, Instant};
 
@@ -32,7 +33,8 @@ async fn kill_the_leader(lab: &Lab) -> Result<()> {
     for round in 1..=5 {
         lab.flow(&stream, RATE / 2).await?;
         let leader = lab.leader(TOPIC).await?;
-        // Followers whose disks take their time are behind: what the leader has, they need not have yet.
+        // Followers whose disks take their time are behind: what the leader has, they need not have
+        // yet.
         if cfg!(feature = "chaos") {
             for broker in 1..=3 {
                 let delay = if broker == leader { 0 } else { 60 };
@@ -58,7 +60,8 @@ async fn kill_the_leader(lab: &Lab) -> Result<()> {
     lab.ensure_no_failed_write()
 }
 
-/// A process that is told to stop and may is gone by then; `controlled.shutdown.timeout.ms`, the patience of one that may not, is 25 s.
+/// A process that is told to stop and may is gone by then; `controlled.shutdown.timeout.ms`, the
+/// patience of one that may not, is 25 s.
 const GONE: Duration = Duration::from_secs(10);
 
 pub(super) const ROLLING_RESTART: Scenario = Scenario {
@@ -189,7 +192,8 @@ async fn pause_a_zombie(lab: &Lab) -> Result<()> {
             .map(|client| tokio::spawn(client.write()))
             .collect();
         let next = lab.another_leader(TOPIC, leader).await?;
-        // A stream of its own: the first may be waiting for the frozen broker's answer until its request times out.
+        // A stream of its own: the first may be waiting for the frozen broker's answer until its
+        // request times out.
         let fresh = lab.write(Stream {
             first: round * 1_000_000_000,
             count: 500,
@@ -240,7 +244,8 @@ async fn controller_and_broker(lab: &Lab) -> Result<()> {
             "round {round}: controller {active} and broker {leader} were killed; broker {next} leads after {} ms",
             elected.as_millis()
         ));
-        // The controllers' own election, two looks, and room for a busy machine; the session is over after a minute.
+        // The controllers' own election, two looks, and room for a busy machine; the session is
+        // over after a minute.
         ensure!(elected.as_secs() < 10, "{elected:?} until another leader");
         lab.faults.start_all(&both)?;
         lab.whole().await?;

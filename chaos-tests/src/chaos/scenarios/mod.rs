@@ -1,6 +1,7 @@
-//! What is done to a cluster, by name. Each scenario names the rules that it guards, how it fails when one of them is removed, and which
-//! of them `make chaos-mutations` removes to see it fail.
-//! Law: a scenario waits for conditions; only to show that something does *not* happen does it let time pass.
+//! What is done to a cluster, by name. Each scenario names the rules that it guards, how it fails
+//! when one of them is removed, and which of them `make chaos-mutations` removes to see it fail.
+//! Law: a scenario waits for conditions; only to show that something does *not* happen does it let
+//! time pass.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -33,7 +34,8 @@ pub struct Scenario {
     pub without: &'static str,
     /// The rules whose removal makes it fail, each by itself.
     pub fails_without: &'static [Mutation],
-    /// The properties that matter most to it, by the checkers' names; each has a history that it refuses (`checkers/tests.rs`).
+    /// The properties that matter most to it, by the checkers' names; each has a history that it
+    /// refuses (`checkers/tests.rs`).
     pub checkers: &'static [&'static str],
     pub needs: Needs,
     /// Whether `make chaos-smoke` runs it.

@@ -1,6 +1,6 @@
-//! The night of the power cut: 150,000 transfers everywhere; the racks cut apart by
-//! network; 50,000 more on brokers 1 and 2; then both lose power. Path A prefers availability, path B waits; in the third story two
-//! controllers die too. `SCALE=10` divides the figures by ten.
+//! The night of the power cut: 150,000 transfers everywhere; the racks cut apart by network; 50,000
+//! more on brokers 1 and 2; then both lose power. Path A prefers availability, path B waits; in the
+//! third story two controllers die too. `SCALE=10` divides the figures by ten.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -21,7 +21,8 @@ const PATH_B_TOPIC: &str = "bank-transfers";
 const SUFFIX: u64 = 850_000;
 /// The number of the first transfer after the power cut.
 const AFTER: u64 = 900_000;
-/// Who does not wait until the power is back, and the number of the first transfer that is tried there.
+/// Who does not wait until the power is back, and the number of the first transfer that is tried
+/// there.
 const APPLICATION: &str = "web application";
 const TRIED: u64 = 999_000;
 /// The rack: brokers 1 and 2 and one controller.
@@ -31,7 +32,8 @@ const RACK: [Process; 3] = [
     Process::Controller(1),
 ];
 
-/// The figures of the story at this scale: how many everywhere, and how many more on brokers 1 and 2.
+/// The figures of the story at this scale: how many everywhere, and how many more on brokers 1
+/// and 2.
 fn figures(lab: &Lab) -> (u64, u64) {
     (150_000 / lab.scale, 50_000 / lab.scale)
 }

@@ -1,4 +1,5 @@
-//! Money is moved in transactions while brokers and whoever moves it die and freeze: every transfer is booked once, and on both sides.
+//! Money is moved in transactions while brokers and whoever moves it die and freeze: every transfer
+//! is booked once, and on both sides.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;

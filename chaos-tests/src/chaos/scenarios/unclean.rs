@@ -1,4 +1,5 @@
-//! Loss against availability, decided per topic: who may lead when nobody who has everything is left, and what that costs.
+//! Loss against availability, decided per topic: who may lead when nobody who has everything is
+//! left, and what that costs.
 
 use std::time::Duration;
 
@@ -119,7 +120,8 @@ async fn the_crisis(lab: &Lab) -> Result<()> {
         offset_of(lab, 100)? == 100,
         "the one that waited goes on where it stopped"
     );
-    // Whoever returned was cut to 80 and has the new records: the comparison of the disks at the end says whether that is so.
+    // Whoever returned was cut to 80 and has the new records: the comparison of the disks at the
+    // end says whether that is so.
     Ok(())
 }
 
@@ -279,7 +281,8 @@ async fn three_unclean_elections(lab: &Lab) -> Result<()> {
             leads.leader_epoch
         ));
         if round < 2 {
-            // Only once the other has been fenced may the one that returns be elected over its head.
+            // Only once the other has been fenced may the one that returns be elected over its
+            // head.
             lab.faults.kill(Process::Broker(alive))?;
             lab.partition_until(UNCLEAN, "nobody leads", |one| one.leader.is_none())
                 .await?;

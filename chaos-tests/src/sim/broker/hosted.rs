@@ -1,4 +1,5 @@
-//! How a simulated process keeps its replicas: what they ask for is noted, and carried out by the world.
+//! How a simulated process keeps its replicas: what they ask for is noted, and carried out by the
+//! world.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What a process says to the controllers of itself: that it is there, that it lives, that it wants to leave.
+//! What a process says to the controllers of itself: that it is there, that it lives, that it wants
+//! to leave.
 
 use std::time::Duration;
 
@@ -107,7 +108,8 @@ impl World {
     }
 }
 
-/// Whether a process leads partitions, and none of them has another replica in service that might take over.
+/// Whether a process leads partitions, and none of them has another replica in service that might
+/// take over.
 fn leads_in_vain(me: BrokerId, process: &Process) -> bool {
     let image = &process.image;
     let mut led = image

@@ -59,7 +59,8 @@ impl World {
     }
 
     fn act_on(&mut self, broker: BrokerId, news: Option<&MetadataDelta>) {
-        // The thread that removes deleted logs may not come to it before the process ends: the next one finds them.
+        // The thread that removes deleted logs may not come to it before the process ends: the next
+        // one finds them.
         let removes = self.random.below(4) > 0;
         let made = self.with_replicas(broker, |process, hands| {
             let replicas = &process.replicas;
@@ -86,7 +87,8 @@ impl World {
         }
     }
 
-    /// Tells the controllers that new replicas lie in the directory of this machine, once their being there outlasts a power cut.
+    /// Tells the controllers that new replicas lie in the directory of this machine, once their
+    /// being there outlasts a power cut.
     pub(super) fn tell_places(&mut self, broker: BrokerId, run: u64) {
         let node = &self.nodes[&broker];
         let directory = node.directory;

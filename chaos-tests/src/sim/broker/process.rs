@@ -21,7 +21,8 @@ impl World {
         self.with_replicas(broker, |process, hands| process.replicas.checkpoint(hands));
     }
 
-    /// Starts a process on `broker`'s machine: it opens what lies on the disk and introduces itself.
+    /// Starts a process on `broker`'s machine: it opens what lies on the disk and introduces
+    /// itself.
     pub(in crate::sim) fn start_process(&mut self, broker: BrokerId) {
         let incarnation = IncarnationId(self.random.uuid());
         let defaults = Defaults {
@@ -174,7 +175,8 @@ impl World {
         self.plan_in(restart, Happening::Restart { broker, run });
     }
 
-    /// SIGTERM: the process asks for leave and goes on until it is given, or until its patience is at an end.
+    /// SIGTERM: the process asks for leave and goes on until it is given, or until its patience is
+    /// at an end.
     pub(in crate::sim) fn ask_to_leave(&mut self, broker: BrokerId, restart: Duration) {
         let since = self.queue.elapsed();
         let Some(process) = &mut self.node(broker).process else {
@@ -191,7 +193,8 @@ impl World {
         self.note(|| format!("broker {broker} is told to shut down"));
     }
 
-    /// The end of a process that was told to end: it closes its logs in an orderly way and says goodbye.
+    /// The end of a process that was told to end: it closes its logs in an orderly way and says
+    /// goodbye.
     pub(super) fn leave(&mut self, broker: BrokerId) {
         let heard = !self.network.is_cut(Peer::Broker(broker), Peer::Controller);
         let hands = self.hands(broker);
@@ -221,7 +224,8 @@ impl World {
         self.plan_in(leaving.restart, Happening::Restart { broker, run });
     }
 
-    /// What a process has sent outlives it, and now and then arrives when its successor is long there.
+    /// What a process has sent outlives it, and now and then arrives when its successor is long
+    /// there.
     pub(super) fn delay_last_words(&mut self, broker: BrokerId) {
         if !self.rough || self.random.below(2) == 0 {
             return;

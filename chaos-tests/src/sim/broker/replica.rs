@@ -74,7 +74,8 @@ impl World {
         }
     }
 
-    /// Runs `act` on a replica and carries out what it asks for. `None` if the process holds no such replica.
+    /// Runs `act` on a replica and carries out what it asks for. `None` if the process holds no
+    /// such replica.
     pub(in crate::sim) fn with_partition<R>(
         &mut self,
         broker: BrokerId,
@@ -164,7 +165,8 @@ impl World {
             };
             let broker_epoch = process.broker_epoch.unwrap_or(BrokerEpoch::UNKNOWN);
             let mut replica = hosted.lock();
-            // Whom the controllers have left in the ISR may stay there; only new members are asked about.
+            // Whom the controllers have left in the ISR may stay there; only new members are asked
+            // about.
             let leader = replica.partition.leader();
             let committed = leader.map(|leader| leader.isr().committed());
             let not_admissible = proposal
@@ -177,7 +179,8 @@ impl World {
             replica.altering = Some(proposal.number);
             let again = replica.proposed.replace(proposal.number) == Some(proposal.number);
             drop(replica);
-            // A proposal that is sent again may have been decided already: it must not be another one.
+            // A proposal that is sent again may have been decided already: it must not be another
+            // one.
             if !again {
                 self.checkers.event(&Event::IsrProposed {
                     partition: number,

@@ -1,5 +1,6 @@
 //! Three brokers, of which one leads the groups' partition, and the controllers that say which.
-//! Law: a batch is committed or gone once and for all. What a broker does that no longer leads reaches nobody else.
+//! Law: a batch is committed or gone once and for all. What a broker does that no longer leads
+//! reaches nobody else.
 
 use std::time::Duration;
 
@@ -109,7 +110,8 @@ impl Coordinators {
             agreed: Leadership::default(),
             log: Vec::new(),
             committed: 0,
-            // With the longer one a leader may stand still for longer than its members' sessions and go on.
+            // With the longer one a leader may stand still for longer than its members' sessions
+            // and go on.
             session: Duration::from_secs([3, 9][random.below(2)]),
             settings: Settings {
                 initial_rebalance_delay: Duration::from_millis(500),
@@ -146,7 +148,8 @@ impl Coordinators {
         led.is_some_and(|led| led.shard.is_none())
     }
 
-    /// How long something has to wait because the broker stands still, or does not hear of the others.
+    /// How long something has to wait because the broker stands still, or does not hear of the
+    /// others.
     pub(super) fn stands_still(
         &self,
         place: Place,

@@ -1,8 +1,10 @@
-//! Every order of events of a small group: two members, two partitions, a coordinator that is replaced once, and mishaps.
-//! Law: nothing is drawn. In each state everything that can happen next does happen; a state that was seen before is not gone on from again.
+//! Every order of events of a small group: two members, two partitions, a coordinator that is
+//! replaced once, and mishaps.
+//! Law: nothing is drawn. In each state everything that can happen next does happen; a state that
+//! was seen before is not gone on from again.
 //!
-//! What nobody else can notice is no event of its own: a question arrives when it is asked, an answer when it is given. Time passes only when
-//! nothing else can happen, or as a mishap.
+//! What nobody else can notice is no event of its own: a question arrives when it is asked, an
+//! answer when it is given. Time passes only when nothing else can happen, or as a mishap.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt::{self, Write as _};
@@ -36,7 +38,8 @@ const OVER: Duration = Duration::from_secs(120);
 /// What can happen next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event {
-    /// A member reads a record of each of its partitions, if it has committed all before them, and asks what it wants to know next.
+    /// A member reads a record of each of its partitions, if it has committed all before them, and
+    /// asks what it wants to know next.
     Asks(usize),
     /// A member says that it is there.
     Beats(usize),
@@ -594,8 +597,9 @@ impl State {
         })
     }
 
-    /// What of the past a rule may yet hold against what comes: who had what in the last generations, what was read, and who waits since when.
-    /// Acknowledged commits have been looked for in the log already, which keeps what is committed.
+    /// What of the past a rule may yet hold against what comes: who had what in the last
+    /// generations, what was read, and who waits since when. Acknowledged commits have been looked
+    /// for in the log already, which keeps what is committed.
     fn remembered(&self) -> impl fmt::Debug {
         let mut owners: BTreeSet<(i32, i32, Arc<str>)> = BTreeSet::new();
         let mut read = BTreeSet::new();

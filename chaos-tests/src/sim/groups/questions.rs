@@ -64,7 +64,8 @@ impl World {
         ask: Ask,
         producer: Option<Producer>,
     ) {
-        // Of a connection that was closed, a broker that stood still finds the requests all the same. The others change nothing that lasts.
+        // Of a connection that was closed, a broker that stood still finds the requests all the
+        // same. The others change nothing that lasts.
         if self.who_asked(question).is_none() && !matches!(ask, Ask::Commit(..)) {
             return;
         }
@@ -198,7 +199,8 @@ pub(super) fn commits(offsets: Vec<(i32, i64)>) -> Vec<Commit> {
     commits.collect()
 }
 
-/// Puts a member's question to a shard. Returns the answer, unless it has to wait or is among the effects.
+/// Puts a member's question to a shard. Returns the answer, unless it has to wait or is among the
+/// effects.
 pub(super) fn put<T>(
     shard: &mut Shard<T>,
     ask: Ask,

@@ -1,4 +1,5 @@
-//! The coordinator of the members' transactions, which is always there: its markers arrive when the groups' partition has a leader.
+//! The coordinator of the members' transactions, which is always there: its markers arrive when the
+//! groups' partition has a leader.
 //! Law: a transaction has one outcome, and every record is processed in one that was committed.
 
 use std::collections::BTreeMap;
@@ -35,7 +36,8 @@ pub(super) struct Transactions {
 }
 
 impl Transactions {
-    /// Who takes a place begins with a new epoch. What was open is given up, and has to be over before.
+    /// Who takes a place begins with a new epoch. What was open is given up, and has to be over
+    /// before.
     pub(super) fn begin(&mut self, member: usize) -> Option<Producer> {
         let id = ProducerId(member as i64);
         let standing = self.standings.entry(id).or_default();
@@ -61,7 +63,8 @@ impl Transactions {
         Ok(())
     }
 
-    /// A member ends its transaction. Returns who it is in the next one, unless it was given up before.
+    /// A member ends its transaction. Returns who it is in the next one, unless it was given up
+    /// before.
     pub(super) fn end(
         &mut self,
         producer: Producer,

@@ -1,5 +1,6 @@
 //! The partition of `__transaction_state`, who leads it, and who still believes that he does.
-//! Law: a batch is committed or gone once and for all. What is written by somebody who does not lead reaches nobody.
+//! Law: a batch is committed or gone once and for all. What is written by somebody who does not
+//! lead reaches nobody.
 
 use std::time::Duration;
 
@@ -170,7 +171,8 @@ impl Coordinators {
         }
     }
 
-    /// Whom somebody asks who has heard of coordinators up to the epoch `known`, or later: mostly the right one.
+    /// Whom somebody asks who has heard of coordinators up to the epoch `known`, or later: mostly
+    /// the right one.
     pub(super) fn find(&self, known: u32, random: &mut Random) -> u32 {
         let led = match random.below(10) {
             0 => self.led.iter().find(|led| led.epoch >= known),
@@ -179,7 +181,8 @@ impl Coordinators {
         led.map_or(self.epoch, |led| led.epoch)
     }
 
-    /// Lets the coordinator of that epoch act, and appends what it writes. Returns `None` if it is none, or loads.
+    /// Lets the coordinator of that epoch act, and appends what it writes. Returns `None` if it is
+    /// none, or loads.
     pub(super) fn act<R>(
         &mut self,
         epoch: u32,

@@ -1,4 +1,5 @@
-//! Partitions that transactions write to, with just what they know of producers: whose transaction is open, and in which epoch.
+//! Partitions that transactions write to, with just what they know of producers: whose transaction
+//! is open, and in which epoch.
 
 use std::collections::BTreeMap;
 
@@ -46,8 +47,8 @@ impl Partition {
         self.known(producer).markers
     }
 
-    /// Whether the records go into a transaction that is open here already, or are here already. If neither, its coordinator has to
-    /// be asked.
+    /// Whether the records go into a transaction that is open here already, or are here already. If
+    /// neither, its coordinator has to be asked.
     ///
     /// # Errors
     /// If a later producer has the id.

@@ -1,5 +1,5 @@
-//! A transactional producer as clients are: it asks again until it is answered, and gives up only when it is told that another one has
-//! its id.
+//! A transactional producer as clients are: it asks again until it is answered, and gives up only
+//! when it is told that another one has its id.
 
 use std::collections::BTreeSet;
 
@@ -62,7 +62,8 @@ impl Client {
         }
     }
 
-    /// `numbers` makes transactions and producer ids. Without `begins` it does not begin anything new.
+    /// `numbers` makes transactions and producer ids. Without `begins` it does not begin anything
+    /// new.
     pub(super) fn next(
         &mut self,
         begins: bool,

@@ -1,5 +1,6 @@
 //! `kuorum consume -G`: as a member of a consumer group.
-//! Law: an offset is committed only after its record was written to stdout. Whatever ends the reading, the member leaves.
+//! Law: an offset is committed only after its record was written to stdout. Whatever ends the
+//! reading, the member leaves.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
@@ -22,7 +23,8 @@ const LEAVE: Duration = Duration::from_secs(10);
 /// How long a member may be without partitions before it is said what it waits for.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How long the group may take to share its partitions out when the session of a member that was killed has ended.
+/// How long the group may take to share its partitions out when the session of a member that was
+/// killed has ended.
 const AFTER_SESSION: Duration = Duration::from_secs(15);
 
 /// What a member without partitions waits for.
@@ -77,7 +79,8 @@ enum End {
 /// What one command has read.
 struct Progress {
     left: u64,
-    /// Where the next record stands in each partition that the last poll brought, unless all of it was written.
+    /// Where the next record stands in each partition that the last poll brought, unless all of it
+    /// was written.
     cut: Option<BTreeMap<TopicPartition, i64>>,
     /// The ends of the partitions as they were first told.
     ends: BTreeMap<TopicPartition, i64>,
@@ -271,8 +274,8 @@ async fn asked_to_end(interrupt: &mut Signal, terminate: &mut Signal) {
     }
 }
 
-/// Whether all partitions of this member have been read up to the ends that their leaders told first. One that has none yet
-/// waits for them.
+/// Whether all partitions of this member have been read up to the ends that their leaders told
+/// first. One that has none yet waits for them.
 fn is_at_end(
     consumer: &GroupConsumer,
     ends: &mut BTreeMap<TopicPartition, i64>,

@@ -1,5 +1,6 @@
 //! Events as lines for people.
-//! Law: pure. What happens to many partitions of an internal topic at once is one line, which says how many they are.
+//! Law: pure. What happens to many partitions of an internal topic at once is one line, which says
+//! how many they are.
 
 use std::collections::BTreeSet;
 
@@ -98,14 +99,15 @@ pub(super) fn each(events: impl IntoIterator<Item = Event>) -> Vec<Line> {
     lines.collect()
 }
 
-/// Whether no event older than those at hand, the oldest of which is of `oldest_ms`, could belong to these lines.
+/// Whether no event older than those at hand, the oldest of which is of `oldest_ms`, could belong
+/// to these lines.
 pub(super) fn are_whole(lines: &[Line], oldest_ms: i64) -> bool {
     let may_grow = |line: &Line| line.same.is_some() && line.begun_ms - oldest_ms <= TOGETHER_MS;
     !lines.iter().any(may_grow)
 }
 
-/// What is said of a partition that many others of its topic go through as well. Epochs differ, and so does the order of replicas:
-/// who came and who went does not.
+/// What is said of a partition that many others of its topic go through as well. Epochs differ, and
+/// so does the order of replicas: who came and who went does not.
 fn same(event: &Event) -> Option<String> {
     // Kafka's names of topics of its own begin so.
     let is_internal = event.topic.as_ref()?.starts_with("__");

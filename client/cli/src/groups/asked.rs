@@ -28,7 +28,8 @@ const FOR_ALL: Duration = Duration::from_secs(5);
 const ANSWER: Duration = Duration::from_secs(2);
 /// The pause between two tries.
 const PAUSE: Duration = Duration::from_millis(200);
-/// How long brokers may say that there is no such topic before they are believed: one that was just made is new to some.
+/// How long brokers may say that there is no such topic before they are believed: one that was just
+/// made is new to some.
 const TO_BE_KNOWN: Duration = Duration::from_secs(1);
 /// How many groups are described in one answer.
 const AT_ONCE: usize = 500;
@@ -40,7 +41,8 @@ pub(super) struct Listed {
     pub(super) state: String,
     /// How many there are, unless the group has just moved to another broker.
     pub(super) members: Option<usize>,
-    /// Which of Kafka's group protocols it speaks: `classic` or `consumer`. Empty if its coordinator does not say.
+    /// Which of Kafka's group protocols it speaks: `classic` or `consumer`. Empty if its
+    /// coordinator does not say.
     #[serde(rename = "type")]
     pub(super) kind: String,
     /// What its members share out; empty if it never had any.
@@ -53,7 +55,8 @@ pub(super) struct Listed {
 }
 
 impl Listed {
-    /// The protocol in one word, and what its members share out if that is not partitions. None if it never had members.
+    /// The protocol in one word, and what its members share out if that is not partitions. None if
+    /// it never had members.
     pub(super) fn protocol(&self) -> Option<String> {
         match (self.kind.as_str(), self.protocol_type.as_str()) {
             (_, "") => None,
@@ -266,7 +269,8 @@ impl Brokers {
         Ok(partitions.into_iter().filter(is_there).collect())
     }
 
-    /// Where these partitions begin and end, as far as that can be told soon, and why others are missing.
+    /// Where these partitions begin and end, as far as that can be told soon, and why others are
+    /// missing.
     pub(super) async fn logs(
         &self,
         partitions: BTreeSet<TopicPartition>,

@@ -78,7 +78,8 @@ pub(super) struct Description {
     pub(super) coordinator: i32,
     #[serde(flatten)]
     pub(super) lag: Lag,
-    /// Why nobody should expect it to read on by itself; none if it is not stuck, or nobody could say.
+    /// Why nobody should expect it to read on by itself; none if it is not stuck, or nobody could
+    /// say.
     pub(super) stuck: Option<String>,
     pub(super) members: Vec<Member>,
     pub(super) partitions: Vec<Reading>,

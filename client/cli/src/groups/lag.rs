@@ -1,5 +1,6 @@
 //! How much a group has left to read.
-//! Law: a partition whose lag is not known counts as one more that is not known, never as one without.
+//! Law: a partition whose lag is not known counts as one more that is not known, never as one
+//! without.
 
 use std::fmt;
 

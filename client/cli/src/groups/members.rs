@@ -9,7 +9,8 @@ use serde::{Serialize, Serializer};
 
 use crate::output::visible;
 
-/// What the members of a group speak that share partitions out. Others, as Kafka Connect's workers, share out something else.
+/// What the members of a group speak that share partitions out. Others, as Kafka Connect's workers,
+/// share out something else.
 const CONSUMER: &str = "consumer";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -68,8 +69,9 @@ pub(super) fn name(member: &DescribedGroupMember) -> String {
     visible(&format!("{client} on {} ({id})", host(member))).into_owned()
 }
 
-/// The partitions in an assignment of the consumer protocol: a version, and the partitions of each topic. What later versions
-/// have comes behind that. Between two generations a member has no assignment, which is empty.
+/// The partitions in an assignment of the consumer protocol: a version, and the partitions of each
+/// topic. What later versions have comes behind that. Between two generations a member has no
+/// assignment, which is empty.
 fn assigned(assignment: &Bytes) -> Result<Vec<TopicPartition>, WireError> {
     let mut partitions = Vec::new();
     if assignment.is_empty() {

@@ -1,6 +1,6 @@
 //! `kuorum groups reset`: where a group begins to read when it is next started.
-//! Law: everything is planned before anything is written, and written only with --execute. An offset that is not in the log is
-//! moved to the nearest that is, and that is said.
+//! Law: everything is planned before anything is written, and written only with --execute. An
+//! offset that is not in the log is moved to the nearest that is, and that is said.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -15,7 +15,8 @@ use crate::failure::Failure;
 use crate::output::{Output, json, note, or_dash, table};
 use crate::{Bootstrap, time};
 
-// The groups name their members: one of the struct's own would have all of its arguments in it, also --execute.
+// The groups name their members: one of the struct's own would have all of its arguments in it,
+// also --execute.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("to").required(true).args(
     ["to_earliest", "to_latest", "to_offset", "to_time", "shift_by"])))]
@@ -40,8 +41,8 @@ pub(crate) struct Reset {
     /// To this offset, a number from 0 on
     #[arg(long, value_name = "OFFSET", allow_negative_numbers = true, value_parser = offset)]
     to_offset: Option<i64>,
-    /// To the first record from this time on: seconds or milliseconds since 1970, 2026-01-31T12:00:00Z, or 10m for ten
-    /// minutes ago
+    /// To the first record from this time on: seconds or milliseconds since 1970,
+    /// 2026-01-31T12:00:00Z, or 10m for ten minutes ago
     #[arg(
         long,
         value_name = "TIME",

@@ -1,4 +1,5 @@
-//! What controllers know of groups and brokers do not tell clients: how much all have left to read, and which are stuck.
+//! What controllers know of groups and brokers do not tell clients: how much all have left to read,
+//! and which are stuck.
 //! Law: nobody waits long for it, and what another cluster says is not believed.
 
 use std::collections::BTreeMap;

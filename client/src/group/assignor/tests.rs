@@ -3,8 +3,8 @@ use proptest::prelude::*;
 use super::super::subscription::NO_GENERATION;
 use super::*;
 
-/// `id topics [held]`: `m1 a,b a0,a1@4` is a member with two topics and two partitions since generation 4; `m1/name` is
-/// a static one.
+/// `id topics [held]`: `m1 a,b a0,a1@4` is a member with two topics and two partitions since
+/// generation 4; `m1/name` is a static one.
 fn member(text: &str) -> Member {
     let mut words = text.split(' ');
     let name = words.next().expect("an id");
@@ -106,8 +106,9 @@ fn drawn() -> impl Strategy<Value = Drawn> {
 }
 
 proptest! {
-    /// Rounds go on until nobody has to give anything back, as in a group. Then every partition that somebody subscribes
-    /// to is read once, and who could take one more has no less than others.
+    /// Rounds go on until nobody has to give anything back, as in a group. Then every partition
+    /// that somebody subscribes to is read once, and who could take one more has no less than
+    /// others.
     #[test]
     fn rounds_come_to_an_even_end(
         drawn in prop::collection::vec(drawn(), 1..6),

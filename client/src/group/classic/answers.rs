@@ -300,7 +300,8 @@ impl Classic {
         result: Result<HeartbeatResponse, String>,
     ) {
         self.heartbeat.under_way = false;
-        // While the group waits for this member's answer to come, that one will say where it stands.
+        // While the group waits for this member's answer to come, that one will say where it
+        // stands.
         let is_joining = matches!(self.phase, Phase::Joining) && self.asked;
         let is_current = ticket.turn == self.turn && !is_joining;
         let code = result.map(|response| ErrorCode::from(response.error_code));

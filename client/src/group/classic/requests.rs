@@ -212,7 +212,8 @@ impl Classic {
         let protocols = self.settings.strategies.iter().map(|strategy| {
             let notes = match strategy {
                 AssignmentStrategy::Range => Vec::new(),
-                // Leaders that know only the first versions of subscriptions find the generation here.
+                // Leaders that know only the first versions of subscriptions find the generation
+                // here.
                 AssignmentStrategy::CooperativeSticky => self.generation.to_be_bytes().to_vec(),
             };
             JoinGroupRequestProtocol {

@@ -240,8 +240,8 @@ fn only_the_partition_that_is_full_gets_no_more() {
     }
 }
 
-/// Of a partition that goes, what lies before the last record that has begun is done, and the rest is left to its next
-/// owner.
+/// Of a partition that goes, what lies before the last record that has begun is done, and the rest
+/// is left to its next owner.
 #[test]
 fn whoever_goes_leaves_no_holes() {
     let two = Rules {
@@ -288,8 +288,8 @@ fn a_record_is_given_up_when_it_has_failed_as_often_as_it_may() {
     assert_eq!((failure.tries, failure.since.0), (2, 0));
 }
 
-/// Records that were set aside by the one who had the partition before are not sent again. What the log has in place of
-/// them is.
+/// Records that were set aside by the one who had the partition before are not sent again. What the
+/// log has in place of them is.
 #[test]
 fn letters_are_written_once() {
     let letter = Letter {

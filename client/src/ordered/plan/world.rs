@@ -1,5 +1,6 @@
-//! A log, workers and a group at random: records fail, partitions move, processes die, logs go back. Whatever happens,
-//! each key keeps its order, nothing is committed before it is done, and in the end everything is.
+//! A log, workers and a group at random: records fail, partitions move, processes die, logs go
+//! back. Whatever happens, each key keeps its order, nothing is committed before it is done, and in
+//! the end everything is.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -122,7 +123,8 @@ impl World {
         self.plan.assign(at(partition), known);
     }
 
-    /// Whoever handles records of a partition that is gone is stopped, perhaps after a letter was written.
+    /// Whoever handles records of a partition that is gone is stopped, perhaps after a letter was
+    /// written.
     fn cancel(&mut self, partition: usize) {
         for worker in 0..WORKERS {
             let is_of_it = |job: &mut Job<()>| job.ticket.at == at(partition);

@@ -193,7 +193,8 @@ fn nothing_is_sent_without_identity_leader_or_connection() {
     assert_eq!(desk.core.drain(at(9), 0, known, |_| true).requests.len(), 1);
 }
 
-/// A(0), B(1), C(2) of producer 9999: A's first try is refused, B and C are refused with it, and all come in order.
+/// A(0), B(1), C(2) of producer 9999: A's first try is refused, B and C are refused with it, and
+/// all come in order.
 #[test]
 fn a_refused_batch_is_not_overtaken() {
     let mut desk = Desk::new(settings());

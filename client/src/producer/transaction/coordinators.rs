@@ -1,5 +1,6 @@
 //! Finds who coordinates a transactional id or a group, and asks them.
-//! Law: a coordinator that does not answer, or says that it is none, is looked for again with the next question.
+//! Law: a coordinator that does not answer, or says that it is none, is looked for again with the
+//! next question.
 
 use std::collections::BTreeMap;
 

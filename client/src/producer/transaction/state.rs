@@ -1,10 +1,14 @@
-//! Where a transactional producer stands: what it asks its coordinators, and what it makes of their answers.
+//! Where a transactional producer stands: what it asks its coordinators, and what it makes of their
+//! answers.
 //! Law: no clock, no socket, no task; one question at a time.
 //!
-//! - Only a transaction that was delivered whole is committed: one record that is given up takes all others with it.
-//! - Whether a commit counts is asked until somebody knows. Nothing new begins before the application has heard it.
-//! - In version 1 of transactions only the epoch tells what is late from what is new. So after an abort, and after a question
-//!   without an answer, the next transaction has a higher one. In version 2 each has its own.
+//! - Only a transaction that was delivered whole is committed: one record that is given up takes
+//!   all others with it.
+//! - Whether a commit counts is asked until somebody knows. Nothing new begins before the
+//!   application has heard it.
+//! - In version 1 of transactions only the epoch tells what is late from what is new. So after an
+//!   abort, and after a question without an answer, the next transaction has a higher one. In
+//!   version 2 each has its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,7 +31,8 @@ use crate::consumer::TopicPartition;
 use crate::error::{ProduceError, TransactionError};
 use crate::group::GroupMetadata;
 
-/// The first broker asked has so long to answer, and twice as long each further time: it may be frozen.
+/// The first broker asked has so long to answer, and twice as long each further time: it may be
+/// frozen.
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
 
 /// What of the producer's configuration counts here.
@@ -230,7 +235,8 @@ impl Transactions {
         }
     }
 
-    /// Offsets become part of the transaction; [`offsets_outcome`](Self::offsets_outcome) says when. One after the other.
+    /// Offsets become part of the transaction; [`offsets_outcome`](Self::offsets_outcome) says
+    /// when. One after the other.
     pub(crate) fn take_offsets(&mut self, offsets: Offsets) {
         self.is_begun = true;
         self.offsets = Some(offsets);
@@ -253,7 +259,8 @@ impl Transactions {
         }
     }
 
-    /// The application wants the transaction to count. What comes of it is for [`outcome`](Self::outcome).
+    /// The application wants the transaction to count. What comes of it is for
+    /// [`outcome`](Self::outcome).
     pub(crate) fn commit(&mut self) {
         self.is_heard = false;
         self.verdict = match self.phase.clone() {
@@ -273,7 +280,8 @@ impl Transactions {
         };
     }
 
-    /// The application gives the transaction up. `false` if there is none, or it has decided already.
+    /// The application gives the transaction up. `false` if there is none, or it has decided
+    /// already.
     pub(crate) fn abort(&mut self) -> bool {
         let is_open = matches!(self.phase, Phase::InTransaction | Phase::Failed(_));
         if is_open {
@@ -286,7 +294,8 @@ impl Transactions {
         is_open
     }
 
-    /// What became of the last transaction that was to be committed; `None` while nobody knows, or it is being aborted.
+    /// What became of the last transaction that was to be committed; `None` while nobody knows, or
+    /// it is being aborted.
     pub(crate) fn outcome(&mut self) -> Option<Result<(), TransactionError>> {
         let outcome = match (&self.verdict, &self.phase) {
             (Verdict::Committed, _) => Ok(()),
@@ -624,7 +633,8 @@ pub(crate) fn is_fatal(code: ErrorCode) -> bool {
     )
 }
 
-/// What a code means as the answer to a question. A transaction can be given up for whatever concerns only what is in it.
+/// What a code means as the answer to a question. A transaction can be given up for whatever
+/// concerns only what is in it.
 fn meaning(asked: &Asked, code: ErrorCode, version: TransactionVersion) -> Meaning {
     let is_first = version == TransactionVersion::One;
     match (asked, code) {

@@ -1,5 +1,6 @@
 //! The table. Names, types and defaults are Kafka's where the concept is; keys of our own say so.
-//! Law: a key stands here or nowhere. Every synonym of a topic key is itself a row, of scope Cluster.
+//! Law: a key stands here or nowhere. Every synonym of a topic key is itself a row, of scope
+//! Cluster.
 
 use super::{ConfigKey, KeyDefault, Kind, Scope, Synonym};
 
@@ -32,7 +33,8 @@ const fn topic(
     }
 }
 
-/// A setting of something that is not here, where any other value than the default would ask for it.
+/// A setting of something that is not here, where any other value than the default would ask for
+/// it.
 const fn only_default(key: ConfigKey, why: &'static str) -> ConfigKey {
     ConfigKey {
         only_default: Some(why),
@@ -300,7 +302,8 @@ pub static KEYS: &[ConfigKey] = &[
     key("transactional.id.expiration.ms", Broker, int(1), Is("604800000"), "How long a transactional id is remembered after its last transaction."),
     key("transaction.remove.expired.transaction.cleanup.interval.ms", Broker, int(1), Is("3600000"), "How often it is looked for transactional ids that have expired."),
 
-    // A broker's own that can be changed live. Those that Kafka changes live, and for which there is nothing here, are taken.
+    // A broker's own that can be changed live. Those that Kafka changes live, and for which there
+    // is nothing here, are taken.
     key("producer.id.expiration.ms", BrokerLive, int(1), Is("86400000"), "How long an idempotent producer is remembered after its last batch. One with an open transaction is not forgotten."),
     key("background.threads", BrokerLive, int(1), Is("10"), "No effect: there are as many threads as processors, and they do everything."),
     key("num.io.threads", BrokerLive, int(1), Is("8"), "No effect: there are as many threads as processors, and they do everything."),

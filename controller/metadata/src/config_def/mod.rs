@@ -1,4 +1,5 @@
-//! Every configuration key there is: one table, from which validation, descriptions, help and "did you mean" come.
+//! Every configuration key there is: one table, from which validation, descriptions, help and "did
+//! you mean" come.
 //! Law: after `validate` nothing is a string, and a key that is not in the table does not exist.
 
 mod keys;
@@ -50,7 +51,8 @@ impl ConfigError {
 pub enum Scope {
     /// An override of one topic.
     Topic,
-    /// One value for the whole cluster: the active controller records its file's, and it can be changed live.
+    /// One value for the whole cluster: the active controller records its file's, and it can be
+    /// changed live.
     Cluster,
     /// A broker's own file.
     Broker,
@@ -74,7 +76,8 @@ pub enum Kind {
     Int {
         min: i64,
     },
-    /// The level of a codec: 32 bits, from `min` to `max`, or the one number that leaves it to the codec.
+    /// The level of a codec: 32 bits, from `min` to `max`, or the one number that leaves it to the
+    /// codec.
     Level {
         min: i64,
         max: i64,
@@ -143,7 +146,8 @@ pub enum KeyDefault {
     Required,
 }
 
-/// A name under which a topic key's cluster-wide value is set, and how many of the topic key's units one of its units is.
+/// A name under which a topic key's cluster-wide value is set, and how many of the topic key's
+/// units one of its units is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Synonym {
     pub name: &'static str,
@@ -198,7 +202,8 @@ impl ConfigKey {
         self.canonical(value).map(drop)
     }
 
-    /// The one form in which a value is stored, however it was typed: `True` is `true`, `007` is `7`.
+    /// The one form in which a value is stored, however it was typed: `True` is `true`, `007` is
+    /// `7`.
     pub fn canonical(&self, value: &str) -> Result<String, ConfigError> {
         value::canonical(self, value)
     }
@@ -215,7 +220,8 @@ pub fn file_key(name: &str) -> Option<&'static ConfigKey> {
         .find(|key| key.scope != Scope::Topic && key.name == name)
 }
 
-/// The row of a key that can be set live for the whole cluster. A topic key's own name means its strongest synonym.
+/// The row of a key that can be set live for the whole cluster. A topic key's own name means its
+/// strongest synonym.
 pub fn cluster_key(name: &str) -> Option<&'static ConfigKey> {
     let is_cluster =
         |key: &&'static ConfigKey| matches!(key.scope, Scope::Cluster | Scope::BrokerLive);
@@ -246,7 +252,8 @@ pub fn did_you_mean_topic_key(name: &str) -> Option<&'static str> {
         .or_else(|| nearest(name, topic_keys().map(|key| key.name)))
 }
 
-/// What Kafka has a setting for and Kuorum has not, by the beginning of the key: taken without effect, it would deceive.
+/// What Kafka has a setting for and Kuorum has not, by the beginning of the key: taken without
+/// effect, it would deceive.
 const NOT_HERE: &[(&str, &str)] = &[
     ("ssl.", "connections are not encrypted here"),
     ("sasl.", "nobody authenticates here"),
@@ -289,7 +296,8 @@ pub fn nearest<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Option<&
 /// How many letters must be inserted, deleted or replaced to turn one word into the other.
 fn edit_distance(from: &str, to: &str) -> usize {
     let to: Vec<char> = to.chars().collect();
-    // The row of distances from what was read of `from` to each prefix of `to`. Names are short; a hostile one is cut.
+    // The row of distances from what was read of `from` to each prefix of `to`. Names are short; a
+    // hostile one is cut.
     let mut row: Vec<usize> = (0..=to.len()).collect();
     for (read, letter) in from.chars().take(256).enumerate() {
         let mut diagonal = row[0];

@@ -206,7 +206,8 @@ impl ListenAddress {
                 .is_ok_and(|address| address.is_loopback())
     }
 
-    /// Whether it stands for every address of this machine, and so for none that could be told to others.
+    /// Whether it stands for every address of this machine, and so for none that could be told to
+    /// others.
     pub fn is_unspecified(&self) -> bool {
         self.host
             .parse::<std::net::IpAddr>()
@@ -413,7 +414,8 @@ impl BrokerConfig {
         })
     }
 
-    /// What the file says of values the whole cluster shares. They count only in the file of the controller in office.
+    /// What the file says of values the whole cluster shares. They count only in the file of the
+    /// controller in office.
     pub fn cluster_values(&self) -> BTreeMap<String, String> {
         cluster_values(&self.given)
     }

@@ -91,8 +91,8 @@ pub struct TopicConfig {
 }
 
 impl TopicConfig {
-    /// Builds it from a lookup of effective values. A value that is not what its key demands, which checked input cannot
-    /// contain, counts as the default.
+    /// Builds it from a lookup of effective values. A value that is not what its key demands, which
+    /// checked input cannot contain, counts as the default.
     pub(crate) fn from_values(value: impl Fn(&'static str) -> String) -> Self {
         let long = |name| whole(name, &value(name));
         let int = |name| i32::try_from(long(name)).unwrap_or(i32::MAX);

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use super::{ConfigError, ConfigKey, Kind};
 
-/// The value as it is stored: without the space around it, in the one spelling its type has. Kafka takes the same spellings.
+/// The value as it is stored: without the space around it, in the one spelling its type has. Kafka
+/// takes the same spellings.
 pub(super) fn canonical(key: &ConfigKey, value: &str) -> Result<String, ConfigError> {
     let refuse = |why: String| {
         ConfigError::new(

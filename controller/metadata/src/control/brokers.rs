@@ -1,7 +1,7 @@
 //! The life of a broker: registered, unfenced, shutting down, fenced, forgotten (KIP-631).
-//! Law: a new incarnation never keeps the roles of the one before. An intact replica keeps its place in the ISR only
-//! while nobody live leads, and otherwise goes to the ELR where that is; one that is not intact leaves both at once, even
-//! as the last member.
+//! Law: a new incarnation never keeps the roles of the one before. An intact replica keeps its
+//! place in the ISR only while nobody live leads, and otherwise goes to the ELR where that is; one
+//! that is not intact leaves both at once, even as the last member.
 
 use std::collections::BTreeSet;
 
@@ -17,12 +17,13 @@ use crate::log_state::LogState;
 use crate::record::{MetadataRecord, PartitionChange, RegisterBroker};
 use crate::rpc::{AssignDirectoriesRequest, HeartbeatReply, HeartbeatRequest, RegisterRequest};
 
-/// Registers a broker. It starts fenced; its epoch is in the image once the decision is applied, and is then to be told
-/// to [`Heartbeats::registered`].
+/// Registers a broker. It starts fenced; its epoch is in the image once the decision is applied,
+/// and is then to be told to [`Heartbeats::registered`].
 ///
-/// The same incarnation asking again keeps its epoch. A new one on the same directory is accepted as soon as its
-/// predecessor's session stream has ended: the directory's lock proves that predecessor dead, and whose stream is still
-/// open runs on a copy of the directory. On another directory it is accepted only when the predecessor's session is over.
+/// The same incarnation asking again keeps its epoch. A new one on the same directory is accepted
+/// as soon as its predecessor's session stream has ended: the directory's lock proves that
+/// predecessor dead, and whose stream is still open runs on a copy of the directory. On another
+/// directory it is accepted only when the predecessor's session is over.
 pub fn register(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -102,7 +103,8 @@ fn check_registration(image: &MetadataImage, request: &RegisterRequest) -> Resul
     Ok(())
 }
 
-/// The record by which a broker becomes known; of the same incarnation with the epoch and state it already has.
+/// The record by which a broker becomes known; of the same incarnation with the epoch and state it
+/// already has.
 fn introduce(
     request: &RegisterRequest,
     known: Option<&std::sync::Arc<BrokerImage>>,
@@ -172,7 +174,8 @@ fn take_roles(
             change.unfilled = Some([&partition.unfilled[..], &[id]].concat());
         }
         if !intact && elected.leader.is_none() {
-            // For the operator to know who had all there was; the last to lose its place comes last.
+            // For the operator to know who had all there was; the last to lose its place comes
+            // last.
             let mut last_known = partition.last_known_elr.clone();
             last_known.retain(|member| *member != id);
             last_known.push(id);
@@ -189,8 +192,10 @@ fn is_intact(state: LogState) -> bool {
     state.has_lost_nothing()
 }
 
-/// What must be concluded of a replica from the directories that came back with its broker, whatever the broker says of it: it may not know all that was
-/// agreed. Where it never said in which of them the replica lies, all it had must have come back; of a broker that was forgotten nobody knows what that was.
+/// What must be concluded of a replica from the directories that came back with its broker,
+/// whatever the broker says of it: it may not know all that was agreed. Where it never said in
+/// which of them the replica lies, all it had must have come back; of a broker that was forgotten
+/// nobody knows what that was.
 fn state_by_place(
     partition: &PartitionImage,
     known: Option<&BrokerImage>,
@@ -202,7 +207,8 @@ fn state_by_place(
         (Some(DirectoryId::LOST), _) => LogState::Intact,
         (Some(directory), _) if is_back(&directory) => LogState::Intact,
         (Some(_), _) if request.some_offline => LogState::Unreadable,
-        // The broker names the logs that are gone: this one may have been moved to another directory.
+        // The broker names the logs that are gone: this one may have been moved to another
+        // directory.
         (Some(_), _) => LogState::Behind,
         (None, Some(known)) if known.directories.iter().all(is_back) => LogState::Intact,
         (None, _) => LogState::Empty,
@@ -294,9 +300,10 @@ fn is_counted_on(image: &MetadataImage, id: BrokerId) -> bool {
     })
 }
 
-/// Whether a broker that is shutting down leads nothing, no leader counts on it, and every active broker has learnt that.
-/// A leader this controller has not heard from yet, as it has just taken office, still counts on it: its ISR is not
-/// changed over its head, and its writes would wait for one that is gone.
+/// Whether a broker that is shutting down leads nothing, no leader counts on it, and every active
+/// broker has learnt that. A leader this controller has not heard from yet, as it has just taken
+/// office, still counts on it: its ISR is not changed over its head, and its writes would wait for
+/// one that is gone.
 fn may_go(image: &MetadataImage, soft: &mut Heartbeats, id: BrokerId) -> bool {
     let leads = image
         .partitions()
@@ -315,7 +322,8 @@ fn may_go(image: &MetadataImage, soft: &mut Heartbeats, id: BrokerId) -> bool {
         .all(|broker| soft.metadata_offset(broker.id) >= offset)
 }
 
-/// Fences a broker that has been silent for too long: it leads nothing any more and leaves the ISRs of live leaders.
+/// Fences a broker that has been silent for too long: it leads nothing any more and leaves the ISRs
+/// of live leaders.
 pub fn fence(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -327,7 +335,8 @@ pub fn fence(
         return Decision::unchanged(());
     };
     let records = vec![state_change(broker, Some(true), None)];
-    // Who is due as well gets nothing: least of all an unclean election, that would give up what this one has.
+    // Who is due as well gets nothing: least of all an unclean election, that would give up what
+    // this one has.
     let standing = |after: &MetadataImage, other| match soft.is_due(after, other, now) {
         true => Standing::Suspect,
         false => soft.standing(after, other),
@@ -341,7 +350,8 @@ pub fn fence(
     ))
 }
 
-/// Forgets a broker that is gone. One that lives would only register again, and one that replicas are assigned to is waited for.
+/// Forgets a broker that is gone. One that lives would only register again, and one that replicas
+/// are assigned to is waited for.
 pub fn unregister(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -379,8 +389,9 @@ pub fn unregister(
     }
 }
 
-/// Takes leadership from a broker, and keeps it away until told otherwise; it stays in sync. Leadership moves within the
-/// ISR only: what nobody else in it can lead stays where it is until somebody can.
+/// Takes leadership from a broker, and keeps it away until told otherwise; it stays in sync.
+/// Leadership moves within the ISR only: what nobody else in it can lead stays where it is until
+/// somebody can.
 pub fn drain(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -408,8 +419,9 @@ pub fn drain(
     }
 }
 
-/// Records in which directories a broker has placed its replicas, partitions it holds no replica of passed over. In a directory that is not
-/// online, one that failed before anybody heard of the replica, it is of no use: somebody else leads.
+/// Records in which directories a broker has placed its replicas, partitions it holds no replica of
+/// passed over. In a directory that is not online, one that failed before anybody heard of the
+/// replica, it is of no use: somebody else leads.
 pub fn assign_directories(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -481,7 +493,8 @@ pub(super) fn known_incarnation(
     Ok(broker)
 }
 
-/// A broker's change of state with its cause, followed by what it means for the partitions it has replicas of.
+/// A broker's change of state with its cause, followed by what it means for the partitions it has
+/// replicas of.
 fn with_consequences(
     image: &MetadataImage,
     soft: &Heartbeats,

@@ -1,4 +1,5 @@
-//! Everything a client may ask of the controller, and the answers, as they travel from a broker or the admin API.
+//! Everything a client may ask of the controller, and the answers, as they travel from a broker or
+//! the admin API.
 //! Law: shapes only. −1 means "the default" where Kafka's messages say so.
 
 use std::collections::BTreeMap;
@@ -290,7 +291,8 @@ pub struct Reassign {
     pub allow_replication_factor_change: bool,
     /// Whether one refusal refuses all.
     pub all_or_nothing: bool,
-    /// Bytes a second that the replicas which are added may cost each broker; as it is when `None`. It ends with the moves.
+    /// Bytes a second that the replicas which are added may cost each broker; as it is when `None`.
+    /// It ends with the moves.
     pub throttle: Option<i64>,
     /// Say what would happen, and do nothing.
     pub validate_only: bool,

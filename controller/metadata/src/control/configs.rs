@@ -1,6 +1,7 @@
 //! Configuration is changed live: of a topic, of the cluster's default, of a broker.
-//! Law: a resource's changes are taken all or none, and what is recorded has passed the table. A value the whole cluster
-//! shares has no per-broker variant; internal topics never allow unclean elections.
+//! Law: a resource's changes are taken all or none, and what is recorded has passed the table. A
+//! value the whole cluster shares has no per-broker variant; internal topics never allow unclean
+//! elections.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +52,8 @@ pub fn replace(
     record(image, changes, request.validate_only)
 }
 
-/// The overrides a topic shall have, each in its one spelling, if it may have them: each by itself and all together.
+/// The overrides a topic shall have, each in its one spelling, if it may have them: each by itself
+/// and all together.
 pub fn topic_values(
     image: &MetadataImage,
     topic: &str,
@@ -168,7 +170,8 @@ fn after_operations(image: &MetadataImage, resource: &ConfigResource, ops: &[Con
     let mut wanted = values_of(image, resource);
     let mut seen = BTreeSet::new();
     for op in ops {
-        // Whoever copies settings takes back what it knows and this cluster need not (MirrorMaker 2 does).
+        // Whoever copies settings takes back what it knows and this cluster need not (MirrorMaker 2
+        // does).
         let known = match op.kind {
             ConfigOpKind::Delete => key_of(resource, &op.name).ok(),
             _ => Some(key_of(resource, &op.name)?),

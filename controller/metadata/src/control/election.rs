@@ -1,8 +1,9 @@
 //! Who leads a partition: one total function, and the change it means.
-//! Law: without an unclean policy nobody outside ISR ∪ ELR is ever elected. Everybody in ISR ∪ ELR has everything below
-//! the high watermark: who leaves the ISR while fewer than min.insync.replicas stay in it goes to the ELR, and while the
-//! ELR is not empty its leader's high watermark stands still. The ISR does not become empty here: the last member keeps
-//! its place until it is back, or registers with a replica that is not intact.
+//! Law: without an unclean policy nobody outside ISR ∪ ELR is ever elected. Everybody in ISR ∪ ELR
+//! has everything below the high watermark: who leaves the ISR while fewer than min.insync.replicas
+//! stay in it goes to the ELR, and while the ELR is not empty its leader's high watermark stands
+//! still. The ISR does not become empty here: the last member keeps its place until it is back, or
+//! registers with a replica that is not intact.
 
 use std::collections::BTreeMap;
 
@@ -22,12 +23,13 @@ pub enum Standing {
     Active,
     /// As active, but leadership is to be taken from it: it leads only what nobody else may lead.
     Draining,
-    /// Unfenced, but its stream broke or this controller has not heard from it yet: it keeps what it has and gets nothing.
+    /// Unfenced, but its stream broke or this controller has not heard from it yet: it keeps what
+    /// it has and gets nothing.
     Suspect,
     /// Shutting down: it gives up whatever another can take over.
     Leaving,
-    /// Fenced, and heard from all the same: it is starting. It is as good as out, except that nobody is elected
-    /// uncleanly over its head.
+    /// Fenced, and heard from all the same: it is starting. It is as good as out, except that
+    /// nobody is elected uncleanly over its head.
     Returning,
     /// Fenced and silent, unknown, or its directory is offline.
     Out,
@@ -77,13 +79,16 @@ pub struct Elected {
     pub unclean: bool,
 }
 
-/// Elects the leader of a partition. The first of these that there is, each time in assignment order:
+/// Elects the leader of a partition. The first of these that there is, each time in assignment
+/// order:
 ///
 /// 1. the present leader, if it still may lead;
 /// 2. an active member of the ISR;
-/// 3. the present leader, if it is being drained or is shutting down. A member of the ELR would lead as safely, but
-///    without what was written since with less than acks=all: it catches up first, and takes over from the ISR;
-/// 4. an active member of the ELR: the members of the ISR are out, and what the ELR has is complete;
+/// 3. the present leader, if it is being drained or is shutting down. A member of the ELR would
+///    lead as safely, but without what was written since with less than acks=all: it catches up
+///    first, and takes over from the ISR;
+/// 4. an active member of the ELR: the members of the ISR are out, and what the ELR has is
+///    complete;
 /// 5. a member of the ISR, then of the ELR, that is being drained;
 /// 6. only under an unclean policy, and when every member of the ISR and ELR is out: [`heir`].
 pub fn elect(
@@ -178,8 +183,9 @@ fn isr_of_leaving_leader(
     isr
 }
 
-/// Who leads when nobody who has all records can: the last to lose its place among those that had, if it is active, or else the first replica.
-/// One whose log began with nothing would make the others cut theirs: the setting alone elects it only if that is so of all replicas, an operator
+/// Who leads when nobody who has all records can: the last to lose its place among those that had,
+/// if it is active, or else the first replica. One whose log began with nothing would make the
+/// others cut theirs: the setting alone elects it only if that is so of all replicas, an operator
 /// if whoever may have more is out.
 pub fn heir(
     partition: &PartitionImage,
@@ -251,8 +257,9 @@ fn under_leader(
     }
 }
 
-/// The ELR beside a new ISR (KIP-966): nobody once enough are in sync, since from then on the high watermark moves
-/// without the others; before that everybody who was in the ISR or ELR, in assignment order.
+/// The ELR beside a new ISR (KIP-966): nobody once enough are in sync, since from then on the high
+/// watermark moves without the others; before that everybody who was in the ISR or ELR, in
+/// assignment order.
 pub fn elr_beside(partition: &PartitionImage, isr: &[BrokerId], min_isr: usize) -> Vec<BrokerId> {
     if isr.len() >= min_isr {
         return Vec::new();
@@ -269,7 +276,8 @@ pub fn elr_beside(partition: &PartitionImage, isr: &[BrokerId], min_isr: usize) 
 
 /// The record that turns a partition as it is into what was elected; `None` if that is how it is.
 ///
-/// A change of leader raises the leader epoch, leaderless or not; every change raises the partition epoch.
+/// A change of leader raises the leader epoch, leaderless or not; every change raises the partition
+/// epoch.
 pub fn change(
     topic_id: TopicId,
     index: PartitionIndex,
@@ -308,8 +316,8 @@ pub fn change(
     })
 }
 
-/// Brings the partitions in line with who may lead now: the one path by which leaders and ISRs follow the brokers.
-/// With `of`, only those of which that broker has a replica.
+/// Brings the partitions in line with who may lead now: the one path by which leaders and ISRs
+/// follow the brokers. With `of`, only those of which that broker has a replica.
 pub fn reconcile(
     image: &MetadataImage,
     standing: impl Fn(BrokerId) -> Standing,
@@ -332,7 +340,8 @@ pub fn reconcile(
     records
 }
 
-/// The same for one partition; a replica in a directory that is offline is out whatever its broker says.
+/// The same for one partition; a replica in a directory that is offline is out whatever its broker
+/// says.
 pub fn reconcile_partition(
     image: &MetadataImage,
     topic: &TopicImage,
@@ -382,7 +391,8 @@ pub fn policy_of(image: &MetadataImage, topic: &TopicImage) -> Policy {
     }
 }
 
-/// How many replicas of a partition must be in sync for the high watermark to move: never more than there are.
+/// How many replicas of a partition must be in sync for the high watermark to move: never more than
+/// there are.
 pub fn effective_min_isr(
     image: &MetadataImage,
     topic: &TopicImage,

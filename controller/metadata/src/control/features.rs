@@ -28,7 +28,8 @@ pub const FEATURES: [Feature; 2] = [
         least: 25,
         most: 25,
     },
-    // From 2 on every transaction has an epoch of its own (KIP-890). A cluster of an earlier version is at 0.
+    // From 2 on every transaction has an epoch of its own (KIP-890). A cluster of an earlier
+    // version is at 0.
     Feature {
         name: TRANSACTION_VERSION,
         least: 0,
@@ -43,8 +44,9 @@ pub fn understood() -> BTreeMap<String, i16> {
         .collect()
 }
 
-/// The first feature that the cluster has finalized at a level which is above what somebody understands.
-/// A broker of an earlier version says nothing of itself and understands only `metadata.version`.
+/// The first feature that the cluster has finalized at a level which is above what somebody
+/// understands. A broker of an earlier version says nothing of itself and understands only
+/// `metadata.version`.
 pub fn beyond<'a>(
     image: &'a MetadataImage,
     understood: &BTreeMap<String, i16>,

@@ -1,7 +1,7 @@
 //! Who has been heard from: the soft state of the active controller.
-//! Law: nothing here is recorded. A controller that takes office begins with a full session for every unfenced broker,
-//! so that a change of controllers fences nobody, and a broker that died with its controller is still noticed: soon
-//! if its host says so, else when that session is over.
+//! Law: nothing here is recorded. A controller that takes office begins with a full session for
+//! every unfenced broker, so that a change of controllers fences nobody, and a broker that died
+//! with its controller is still noticed: soon if its host says so, else when that session is over.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,8 +11,9 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic, Now};
 use super::election::Standing;
 use crate::image::MetadataImage;
 
-/// How long a stream must have been broken before its broker is fenced even though nobody listens at its address: whoever was
-/// killed together with it is noticed first, so that none of the dead is elected and none leaves the ISR.
+/// How long a stream must have been broken before its broker is fenced even though nobody listens
+/// at its address: whoever was killed together with it is noticed first, so that none of the dead
+/// is elected and none leaves the ISR.
 const SETTLE: Duration = Duration::from_millis(50);
 
 /// How long silence is forgiven.
@@ -33,7 +34,8 @@ impl Default for Timings {
     }
 }
 
-/// One streaming session request, so that the end of an old one is not taken for the end of its successor.
+/// One streaming session request, so that the end of an old one is not taken for the end of its
+/// successor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SessionId(u64);
 
@@ -57,7 +59,8 @@ struct Contact {
     /// How far its image has come; −1 before the first heartbeat.
     metadata_offset: i64,
     stream: Stream,
-    /// With a controlled shutdown: the offset every active broker must have applied before it may go.
+    /// With a controlled shutdown: the offset every active broker must have applied before it may
+    /// go.
     shutdown_offset: Option<i64>,
 }
 
@@ -78,7 +81,8 @@ enum Stream {
     },
     /// None was opened here, and its own address refuses connections: its process is gone.
     Refused { at: Monotonic },
-    /// It ended after a goodbye: only the session timeout fences, but nobody holds the broker's id any more.
+    /// It ended after a goodbye: only the session timeout fences, but nobody holds the broker's id
+    /// any more.
     Left,
 }
 
@@ -87,9 +91,11 @@ enum Stream {
 pub enum Silence {
     /// Not heard from for `broker.session.timeout.ms`.
     SessionExpired,
-    /// Its session stream broke and was not reopened within `broker.disconnect.grace.ms`, or its address refuses connections.
+    /// Its session stream broke and was not reopened within `broker.disconnect.grace.ms`, or its
+    /// address refuses connections.
     Disconnected,
-    /// Not heard from by this controller, and its address has refused connections for `broker.disconnect.grace.ms`.
+    /// Not heard from by this controller, and its address has refused connections for
+    /// `broker.disconnect.grace.ms`.
     Refused,
 }
 
@@ -150,8 +156,8 @@ impl Heartbeats {
         }
     }
 
-    /// Forgets everything and gives every unfenced broker a full session. To be called when this controller's own
-    /// ControllerEpoch record has been applied, and never before.
+    /// Forgets everything and gives every unfenced broker a full session. To be called when this
+    /// controller's own ControllerEpoch record has been applied, and never before.
     #[cfg_attr(feature = "mutations", without(DeadBrokersForgotten => self.brokers.clear()))]
     pub fn take_office(&mut self, image: &MetadataImage, now: Now) {
         self.brokers = image
@@ -166,8 +172,8 @@ impl Heartbeats {
         self.contact(broker, epoch, now);
     }
 
-    /// A heartbeat arrived. To be called on arrival, so that a busy controller does not take a queue for silence.
-    /// Heartbeats of an older incarnation are ignored.
+    /// A heartbeat arrived. To be called on arrival, so that a busy controller does not take a
+    /// queue for silence. Heartbeats of an older incarnation are ignored.
     pub fn heard(&mut self, broker: BrokerId, epoch: BrokerEpoch, metadata_offset: i64, now: Now) {
         if let Some(contact) = self.contact(broker, epoch, now) {
             contact.metadata_offset = contact.metadata_offset.max(metadata_offset);
@@ -214,9 +220,10 @@ impl Heartbeats {
         }
     }
 
-    /// The unfenced brokers, and their incarnations, whose stream broke, and those that have not come to this controller although
-    /// they had `broker.disconnect.grace.ms` to do so. Whoever died, be it together with the controller before, is among them; so is
-    /// who is slow. To be asked of their hosts: does anybody listen there?
+    /// The unfenced brokers, and their incarnations, whose stream broke, and those that have not
+    /// come to this controller although they had `broker.disconnect.grace.ms` to do so. Whoever
+    /// died, be it together with the controller before, is among them; so is who is slow. To be
+    /// asked of their hosts: does anybody listen there?
     pub fn missing(&self, image: &MetadataImage, now: Now) -> Vec<(BrokerId, BrokerEpoch)> {
         self.deadlines(image)
             .filter_map(|(id, _, _)| Some((id, self.brokers.get(&id)?)))
@@ -232,8 +239,9 @@ impl Heartbeats {
             .collect()
     }
 
-    /// For how long an unfenced broker has been silent that should have been heard from: its stream broke, it has not come to this
-    /// controller, or half a session has gone by. It may be dead, and is not taken for dead yet.
+    /// For how long an unfenced broker has been silent that should have been heard from: its stream
+    /// broke, it has not come to this controller, or half a session has gone by. It may be dead,
+    /// and is not taken for dead yet.
     pub fn silent_for(
         &self,
         image: &MetadataImage,
@@ -254,8 +262,9 @@ impl Heartbeats {
         Some(now.monotonic.since(since)).filter(|silence| *silence >= forgiven)
     }
 
-    /// The host of a missing broker answers that nobody listens at the broker's address. Of one that never came here, its first
-    /// sign of life makes this forgotten; of one whose stream broke, only another stream does.
+    /// The host of a missing broker answers that nobody listens at the broker's address. Of one
+    /// that never came here, its first sign of life makes this forgotten; of one whose stream
+    /// broke, only another stream does.
     pub fn refused(&mut self, broker: BrokerId, epoch: BrokerEpoch, now: Now) {
         if let Some(contact) = self.brokers.get_mut(&broker)
             && contact.epoch == epoch
@@ -301,8 +310,8 @@ impl Heartbeats {
         })
     }
 
-    /// Whether some process holds this broker's id and its session stream is open: it lives, or its host died so suddenly
-    /// that nothing closed its connections.
+    /// Whether some process holds this broker's id and its session stream is open: it lives, or its
+    /// host died so suddenly that nothing closed its connections.
     pub fn has_open_session(&self, broker: BrokerId, now: Now) -> bool {
         let stream = self.brokers.get(&broker).map(|contact| contact.stream);
         matches!(stream, Some(Stream::Open { .. })) && self.has_valid_session(broker, now)
@@ -338,8 +347,9 @@ impl Heartbeats {
             .is_some_and(|contact| self.latest < contact.last_heard + self.timings.session_timeout)
     }
 
-    /// Whether its stream broke just now and nobody listens at its address: a heartbeat of it was under way when it died. Not for longer than
-    /// `broker.disconnect.grace.ms`, since a broker may live and not know that its stream broke.
+    /// Whether its stream broke just now and nobody listens at its address: a heartbeat of it was
+    /// under way when it died. Not for longer than `broker.disconnect.grace.ms`, since a broker may
+    /// live and not know that its stream broke.
     pub(crate) fn is_gone(&self, broker: BrokerId, now: Now) -> bool {
         let grace = self.timings.disconnect_grace;
         self.brokers.get(&broker).is_some_and(|contact| {
@@ -347,8 +357,8 @@ impl Heartbeats {
         })
     }
 
-    /// A broker is about to be unfenced because it was heard from: that its stream once broke is forgiven. Until it opens
-    /// another only the session timeout counts.
+    /// A broker is about to be unfenced because it was heard from: that its stream once broke is
+    /// forgiven. Until it opens another only the session timeout counts.
     pub(crate) fn forgive(&mut self, broker: BrokerId) {
         if let Some(contact) = self.brokers.get_mut(&broker)
             && matches!(contact.stream, Stream::Broken { .. })
@@ -364,13 +374,15 @@ impl Heartbeats {
             .map_or(-1, |contact| contact.metadata_offset)
     }
 
-    /// The brokers that this controller has heard from: when last, and how far their images had come then.
+    /// The brokers that this controller has heard from: when last, and how far their images had
+    /// come then.
     pub fn heard_from(&self) -> impl Iterator<Item = (BrokerId, Monotonic, i64)> + '_ {
         let heard = self.brokers.iter().filter(|(_, contact)| contact.heard);
         heard.map(|(id, contact)| (*id, contact.last_heard, contact.metadata_offset))
     }
 
-    /// Notes that a broker leads nothing any more as of `offset`, unless noted before; returns what is noted.
+    /// Notes that a broker leads nothing any more as of `offset`, unless noted before; returns what
+    /// is noted.
     pub(crate) fn shutdown_offset(&mut self, broker: BrokerId, offset: i64) -> i64 {
         self.brokers.get_mut(&broker).map_or(offset, |contact| {
             *contact.shutdown_offset.get_or_insert(offset)

@@ -1,7 +1,8 @@
 //! A leader's request to change its ISR (KIP-497, KIP-841, KIP-903).
-//! Law: the order of the checks is the contract: a leader tells from the error whether its change may still be applied.
-//! A member that is not who the leader heard from never joins. Who leaves while fewer than min.insync.replicas stay goes
-//! to the ELR, and the answer says so: the leader's high watermark stands still until the ELR is empty again.
+//! Law: the order of the checks is the contract: a leader tells from the error whether its change
+//! may still be applied. A member that is not who the leader heard from never joins. Who leaves
+//! while fewer than min.insync.replicas stay goes to the ELR, and the answer says so: the leader's
+//! high watermark stands still until the ELR is empty again.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +17,9 @@ use crate::rpc::{
     AlterPartition, AlterPartitionReply, AlterPartitionRequest, AlterPartitionResult,
 };
 
-/// Decides a leader's proposals, each for itself. An accepted one raises the partition epoch by one and leaves the
-/// leader epoch as it is; one that changes nothing is answered with the state as it is.
+/// Decides a leader's proposals, each for itself. An accepted one raises the partition epoch by one
+/// and leaves the leader epoch as it is; one that changes nothing is answered with the state as it
+/// is.
 pub fn alter_partition(
     image: &MetadataImage,
     request: &AlterPartitionRequest,
@@ -139,9 +141,10 @@ fn check(
     Ok(())
 }
 
-/// Whether a replica may be in the ISR: its broker is registered, unfenced, not shutting down unless it is the leader, its
-/// directory is online, and it is the incarnation the leader heard from. Only a present member may be one the leader has not heard from yet:
-/// had it restarted, it would have left and raised the partition epoch.
+/// Whether a replica may be in the ISR: its broker is registered, unfenced, not shutting down
+/// unless it is the leader, its directory is online, and it is the incarnation the leader heard
+/// from. Only a present member may be one the leader has not heard from yet: had it restarted, it
+/// would have left and raised the partition epoch.
 fn is_eligible(
     image: &MetadataImage,
     partition: &PartitionImage,

@@ -1,4 +1,5 @@
-//! Elections that somebody asks for: back to the preferred leader, or of a leader that may lack records.
+//! Elections that somebody asks for: back to the preferred leader, or of a leader that may lack
+//! records.
 //! Law: a preferred election never leaves the ISR. An unclean one only ever replaces "nobody".
 
 use kuorum_protocol::BrokerId;
@@ -11,7 +12,8 @@ use super::{Decision, Refusal, topics};
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::record::{MetadataRecord, PartitionChange};
 
-/// Elects the leaders that were asked for. Asked for all partitions, those that need nothing are not answered.
+/// Elects the leaders that were asked for. Asked for all partitions, those that need nothing are
+/// not answered.
 pub fn elect(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -133,8 +135,8 @@ fn unclean(
     })
 }
 
-/// Gives leadership back where somebody else leads although the preferred leader could, in at most `limit` partitions;
-/// answers how many.
+/// Gives leadership back where somebody else leads although the preferred leader could, in at most
+/// `limit` partitions; answers how many.
 pub fn rebalance(image: &MetadataImage, soft: &Heartbeats, limit: usize) -> Decision<usize> {
     let records: Vec<MetadataRecord> = image
         .partitions()

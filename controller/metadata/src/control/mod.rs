@@ -1,7 +1,8 @@
-//! The rules for changing what the cluster has agreed on. Each takes an image and what is known of the moment (who has
-//! been heard from, what time it is) and returns the records that say what was decided, and the answer.
-//! Law: a decision changes nothing but the soft state it is handed. What its answer promises is true once the records
-//! are applied, and not before.
+//! The rules for changing what the cluster has agreed on. Each takes an image and what is known of
+//! the moment (who has been heard from, what time it is) and returns the records that say what was
+//! decided, and the answer.
+//! Law: a decision changes nothing but the soft state it is handed. What its answer promises is
+//! true once the records are applied, and not before.
 
 pub mod command;
 
@@ -37,8 +38,9 @@ use crate::rpc::RpcError;
 
 /// What was decided: the records to propose, and what to answer once they are applied.
 ///
-/// A batch that registers a broker must be the last decision of its entry of the log: a broker epoch is the offset of
-/// its entry, and two registrations of one broker in one entry would get the same.
+/// A batch that registers a broker must be the last decision of its entry of the log: a broker
+/// epoch is the offset of its entry, and two registrations of one broker in one entry would get the
+/// same.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "a decision that is not proposed never happens"]
 pub struct Decision<R> {
@@ -142,8 +144,8 @@ pub fn decide(
     }
 }
 
-/// Adds what changed settings mean for the partitions, in the same batch: leaders where unclean election is now allowed,
-/// and no ELR where the minimum is now met.
+/// Adds what changed settings mean for the partitions, in the same batch: leaders where unclean
+/// election is now allowed, and no ELR where the minimum is now met.
 fn with_consequences<R>(
     image: &MetadataImage,
     soft: &Heartbeats,

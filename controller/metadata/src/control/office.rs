@@ -1,6 +1,6 @@
 //! A controller takes office: the first batch of its epoch.
-//! Law: the epoch is the image's plus one, so of two that try at once the log's order lets one through; the other's batch
-//! is skipped, and it learns that it is not the controller.
+//! Law: the epoch is the image's plus one, so of two that try at once the log's order lets one
+//! through; the other's batch is skipped, and it learns that it is not the controller.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,12 @@ use super::features::{FEATURES, Feature};
 use crate::image::{METADATA_VERSION, MetadataImage};
 use crate::record::{ConfigResource, MetadataRecord, RecordBatch};
 
-/// The batch by which a controller takes office: in a new cluster first the levels of all features, then its epoch,
-/// then what its file says of values the whole cluster shares, where that differs from what is recorded.
+/// The batch by which a controller takes office: in a new cluster first the levels of all features,
+/// then its epoch, then what its file says of values the whole cluster shares, where that differs
+/// from what is recorded.
 ///
-/// `file` is [`crate::config_def::ControllerConfig::recorded_values`]. Whoever proposes the batch notes the time in it.
+/// `file` is [`crate::config_def::ControllerConfig::recorded_values`]. Whoever proposes the batch
+/// notes the time in it.
 #[must_use = "a batch that is not proposed never happens"]
 pub fn take_office(
     image: &MetadataImage,
@@ -45,7 +47,8 @@ pub fn take_office(
     }
 }
 
-/// A value the whole cluster shares, of which a process's file says something else than what is recorded.
+/// A value the whole cluster shares, of which a process's file says something else than what is
+/// recorded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     /// The key.
@@ -56,7 +59,8 @@ pub struct Difference {
     pub recorded: Option<String>,
 }
 
-/// Where a file and what is recorded differ. `file` is what it says of values that the whole cluster shares.
+/// Where a file and what is recorded differ. `file` is what it says of values that the whole
+/// cluster shares.
 pub fn differences(image: &MetadataImage, file: &BTreeMap<String, String>) -> Vec<Difference> {
     let recorded = image.configs_of(&ConfigResource::ControllerFile);
     let recorded = |name: &str| recorded.and_then(|recorded| recorded.get(name)).cloned();
@@ -80,7 +84,8 @@ pub fn differences(image: &MetadataImage, file: &BTreeMap<String, String>) -> Ve
     differences
 }
 
-/// Whether this build understands what the cluster has finalized; if not, the sentence to stop with.
+/// Whether this build understands what the cluster has finalized; if not, the sentence to stop
+/// with.
 pub fn check_understood(image: &MetadataImage) -> Result<(), String> {
     let level = |feature: &Feature| image.feature(feature.name);
     match FEATURES

@@ -1,6 +1,7 @@
 //! A topic gets more partitions.
-//! Law: never fewer, and the ones there are stay where they are. That keys move to other partitions is the caller's to say; the
-//! coordinators' own topics keep their number, because their keys would not be found again.
+//! Law: never fewer, and the ones there are stay where they are. That keys move to other partitions
+//! is the caller's to say; the coordinators' own topics keep their number, because their keys would
+//! not be found again.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex};

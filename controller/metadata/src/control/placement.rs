@@ -1,7 +1,8 @@
 //! Where the replicas of new partitions go.
-//! Law: deterministic given the image and the seed. No two replicas of a partition share a broker; they share a rack only
-//! when there are more replicas than racks; brokers that are fenced or leaving are a last resort and never lead. No broker gets
-//! more replicas than it said that it can carry, but for the coordinators' topics: without them no consumer group works.
+//! Law: deterministic given the image and the seed. No two replicas of a partition share a broker;
+//! they share a rack only when there are more replicas than racks; brokers that are fenced or
+//! leaving are a last resort and never lead. No broker gets more replicas than it said that it can
+//! carry, but for the coordinators' topics: without them no consumer group works.
 
 use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
@@ -125,7 +126,8 @@ impl Placer {
         Ok(placed)
     }
 
-    /// Places one partition: the leader where fewest are led, the others in other racks where fewest are held.
+    /// Places one partition: the leader where fewest are led, the others in other racks where
+    /// fewest are held.
     fn place(&mut self, replication_factor: usize) -> Result<Vec<BrokerId>, Refusal> {
         let registered = self.brokers.len();
         if replication_factor > registered {
@@ -158,7 +160,8 @@ impl Placer {
         let Some(leader) = leader else {
             return Err(self.no_room());
         };
-        // Which follower comes first must change from one partition of a leader to the next: it inherits the leadership.
+        // Which follower comes first must change from one partition of a leader to the next: it
+        // inherits the leadership.
         let turn = self.brokers[leader].leads;
         let mut chosen = vec![leader];
         while chosen.len() < replication_factor {
@@ -209,7 +212,8 @@ impl Placer {
         )
     }
 
-    /// The smaller, the sooner: alive, in a rack of its own, with little to hold, and then by turns.
+    /// The smaller, the sooner: alive, in a rack of its own, with little to hold, and then by
+    /// turns.
     fn preference(
         &self,
         place: usize,

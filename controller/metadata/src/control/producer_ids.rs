@@ -1,4 +1,5 @@
-//! Blocks of producer ids: no id is ever handed out twice, by whichever broker, after whichever failure.
+//! Blocks of producer ids: no id is ever handed out twice, by whichever broker, after whichever
+//! failure.
 //! Law: the record moves the beginning of the next block before any id of this one is used.
 
 use kuorum_protocol::ProducerId;

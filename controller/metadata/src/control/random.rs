@@ -10,7 +10,8 @@ pub struct Random {
 }
 
 impl Random {
-    /// The stream of a seed. The shell takes the seed from the operating system, a simulation from its own.
+    /// The stream of a seed. The shell takes the seed from the operating system, a simulation from
+    /// its own.
     pub fn new(seed: u64) -> Self {
         Self { state: seed }
     }

@@ -1,6 +1,8 @@
-//! Replicas move from broker to broker: begun, replaced, completed, cancelled, and planned (KIP-455).
-//! Law: what is new is added first, and what is old leaves when all that is to stay is in sync. A set that shrinks raises
-//! the leader epoch, so that who has left counts no more. Without an unclean policy the last complete replica never goes.
+//! Replicas move from broker to broker: begun, replaced, completed, cancelled, and planned
+//! (KIP-455).
+//! Law: what is new is added first, and what is old leaves when all that is to stay is in sync. A
+//! set that shrinks raises the leader epoch, so that who has left counts no more. Without an
+//! unclean policy the last complete replica never goes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -151,9 +153,11 @@ fn check_target(
     Ok(())
 }
 
-/// The first step of a move, or of another one instead of what is running; `None` if that is how it is already.
+/// The first step of a move, or of another one instead of what is running; `None` if that is how it
+/// is already.
 ///
-/// What the running one added and the new one does not want is among what leaves: it may be the only complete replica.
+/// What the running one added and the new one does not want is among what leaves: it may be the
+/// only complete replica.
 fn begin(
     image: &MetadataImage,
     topic: &TopicImage,
@@ -191,7 +195,8 @@ fn begin(
     Some(change)
 }
 
-/// Takes a move back. Refused where that would give up the last complete replica, unless the topic prefers to be available.
+/// Takes a move back. Refused where that would give up the last complete replica, unless the topic
+/// prefers to be available.
 fn cancel(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -241,8 +246,9 @@ fn cancel(
     Ok(change)
 }
 
-/// Completes a reassignment within `change` if, with it, every replica that is to stay is in sync: the others leave in the
-/// same record, and if the leader is one of them another one leads. Answers whether it did.
+/// Completes a reassignment within `change` if, with it, every replica that is to stay is in sync:
+/// the others leave in the same record, and if the leader is one of them another one leads. Answers
+/// whether it did.
 pub(super) fn complete(
     image: &MetadataImage,
     topic: &TopicImage,
@@ -439,8 +445,8 @@ fn throttle(
     records
 }
 
-/// Takes a partition that is no longer moving off its topic's throttled lists; once nothing is listed anywhere, the rate
-/// that all brokers share goes too. `*`, which an operator wrote, stays.
+/// Takes a partition that is no longer moving off its topic's throttled lists; once nothing is
+/// listed anywhere, the rate that all brokers share goes too. `*`, which an operator wrote, stays.
 pub(super) fn unthrottle(
     image: &MetadataImage,
     id: TopicId,
@@ -518,7 +524,8 @@ fn listed(image: &MetadataImage, topic: &str, name: &str) -> Vec<String> {
         .unwrap_or_default()
 }
 
-/// Whether a topic's throttled list (`partition:broker`, or `*`) names a replica. What is not of that form names none.
+/// Whether a topic's throttled list (`partition:broker`, or `*`) names a replica. What is not of
+/// that form names none.
 pub fn is_listed(list: &str, index: PartitionIndex, replica: BrokerId) -> bool {
     items(list).any(|item| {
         item == "*"
@@ -539,12 +546,13 @@ pub struct Planned {
     pub replicas: Vec<BrokerId>,
 }
 
-/// Proposes where the replicas of some topics go if they are to lie on these brokers and no others: as many on each as on
-/// any other, no two of a partition in one rack if there are racks enough, leaderships spread likewise, and what lies well
-/// stays. Deterministic; nothing is decided by it.
+/// Proposes where the replicas of some topics go if they are to lie on these brokers and no others:
+/// as many on each as on any other, no two of a partition in one rack if there are racks enough,
+/// leaderships spread likewise, and what lies well stays. Deterministic; nothing is decided by it.
 ///
 /// # Errors
-/// Unknown topics and brokers, a broker named twice, and fewer brokers than a partition has replicas.
+/// Unknown topics and brokers, a broker named twice, and fewer brokers than a partition has
+/// replicas.
 pub fn plan(
     image: &MetadataImage,
     topics: &[String],

@@ -1,6 +1,6 @@
 //! What brokers report to be remembered: truncations and the like.
-//! Law: an event with a number is recorded once, however often it is sent; of the image it changes only how far the broker's
-//! reports have come.
+//! Law: an event with a number is recorded once, however often it is sent; of the image it changes
+//! only how far the broker's reports have come.
 
 use kuorum_protocol::error_code::ErrorCode;
 
@@ -14,8 +14,9 @@ use crate::rpc::{REPORTED_EVENTS_MOST, ReportEventsRequest, ReportedEvent};
 /// Records what is new in a report. A report with anything wrong in it is refused whole.
 ///
 /// # Errors
-/// STALE_BROKER_EPOCH or BROKER_ID_NOT_REGISTERED if another incarnation is registered, or none; INVALID_REQUEST if
-/// there are too many events, their numbers do not rise, or an offset is negative.
+/// STALE_BROKER_EPOCH or BROKER_ID_NOT_REGISTERED if another incarnation is registered, or none;
+/// INVALID_REQUEST if there are too many events, their numbers do not rise, or an offset is
+/// negative.
 pub fn report(
     image: &MetadataImage,
     request: &ReportEventsRequest,

@@ -1,6 +1,7 @@
 //! Replays of salvaged items: who writes them, how far they are, and that each is done once.
-//! Law: one producer id for each pair of item and target, for ever; it is in the log before its first record is written. A
-//! replay that is over stays over, until a holder with more of the item comes back.
+//! Law: one producer id for each pair of item and target, for ever; it is in the log before its
+//! first record is written. A replay that is over stays over, until a holder with more of the item
+//! comes back.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerEpoch, BrokerId, PartitionIndex, ProducerId, Timestamp, TopicId};
@@ -9,13 +10,14 @@ use super::{Decision, Refusal};
 use crate::image::{MetadataImage, SalvageReplayImage, SalvageReplayedImage, is_internal_topic};
 use crate::record::{MetadataRecord, SalvageHistory};
 
-/// Keeps a producer id for the replay of `item`, which has so many records of this history, into a partition of `target`. Answers with the
-/// name the replay is kept under. Asked again, answers with what is there; a replay that was given up goes on, and so does one that
-/// is over and did not have all of this.
+/// Keeps a producer id for the replay of `item`, which has so many records of this history, into a
+/// partition of `target`. Answers with the name the replay is kept under. Asked again, answers with
+/// what is there; a replay that was given up goes on, and so does one that is over and did not have
+/// all of this.
 ///
 /// # Errors
-/// UNKNOWN_TOPIC_ID, INVALID_PARTITIONS if the target has no such partition, INVALID_TOPIC_EXCEPTION for the coordinators'
-/// own topics.
+/// UNKNOWN_TOPIC_ID, INVALID_PARTITIONS if the target has no such partition,
+/// INVALID_TOPIC_EXCEPTION for the coordinators' own topics.
 pub fn reserve(
     image: &MetadataImage,
     item: &str,
@@ -177,7 +179,8 @@ fn record_of(item: &str, target: TopicId, replay: &SalvageReplayImage) -> Metada
 /// All records of a replay are in the target. The first one who says so is right.
 ///
 /// # Errors
-/// RESOURCE_NOT_FOUND if there is no such replay: its target is gone. INVALID_REQUEST if more were asked for.
+/// RESOURCE_NOT_FOUND if there is no such replay: its target is gone. INVALID_REQUEST if more were
+/// asked for.
 pub fn finish(
     image: &MetadataImage,
     item: &str,

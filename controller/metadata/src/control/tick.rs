@@ -1,6 +1,6 @@
 //! What time itself asks for.
-//! Law: one broker is fenced per decision, so that each sees what the one before meant for the partitions; who is about to
-//! be fenced as well is given nothing.
+//! Law: one broker is fenced per decision, so that each sees what the one before meant for the
+//! partitions; who is about to be fenced as well is given nothing.
 
 use kuorum_protocol::{BrokerId, Now};
 
@@ -13,7 +13,8 @@ use crate::image::MetadataImage;
 pub enum Ticked {
     /// A silent broker was fenced.
     Fenced(BrokerId, Silence),
-    /// So many partitions were brought in line with who is alive: leaders found, fenced members gone.
+    /// So many partitions were brought in line with who is alive: leaders found, fenced members
+    /// gone.
     Reconciled(usize),
     /// So many reassignments have come to their end.
     Moved(usize),
@@ -29,10 +30,11 @@ impl std::fmt::Display for Ticked {
     }
 }
 
-/// The next thing to decide, to be called until there is none: first the silent brokers, the longest silent first; then
-/// partitions for which something has become possible: a leader where there was none because its stream is back, because
-/// this controller has now heard from it, or because unclean election was allowed; last the reassignments that nothing
-/// keeps from their end any more.
+/// The next thing to decide, to be called until there is none: first the silent brokers, the
+/// longest silent first; then partitions for which something has become possible: a leader where
+/// there was none because its stream is back, because this controller has now heard from it, or
+/// because unclean election was allowed; last the reassignments that nothing keeps from their end
+/// any more.
 pub fn tick(image: &MetadataImage, soft: &Heartbeats, now: Now) -> Option<Decision<Ticked>> {
     if let Some((broker, silence)) = soft.expired(image, now) {
         let fenced = brokers::fence(image, soft, broker, silence, now);

@@ -18,10 +18,12 @@ use crate::image::configs::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::record::{ConfigResource, MetadataRecord, PartitionRecord};
 
-/// The longest name: a directory is named after topic and partition, and file systems end at 255 bytes.
+/// The longest name: a directory is named after topic and partition, and file systems end at 255
+/// bytes.
 const NAME_LIMIT: usize = 249;
 
-/// The most records one command may lead to; beyond it the controller would be busy for everybody else.
+/// The most records one command may lead to; beyond it the controller would be busy for everybody
+/// else.
 pub const MAX_RECORDS_PER_COMMAND: usize = 10_000;
 
 /// The metadata log's own name, which is no topic of brokers.
@@ -282,7 +284,8 @@ fn manual(
     Ok(replicas)
 }
 
-/// Whether a list of replicas can be: so many as the others, registered, none twice, one of them alive.
+/// Whether a list of replicas can be: so many as the others, registered, none twice, one of them
+/// alive.
 pub(super) fn check_assignment(
     image: &MetadataImage,
     replicas: &[BrokerId],
@@ -328,9 +331,9 @@ pub(super) fn partition<'a>(
         })
 }
 
-/// A new partition's record: its active replicas are in sync, the first of them leads. Where they lie is for the brokers to tell,
-/// also if they have one directory: a replica that is known to lie somewhere and is not there counts as lost, and until it is told
-/// of it may never have been made.
+/// A new partition's record: its active replicas are in sync, the first of them leads. Where they
+/// lie is for the brokers to tell, also if they have one directory: a replica that is known to lie
+/// somewhere and is not there counts as lost, and until it is told of it may never have been made.
 pub(super) fn new_partition(
     image: &MetadataImage,
     topic_id: TopicId,

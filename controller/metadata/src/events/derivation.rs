@@ -1,5 +1,6 @@
 //! From the records of one entry to its events.
-//! Law: one walk, record by record, over an image that takes each of them in; nothing else is looked at.
+//! Law: one walk, record by record, over an image that takes each of them in; nothing else is
+//! looked at.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use crate::record::{
     PartitionChange,
 };
 
-/// The events of one applied entry: its offset, the time it was decided, its records, and the image before it.
+/// The events of one applied entry: its offset, the time it was decided, its records, and the image
+/// before it.
 pub fn derive(
     before: &MetadataImage,
     offset: i64,
@@ -30,7 +32,8 @@ pub fn derive(
         created: BTreeMap::new(),
         grown: BTreeMap::new(),
     };
-    // What only tells is written down apart from the rest, so where it stood among them is not known everywhere.
+    // What only tells is written down apart from the rest, so where it stood among them is not
+    // known everywhere.
     let (told, decided): (Vec<_>, Vec<_>) = records.iter().partition(|record| record.only_tells());
     for record in decided.into_iter().chain(told) {
         derivation.step(record);

@@ -1,6 +1,6 @@
 //! The events of late, bounded.
-//! Law: what is pushed again is passed over, and what is dropped is dropped from the beginning, so that a reader is either
-//! told every event after the one it knows, or told that some are gone.
+//! Law: what is pushed again is passed over, and what is dropped is dropped from the beginning, so
+//! that a reader is either told every event after the one it knows, or told that some are gone.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -152,7 +152,8 @@ impl History {
         snapshot::seal_history(self.end.offset(), &text)
     }
 
-    /// Reads what [`History::encode`] wrote, and keeps of it what the bounds of this build allow. No bytes are no events.
+    /// Reads what [`History::encode`] wrote, and keeps of it what the bounds of this build allow.
+    /// No bytes are no events.
     ///
     /// # Errors
     /// If the bytes are damaged, or a newer version wrote them.
@@ -173,7 +174,8 @@ impl History {
         let head: Head = serde_json::from_slice(lines.next().unwrap_or_default()).map_err(wrong)?;
         history.floor = head.floor;
         for line in lines {
-            // A newer build may know more kinds; whatever else could be wrong the checksum has excluded.
+            // A newer build may know more kinds; whatever else could be wrong the checksum has
+            // excluded.
             let Ok(event) = serde_json::from_slice(line) else {
                 continue;
             };

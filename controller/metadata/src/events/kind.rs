@@ -83,7 +83,8 @@ pub enum EventKind {
         /// It may lack acknowledged records.
         unclean: bool,
     },
-    /// The leader may lack acknowledged records: none of those known to have them could lead. Follows its `leader_changed`.
+    /// The leader may lack acknowledged records: none of those known to have them could lead.
+    /// Follows its `leader_changed`.
     UncleanElection {
         leader: BrokerId,
         leader_epoch: LeaderEpoch,
@@ -139,7 +140,8 @@ pub enum EventKind {
         /// By the broker's clock.
         happened_at_ms: Timestamp,
     },
-    /// What an unclean election made a replica cut off was set aside first; [`crate::record::BrokerEventKind::SalvageSetAside`].
+    /// What an unclean election made a replica cut off was set aside first;
+    /// [`crate::record::BrokerEventKind::SalvageSetAside`].
     SalvageSetAside {
         item: String,
         first_offset: Offset,
@@ -149,7 +151,8 @@ pub enum EventKind {
         /// By the broker's clock.
         happened_at_ms: Timestamp,
     },
-    /// What a replica cut off could not be set aside; [`crate::record::BrokerEventKind::SalvageFailed`].
+    /// What a replica cut off could not be set aside;
+    /// [`crate::record::BrokerEventKind::SalvageFailed`].
     SalvageFailed {
         /// By the broker's clock.
         happened_at_ms: Timestamp,
@@ -180,7 +183,8 @@ pub enum EventKind {
         /// By the clock of the broker that coordinates it.
         happened_at_ms: Timestamp,
     },
-    /// A transaction was aborted because its producer did not end it in time; [`crate::record::FencedProducer`].
+    /// A transaction was aborted because its producer did not end it in time;
+    /// [`crate::record::FencedProducer`].
     TransactionTimedOut {
         transactional_id: String,
         producer_id: ProducerId,

@@ -1,6 +1,6 @@
 //! How a record changes the image.
-//! Law: total. There is no error: what names nothing known is passed over, on every node alike. The single condition is
-//! the controller epoch a batch was decided under.
+//! Law: total. There is no error: what names nothing known is passed over, on every node alike. The
+//! single condition is the controller epoch a batch was decided under.
 
 use std::sync::Arc;
 
@@ -36,8 +36,8 @@ pub enum Applied {
 impl MetadataImage {
     /// Applies one committed entry of the metadata log, unless its controller has left office.
     ///
-    /// A batch is accepted if it was decided under the epoch in office, or if it opens a later one itself: of two that
-    /// would open the same epoch, the first in the log does.
+    /// A batch is accepted if it was decided under the epoch in office, or if it opens a later one
+    /// itself: of two that would open the same epoch, the first in the log does.
     pub fn apply_batch(&mut self, offset: i64, batch: &RecordBatch) -> Applied {
         let current = self.controller_epoch;
         if !Self::accepts(current, batch) {

@@ -1,6 +1,6 @@
 //! What is in force: the one place where a configuration value is looked up.
-//! Law: topic override → the cluster's dynamic default → the recorded value of the controller's file → built-in. Internal
-//! topics never elect uncleanly, whatever anybody set.
+//! Law: topic override → the cluster's dynamic default → the recorded value of the controller's
+//! file → built-in. Internal topics never elect uncleanly, whatever anybody set.
 
 use std::str::FromStr;
 
@@ -97,7 +97,8 @@ impl MetadataImage {
         Durability::from_value(&self.topic_value(key, overrides))
     }
 
-    /// A value the whole cluster shares, by its own name; `None` if the table knows no such key or it is null.
+    /// A value the whole cluster shares, by its own name; `None` if the table knows no such key or
+    /// it is null.
     pub fn cluster_value(&self, name: &str) -> Option<String> {
         let key = cluster_key(name)?;
         let resources = [
@@ -117,14 +118,16 @@ impl MetadataImage {
         value.and_then(|value| value.parse().ok()).unwrap_or(0)
     }
 
-    /// A number that one broker may have for itself (`ConfigKey::is_per_broker`), as it is in force for `broker`.
+    /// A number that one broker may have for itself (`ConfigKey::is_per_broker`), as it is in force
+    /// for `broker`.
     pub fn broker_number(&self, broker: BrokerId, name: &str) -> i64 {
         let own = self.config_value(&ConfigResource::Broker(broker), name);
         own.and_then(|value| value.trim().parse().ok())
             .unwrap_or_else(|| self.cluster_number(name))
     }
 
-    /// A number of a broker's own that can be changed live, as it is in force for `broker`; `file` is what its file makes of it.
+    /// A number of a broker's own that can be changed live, as it is in force for `broker`; `file`
+    /// is what its file makes of it.
     pub fn live_number<T: FromStr>(&self, broker: BrokerId, name: &str, file: T) -> T {
         let places = [
             ConfigResource::Broker(broker),
@@ -180,7 +183,8 @@ impl MetadataImage {
             .collect()
     }
 
-    /// All keys that can be set live for the whole cluster, as they are in force where nobody else says anything.
+    /// All keys that can be set live for the whole cluster, as they are in force where nobody else
+    /// says anything.
     pub fn describe_cluster(&self) -> Vec<EffectiveValue> {
         broker_keys()
             .filter(|key| key.is_dynamic())

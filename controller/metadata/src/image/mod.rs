@@ -1,6 +1,7 @@
 //! The state of the cluster as of one offset of the metadata log.
-//! Law: an image is the fold of its records. Applying is total and deterministic: the same records give the same image
-//! on every node, a record that names nothing known changes nothing, and a clone costs a few pointers.
+//! Law: an image is the fold of its records. Applying is total and deterministic: the same records
+//! give the same image on every node, a record that names nothing known changes nothing, and a
+//! clone costs a few pointers.
 
 mod apply;
 pub mod configs;
@@ -62,10 +63,12 @@ pub struct BrokerImage {
     /// A fenced broker leads nothing and is in no ISR that has a leader.
     pub fenced: bool,
     pub in_controlled_shutdown: bool,
-    /// Leadership is taken from it and not given to it, until somebody says otherwise; restarts do not end it.
+    /// Leadership is taken from it and not given to it, until somebody says otherwise; restarts do
+    /// not end it.
     pub draining: bool,
     pub version: String,
-    /// The number of the last [`crate::record::BrokerEvent`] that this incarnation reported, 0 before the first.
+    /// The number of the last [`crate::record::BrokerEvent`] that this incarnation reported, 0
+    /// before the first.
     pub last_report: u64,
     /// How many replicas it can carry, if it said so.
     pub replica_limit: Option<u32>,
@@ -220,7 +223,8 @@ impl MetadataImage {
         self.topic_ids.values().filter_map(|id| self.topics.get(id))
     }
 
-    /// The names of topics that `earlier` had, and that nothing or another topic has now. Costs what changed between the two.
+    /// The names of topics that `earlier` had, and that nothing or another topic has now. Costs
+    /// what changed between the two.
     pub fn topics_gone_since(&self, earlier: &Self) -> BTreeSet<String> {
         let changes = earlier.topic_ids.diff(&self.topic_ids);
         let gone = changes.filter_map(|change| match change {
@@ -282,8 +286,8 @@ impl MetadataImage {
             .cloned()
     }
 
-    /// Every replay of what was ever salvaged under an item's id: the name it is kept under, and its target. Histories that part have
-    /// names of their own, `{id}.{epoch}`.
+    /// Every replay of what was ever salvaged under an item's id: the name it is kept under, and
+    /// its target. Histories that part have names of their own, `{id}.{epoch}`.
     pub fn salvage_replays(
         &self,
         item: &str,
@@ -313,7 +317,8 @@ impl MetadataImage {
 }
 
 impl BrokerImage {
-    /// Whether it may lead and be in an ISR: unfenced, not shutting down, and with a directory that works.
+    /// Whether it may lead and be in an ISR: unfenced, not shutting down, and with a directory that
+    /// works.
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown && !self.directories.is_empty()
     }
@@ -332,7 +337,8 @@ impl TopicImage {
 }
 
 impl PartitionImage {
-    /// The directory in which a replica lives; `None` if the broker holds no replica or has not told yet.
+    /// The directory in which a replica lives; `None` if the broker holds no replica or has not
+    /// told yet.
     pub fn directory(&self, broker: BrokerId) -> Option<DirectoryId> {
         let place = self
             .replicas
@@ -360,7 +366,8 @@ impl PartitionImage {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
-    /// The replicas as they are to be: those there are, without the ones that leave, in assignment order.
+    /// The replicas as they are to be: those there are, without the ones that leave, in assignment
+    /// order.
     pub fn target_replicas(&self) -> Vec<BrokerId> {
         let leaves = |replica: &BrokerId| self.removing_replicas.contains(replica);
         let replicas = self.replicas.iter().copied();

@@ -1,5 +1,6 @@
 //! An image as records again: what a snapshot holds, and what proves two nodes equal.
-//! Law: `from_records(to_records())` is the same image, and the order is fixed, so equal images give equal bytes.
+//! Law: `from_records(to_records())` is the same image, and the order is fixed, so equal images
+//! give equal bytes.
 
 use std::sync::Arc;
 
@@ -134,7 +135,8 @@ impl MetadataImage {
         delta
     }
 
-    /// A fingerprint of everything but the offset: equal on every node that has applied the same entries (FNV-1a, 64 bits).
+    /// A fingerprint of everything but the offset: equal on every node that has applied the same
+    /// entries (FNV-1a, 64 bits).
     pub fn digest(&self) -> u64 {
         let mut digest = 0xcbf2_9ce4_8422_2325_u64;
         for record in self.to_records() {

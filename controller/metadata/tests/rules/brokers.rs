@@ -118,8 +118,9 @@ fn registration_rows() {
     }
 }
 
-/// A process that was killed closes its stream by dying. Where the stream is still open, the directory that comes again
-/// is a copy, or its host lost its power and was faster to start again than its session is to end.
+/// A process that was killed closes its stream by dying. Where the stream is still open, the
+/// directory that comes again is a copy, or its host lost its power and was faster to start again
+/// than its session is to end.
 #[test]
 fn the_same_directory_is_taken_while_the_session_stream_is_open() {
     let mut world = World::with_brokers(1);
@@ -384,7 +385,8 @@ fn all_killed_at_once_the_first_to_return_leads() {
 
 #[test]
 fn all_six_processes_killed_at_once_and_one_machine_lost() {
-    // The image says all is well, and a new controller has heard from nobody. 1 led, and never returns.
+    // The image says all is well, and a new controller has heard from nobody. 1 led, and never
+    // returns.
     let mut world = World::with_brokers(3);
     world.topic("t", "1,2,3");
     world.new_controller(2, &BTreeMap::new());
@@ -407,8 +409,9 @@ fn all_six_processes_killed_at_once_and_one_machine_lost() {
     );
 }
 
-/// What the first broker to return has left of its replica, and what comes of it: as the last member of the ISR, and as one that
-/// left it before, where the topic would rather be led than be complete.
+/// What the first broker to return has left of its replica, and what comes of it: as the last
+/// member of the ISR, and as one that left it before, where the topic would rather be led than be
+/// complete.
 #[test]
 fn what_is_left_of_a_log_decides_who_leads() {
     let leads = "leader=1 epoch=2 isr=1";
@@ -575,7 +578,8 @@ fn a_replica_whose_directory_was_away_leads_again() {
     assert_eq!(world.line("t"), "leader=1 epoch=2 isr=1");
 }
 
-/// The broker was down when the partition was made, and is the first to return when the power is back.
+/// The broker was down when the partition was made, and is the first to return when the power is
+/// back.
 #[test]
 fn a_replica_that_never_had_anything_waits_for_the_others() {
     let mut world = World::with_brokers(3);
@@ -597,7 +601,8 @@ fn a_replica_that_never_had_anything_waits_for_the_others() {
     assert_eq!(world.line("t"), "leader=1 epoch=2 isr=1");
 }
 
-/// Its host had lost its power, and nobody knew it yet when the partition was made: it was in the first ISR, and has no log.
+/// Its host had lost its power, and nobody knew it yet when the partition was made: it was in the
+/// first ISR, and has no log.
 #[test]
 fn a_replica_that_was_never_made_waits_for_the_others() {
     let mut world = World::with_brokers(3);
@@ -634,7 +639,8 @@ fn a_wiped_broker_is_not_intact() {
     assert_eq!(world.line("t"), "leader=none epoch=1 isr=");
 }
 
-/// Broker 2 with two directories, and topics that it leads, of which nobody knows yet where it keeps them.
+/// Broker 2 with two directories, and topics that it leads, of which nobody knows yet where it
+/// keeps them.
 fn two_directories(topics: &[&str]) -> (World, Vec<TopicId>) {
     let mut world = World::with_brokers(1);
     let mut request = world.request(2);
@@ -729,7 +735,8 @@ fn a_replica_told_of_after_its_directory_failed_leads_no_more() {
     assert_eq!(world.line("there"), "leader=1 epoch=1 isr=1");
 }
 
-/// A log that was made, was empty, and did not outlast its directory: the replica leads no more, and has lost nothing.
+/// A log that was made, was empty, and did not outlast its directory: the replica leads no more,
+/// and has lost nothing.
 #[test]
 fn a_replica_lost_before_anything_was_in_it_is_intact() {
     let (mut world, topics) = two_directories(&["t"]);
@@ -897,7 +904,8 @@ fn who_died_with_the_controller_is_fenced_as_soon_as_its_host_says_so() {
     world.pass(GRACE);
     assert_eq!(missing(&world), [one, two]);
 
-    // Nobody listens at 1 and 2; but 2 comes all the same: it was restarted, or something stood in the way.
+    // Nobody listens at 1 and 2; but 2 comes all the same: it was restarted, or something stood in
+    // the way.
     for broker in [one, two] {
         let epoch = world.image.broker(broker).unwrap().epoch;
         world.soft.refused(broker, epoch, world.now);
@@ -1211,7 +1219,8 @@ fn the_unclean_policy_counts_when_a_broker_returns() {
     assert_eq!(world.line("t"), "leader=3 epoch=2 isr=3");
 }
 
-/// Both died in one moment, and are found out in one: the second must not be given what the first has, only to be fenced next.
+/// Both died in one moment, and are found out in one: the second must not be given what the first
+/// has, only to be fenced next.
 #[test]
 fn nobody_who_is_due_to_be_fenced_is_elected() {
     for (isr, expected) in [("1", "isr=1"), ("1,2", "isr=1,2")] {

@@ -1,6 +1,7 @@
-//! What ISR and ELR promise, held against logs: whoever may be elected has everything that was ever below a high watermark.
-//! Brokers here are logs and late readers of the metadata; a leader raises its high watermark by the rule that brokers
-//! follow, from what it knows, which may be old. min.insync.replicas changes at any time.
+//! What ISR and ELR promise, held against logs: whoever may be elected has everything that was ever
+//! below a high watermark. Brokers here are logs and late readers of the metadata; a leader raises
+//! its high watermark by the rule that brokers follow, from what it knows, which may be old.
+//! min.insync.replicas changes at any time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -467,8 +468,8 @@ proptest! {
             history.step(event);
             history.check();
         }
-        // Nobody was ever elected who lacked something, and once all are back somebody leads, unless the last one with
-        // everything has lost its disk.
+        // Nobody was ever elected who lacked something, and once all are back somebody leads,
+        // unless the last one with everything has lost its disk.
         for id in 1..=BROKERS {
             if !history.brokers[&id].alive {
                 history.step(&Event::Start { broker: id, kept: None });
@@ -480,7 +481,8 @@ proptest! {
     }
 }
 
-/// A leader that hears of a follower's new life must not take what the one before had for what this one has.
+/// A leader that hears of a follower's new life must not take what the one before had for what this
+/// one has.
 #[test]
 fn a_fetch_of_an_earlier_life_lets_nobody_join() {
     let start = |kept| Event::Start { broker: 2, kept };

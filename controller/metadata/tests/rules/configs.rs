@@ -262,7 +262,8 @@ fn throttled_replicas_are_pairs_of_numbers_or_all() {
 /// However a value is typed, there is one form of it: in a file, for a topic, for the cluster.
 #[test]
 fn values_have_one_spelling() {
-    // (key of the file, key of the topic, as typed, as stored; none if Kafka does not take it either)
+    // (key of the file, key of the topic, as typed, as stored; none if Kafka does not take it
+    // either)
     let rows = [
         (
             "unclean.leader.election.enable",
@@ -859,7 +860,8 @@ fn operations() {
     assert_eq!(world.log.len(), entries);
 }
 
-/// MirrorMaker 2 takes back every setting that its source has by default, also those of another version.
+/// MirrorMaker 2 takes back every setting that its source has by default, also those of another
+/// version.
 #[test]
 fn taking_back_what_is_unknown_or_unset_changes_nothing() {
     use ConfigOpKind::{Delete, Set};
@@ -960,7 +962,8 @@ fn a_topic_has_the_settings_of_kafka() {
     }
 }
 
-/// What `kafka-configs --help` of Kafka 4.4 lists for brokers: each can be set live, or is refused with a reason.
+/// What `kafka-configs --help` of Kafka 4.4 lists for brokers: each can be set live, or is refused
+/// with a reason.
 #[test]
 fn a_broker_has_the_live_settings_of_kafka() {
     use ConfigResource::ClusterDefault;
@@ -1045,7 +1048,8 @@ fn what_has_no_effect_says_so_where_it_is_described() {
     assert!(found.key.doc.starts_with("No effect"), "{}", found.key.doc);
 }
 
-/// A broker's own settings that can be changed live: its own value, then the cluster's, then its file.
+/// A broker's own settings that can be changed live: its own value, then the cluster's, then its
+/// file.
 #[test]
 fn a_live_setting_wins_over_the_file() {
     let key = "producer.id.expiration.ms";

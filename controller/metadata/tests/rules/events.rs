@@ -184,7 +184,8 @@ fn a_story_and_what_is_told_of_it() {
         }
     }
 
-    // Whoever derives the events of an entry from an image that came through a snapshot derives the same.
+    // Whoever derives the events of an entry from an image that came through a snapshot derives the
+    // same.
     let mut image = MetadataImage::default();
     let mut again = History::new(10_000, 1 << 24);
     for (offset, batch) in &world.log {
@@ -672,8 +673,8 @@ fn a_producer_that_is_cut_off_is_told_with_its_cause() {
     );
 }
 
-/// A build that does not know a record which only tells reads all others of its batch, and so does this one of what later
-/// builds will tell.
+/// A build that does not know a record which only tells reads all others of its batch, and so does
+/// this one of what later builds will tell.
 #[test]
 fn what_only_tells_is_passed_over_by_builds_that_do_not_know_it() {
     let mut world = World::with_brokers(1);

@@ -50,7 +50,8 @@ fn a_new_cluster_has_the_highest_levels() {
     }
 }
 
-/// The levels wanted; then the level of `transaction.version` that was 1 before, and a part of the refusal.
+/// The levels wanted; then the level of `transaction.version` that was 1 before, and a part of the
+/// refusal.
 type Row = (&'static [(&'static str, i16, bool)], i16, &'static str);
 
 #[test]

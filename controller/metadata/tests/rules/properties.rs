@@ -1,5 +1,5 @@
-//! What holds after every entry of every history: brokers that start, die, stall and are wiped, controllers that change,
-//! leaders that propose whatever they like.
+//! What holds after every entry of every history: brokers that start, die, stall and are wiped,
+//! controllers that change, leaders that propose whatever they like.
 
 use std::collections::{BTreeMap, BTreeSet};
 

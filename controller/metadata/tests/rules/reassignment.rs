@@ -1,5 +1,6 @@
-//! Reassignment. In the table, brokers 1 to 6 are active unless `dead`; the partition begins with `on`, its ISR is `isr`
-//! (or all), and each step is told as `replicas/adding/removing leader epoch isr`. What a row does not say is not so.
+//! Reassignment. In the table, brokers 1 to 6 are active unless `dead`; the partition begins with
+//! `on`, its ISR is `isr` (or all), and each step is told as
+//! `replicas/adding/removing leader epoch isr`. What a row does not say is not so.
 
 use std::collections::BTreeMap;
 
@@ -587,7 +588,8 @@ fn new_partitions_have_as_many_replicas_as_the_moved_ones_will_have() {
     assert_eq!(world.partition("t", 1).replicas.len(), 2);
 }
 
-/// A cluster of six brokers in `racks` racks (none if 0), and topics of 3 replicas, each partition placed by the product.
+/// A cluster of six brokers in `racks` racks (none if 0), and topics of 3 replicas, each partition
+/// placed by the product.
 fn placed(racks: i32, partitions: i32) -> World {
     let mut world = World::new();
     for broker in 1..=6 {
@@ -757,7 +759,8 @@ fn follows(old: &PartitionImage, new: &PartitionImage, events: &[Event]) {
     let told = format!("{old:?}\n→ {new:?}\nafter {events:?}");
     whole(new, &told);
     assert!(!new.isr.is_empty(), "nobody is complete: {told}");
-    // What a leader vouches for in the very entry that completes a move has never been seen in an ISR before.
+    // What a leader vouches for in the very entry that completes a move has never been seen in an
+    // ISR before.
     let completed = old.is_reassigning() && new.replicas == old.target_replicas();
     let joined = completed && matches!(events.last(), Some(Event::Propose(_)));
     assert!(

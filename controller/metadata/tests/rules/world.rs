@@ -1,4 +1,5 @@
-//! A cluster of numbers: an image, the soft state of its controller, and a clock that is moved by hand.
+//! A cluster of numbers: an image, the soft state of its controller, and a clock that is moved by
+//! hand.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -70,7 +71,8 @@ pub fn line(partition: &PartitionImage) -> String {
     )
 }
 
-/// Brokers with a single directory tell where a replica lies as soon as there is one: here in the record that makes it.
+/// Brokers with a single directory tell where a replica lies as soon as there is one: here in the
+/// record that makes it.
 fn tell_place(image: &MetadataImage, record: &mut MetadataRecord) {
     let (replicas, directories) = match record {
         MetadataRecord::Partition(partition) => (&partition.replicas, &mut partition.directories),

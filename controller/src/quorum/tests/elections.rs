@@ -14,8 +14,9 @@ fn others(id: u64) -> Vec<u64> {
     ALL.into_iter().filter(|other| *other != id).collect()
 }
 
-/// A follower that hears nobody would raise its term again and again, and with that end its leader when it is back. Where all say
-/// yes without being asked, as before there were pre-votes, the same isolation does so: the test would notice.
+/// A follower that hears nobody would raise its term again and again, and with that end its leader
+/// when it is back. Where all say yes without being asked, as before there were pre-votes, the same
+/// isolation does so: the test would notice.
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_was_cut_off_a_hundred_times_deposes_nobody() {
     for (old, times, stays) in [(&[][..], 100, true), (&ALL, 3, false)] {
@@ -52,8 +53,8 @@ async fn a_lost_leader_is_replaced_within_a_second() {
     }
 }
 
-/// It is cut off when it has proposed to take office. What comes to pass without it goes on in a snapshot, its own proposal is in no log
-/// any more, and nobody tells it.
+/// It is cut off when it has proposed to take office. What comes to pass without it goes on in a
+/// snapshot, its own proposal is in no log any more, and nobody tells it.
 #[tokio::test(start_paused = true)]
 async fn who_lost_its_proposal_to_a_snapshot_takes_office_when_it_leads_again() {
     let config = QuorumConfig {

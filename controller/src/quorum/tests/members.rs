@@ -1,4 +1,5 @@
-//! Members of one quorum in one runtime, whose clock stands still until all of them wait, and a network between them that can be cut.
+//! Members of one quorum in one runtime, whose clock stands still until all of them wait, and a
+//! network between them that can be cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

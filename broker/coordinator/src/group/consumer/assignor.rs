@@ -45,7 +45,8 @@ impl Assignor {
         Self::ALL.into_iter().find(|known| known.name() == name)
     }
 
-    /// Shares out the partitions of `topics`, which has how many each has. The answer is in the order of the members.
+    /// Shares out the partitions of `topics`, which has how many each has. The answer is in the
+    /// order of the members.
     #[must_use]
     pub fn assign(
         self,
@@ -63,7 +64,8 @@ fn range(
     members: &[Subscriber<'_>],
     topics: &BTreeMap<TopicId, PartitionIndex>,
 ) -> Vec<Partitions> {
-    // Static members come first and in the order of their names, so that a new member id moves nothing.
+    // Static members come first and in the order of their names, so that a new member id moves
+    // nothing.
     let mut order: Vec<_> = (0..members.len()).collect();
     order.sort_by_key(|place| {
         let member = &members[*place];

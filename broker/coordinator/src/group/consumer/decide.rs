@@ -1,5 +1,6 @@
 //! What follows from a heartbeat, as records.
-//! Law: only the draft of the group's table changes here. Who cannot be served leaves it to the caller to take the draft back.
+//! Law: only the draft of the group's table changes here. Who cannot be served leaves it to the
+//! caller to take the draft back.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,7 +75,8 @@ pub(super) fn stay(
     Ok(standing)
 }
 
-/// Whether somebody with this name and epoch may speak. A static member that comes back takes over its place.
+/// Whether somebody with this name and epoch may speak. A static member that comes back takes over
+/// its place.
 fn admit(
     draft: &mut Draft<'_>,
     beat: &Heartbeat,
@@ -114,7 +116,8 @@ fn admit(
     };
     match beat.epoch.cmp(&current.epoch) {
         Ordering::Equal => Ok(()),
-        // It was fenced, gave up everything and comes back: a client keeps its id for as long as it lives.
+        // It was fenced, gave up everything and comes back: a client keeps its id for as long as it
+        // lives.
         Ordering::Less if beat.epoch == JOINS => Ok(()),
         // It has not heard of its new epoch.
         Ordering::Less if is_behind() => Ok(()),

@@ -1,11 +1,13 @@
-//! The protocol of KIP-848: members say what they read, and the coordinator shares the partitions out.
+//! The protocol of KIP-848: members say what they read, and the coordinator shares the partitions
+//! out.
 //!
 //! ```text
 //! somebody joins, leaves or reads other topics ──▶ the group's epoch grows ──▶ everybody has a new target
 //!                      ▲                                                                │
 //!                      └── each member comes to its target, one heartbeat at a time ◀───┘
 //! ```
-//! Law: a group is what its records say. A decision counts for the next one at once, and is told when its records are committed.
+//! Law: a group is what its records say. A decision counts for the next one at once, and is told
+//! when its records are committed.
 
 pub mod assignor;
 mod decide;
@@ -221,7 +223,8 @@ impl Consumer {
         &self.rebalances
     }
 
-    /// Remembers what led to a new assignment, and whether there is one. `left` is why a member is gone.
+    /// Remembers what led to a new assignment, and whether there is one. `left` is why a member is
+    /// gone.
     fn explain(&mut self, changes: &mut Changes, left: impl Fn(&str) -> Change, now: Timestamp) {
         let is_for_all = |record: &ConsumerRecord| matches!(record, ConsumerRecord::Epoch(Some(_)));
         if changes.records.iter().any(is_for_all) {
@@ -418,7 +421,8 @@ impl Consumer {
         Some(&mut heard.commits_over)
     }
 
-    /// Whether offsets may be committed: by a member in its epoch, or by anybody while the group has no members.
+    /// Whether offsets may be committed: by a member in its epoch, or by anybody while the group
+    /// has no members.
     pub(crate) fn may_commit(&mut self, who: &Committer) -> Result<(), ErrorCode> {
         if who.generation < 0 && self.is_empty() {
             return Ok(());

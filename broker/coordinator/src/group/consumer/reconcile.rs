@@ -11,7 +11,8 @@ use kuorum_protocol::{PartitionIndex, TopicId};
 
 use crate::records::consumer::{Current, Partitions};
 
-/// What a member has from now on. `owned` is what it says that it has; `take_out` removes what others have.
+/// What a member has from now on. `owned` is what it says that it has; `take_out` removes what
+/// others have.
 pub(super) fn reconcile(
     current: &Current,
     epoch: i32,

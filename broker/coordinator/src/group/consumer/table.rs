@@ -1,5 +1,6 @@
 //! What the log says of a group, place by place.
-//! Law: nothing changes here but by a record, and every record can be taken back as long as it is not in the log.
+//! Law: nothing changes here but by a record, and every record can be taken back as long as it is
+//! not in the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;

@@ -7,7 +7,8 @@ use super::{ID, Transaction, partitions, producer};
 use crate::transaction::{NO_EPOCH, State, records};
 
 const KEY: &[u8] = b"\0\0\0\x04shop";
-/// Producer 7 in epoch 3 with a timeout of a minute, ongoing in two partitions of a topic, updated at 1234 and begun at 1000.
+/// Producer 7 in epoch 3 with a timeout of a minute, ongoing in two partitions of a topic, updated
+/// at 1234 and begun at 1000.
 const NEW: &[u8] =
     b"\0\x01\0\0\0\0\0\0\0\x07\0\x03\0\0\xea\x60\x01\x02\x02t\x03\0\0\0\0\0\0\0\x02\0\
     \0\0\0\0\0\0\x04\xd2\0\0\0\0\0\0\x03\xe8";

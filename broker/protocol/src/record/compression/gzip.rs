@@ -20,7 +20,8 @@ pub(super) const DEFAULT_LEVEL: i32 = -1;
 /// With the zero that ends it, a text fills 512 bytes at most.
 const LONGEST_TEXT: usize = 511;
 
-/// Whether every client takes the header's options. One that is malformed is told when the member is read.
+/// Whether every client takes the header's options. One that is malformed is told when the member
+/// is read.
 pub(super) fn readable_by_all(input: &[u8]) -> Result<(), &'static str> {
     let decoder = GzDecoder::new(input);
     let Some(header) = decoder.header() else {

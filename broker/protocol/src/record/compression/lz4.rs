@@ -1,4 +1,5 @@
-//! One LZ4 frame of independent blocks. The library is the one that librdkafka and the Java client use.
+//! One LZ4 frame of independent blocks. The library is the one that librdkafka and the Java client
+//! use.
 //!
 //! | option | Java | librdkafka | franz-go | here |
 //! |---|---|---|---|---|
@@ -74,8 +75,8 @@ impl Frame {
         self.flags & flag != 0
     }
 
-    /// The one frame that all of `input` must be, from its magic to its end. Checksums and the insides of blocks are the
-    /// library's to check.
+    /// The one frame that all of `input` must be, from its magic to its end. Checksums and the
+    /// insides of blocks are the library's to check.
     fn of(input: &[u8]) -> Result<Self, &'static str> {
         const CUT_OFF: &str = "the frame is cut off";
         fn word(rest: &mut &[u8]) -> Result<u32, &'static str> {

@@ -1,5 +1,5 @@
-//! Snappy blocks: one that is bare, or several in the framing of the Xerial library, which the Java client puts around
-//! them: a header of 16 bytes, then blocks, each behind its size.
+//! Snappy blocks: one that is bare, or several in the framing of the Xerial library, which the Java
+//! client puts around them: a header of 16 bytes, then blocks, each behind its size.
 //!
 //! | option | Java | librdkafka | franz-go | here |
 //! |---|---|---|---|---|
@@ -47,8 +47,8 @@ struct Blocks<'a> {
 
 impl<'a> Blocks<'a> {
     fn new(input: &'a [u8]) -> Result<Self, CompressionError> {
-        // A bare block cannot be mistaken: one that began like the magic would be a block whose first element copies
-        // from before its beginning, which no block may.
+        // A bare block cannot be mistaken: one that began like the magic would be a block whose
+        // first element copies from before its beginning, which no block may.
         let framed = input.starts_with(&MAGIC);
         let begin = if framed { HEADER } else { 0 };
         let rest = input
@@ -104,7 +104,8 @@ impl<'a> Reader<'a> {
         if claimed > self.limit {
             return Err(CompressionError::TooLarge { limit: self.limit });
         }
-        // No element of snappy yields more than 64 bytes for two of input (a copy), so a larger claim is a lie.
+        // No element of snappy yields more than 64 bytes for two of input (a copy), so a larger
+        // claim is a lie.
         if claimed > input.len().saturating_mul(64) {
             return Err(malformed(&"the block claims more than its bytes can hold"));
         }

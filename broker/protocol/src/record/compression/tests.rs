@@ -30,7 +30,8 @@ fn lz4_frame(options: impl FnOnce(&mut EncoderBuilder)) -> Vec<u8> {
     frame
 }
 
-/// A frame with these options behind its magic, and the right checksum behind them: only the options may be wrong.
+/// A frame with these options behind its magic, and the right checksum behind them: only the
+/// options may be wrong.
 fn lz4_with(options: &[u8]) -> Vec<u8> {
     let frame = lz4_frame(|_| {});
     let checksum = (xxh32(options) >> 8) as u8;

@@ -15,7 +15,8 @@ use ::zstd::stream::write::Encoder;
 
 use super::{Codec, CompressionError};
 
-/// The base-2 logarithm of the largest window that the library, and with it the Java client, takes as a stream.
+/// The base-2 logarithm of the largest window that the library, and with it the Java client, takes
+/// as a stream.
 const LARGEST_WINDOW_LOG: u32 = 27;
 
 pub(super) fn reader<'a, R: BufRead + 'a>(input: R) -> Result<Decoder<'a, R>, CompressionError> {
@@ -27,7 +28,8 @@ pub(super) fn reader<'a, R: BufRead + 'a>(input: R) -> Result<Decoder<'a, R>, Co
     Ok(decoder)
 }
 
-/// The size of the input goes into the frame: librdkafka then allocates once, and the library no more than it needs.
+/// The size of the input goes into the frame: librdkafka then allocates once, and the library no
+/// more than it needs.
 pub(super) fn compress(
     level: i32,
     input: &mut impl Read,

@@ -69,7 +69,8 @@ impl Office {
         self.client().coordinators.end_transaction(0, &end).await
     }
 
-    /// What is heard by those who take what is committed now, and by those who want what no open transaction can change.
+    /// What is heard by those who take what is committed now, and by those who want what no open
+    /// transaction can change.
     async fn seen(&self) -> (i64, Result<i64, ErrorCode>) {
         let mut seen = Vec::new();
         for require_stable in [false, true] {

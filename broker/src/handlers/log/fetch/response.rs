@@ -189,7 +189,8 @@ impl Trouble {
     }
 }
 
-/// The same error for everything that was asked, and, where the version has it, for the request itself.
+/// The same error for everything that was asked, and, where the version has it, for the request
+/// itself.
 pub(super) fn refused(request: &FetchRequest, error: ErrorCode) -> FetchResponse {
     let responses = request
         .topics

@@ -22,7 +22,8 @@ use crate::parked_fetch::ParkedFetch;
 use crate::partition::{Partition, PlannedRead, ReadError, ReadOutcome, ReadSpec, Reader};
 use crate::replica_manager::Hosted;
 
-/// A follower may hear of a new partition or leader epoch before this broker does: it is refused only after so long, and looked at again so often.
+/// A follower may hear of a new partition or leader epoch before this broker does: it is refused
+/// only after so long, and looked at again so often.
 const HEARSAY: Duration = Duration::from_millis(100);
 const SECOND_LOOK: Duration = Duration::from_millis(10);
 
@@ -188,9 +189,10 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// Reads all of these at the same time, each on a thread of its log directory; returns how many bytes came. If there is something to say
-/// already, what does not come at once is left out: it is in memory when it is asked for again. A directory that hangs fails after a while, and
-/// its reads with it.
+/// Reads all of these at the same time, each on a thread of its log directory; returns how many
+/// bytes came. If there is something to say already, what does not come at once is left out: it is
+/// in memory when it is asked for again. A directory that hangs fails after a while, and its reads
+/// with it.
 async fn read_from_disk(
     cx: &Context,
     on_disk: Vec<(usize, OnDisk)>,
@@ -231,7 +233,8 @@ async fn read_from_disk(
                 charge(cx, &hosted, asker, &outcome);
                 found[at] = Read::Found(outcome);
             }
-            // It was cut meanwhile. What was said of it without records still holds, and it is looked at again.
+            // It was cut meanwhile. What was said of it without records still holds, and it is
+            // looked at again.
             Ok(None) => {}
             Err(error) => found[at] = Read::Failed(Trouble::Partition(error)),
         }
@@ -239,8 +242,8 @@ async fn read_from_disk(
     }
 }
 
-/// Reads one partition; of one whose follower is throttled and has used up its budget nothing is read, and the time until
-/// it has more is said.
+/// Reads one partition; of one whose follower is throttled and has used up its budget nothing is
+/// read, and the time until it has more is said.
 fn read_one(
     cx: &Context,
     image: &MetadataImage,
@@ -355,7 +358,8 @@ impl Read {
         }
     }
 
-    /// The follower that asks still has what was deleted here, and somebody may be waiting for it to delete that, too.
+    /// The follower that asks still has what was deleted here, and somebody may be waiting for it
+    /// to delete that, too.
     fn has_deleted_more(&self, wanted: &Wanted) -> bool {
         match self {
             Self::Found(outcome) => (0..outcome.log_start.0).contains(&wanted.log_start_offset),
@@ -363,7 +367,8 @@ impl Read {
         }
     }
 
-    /// Something could have been read and was not: for want of room, or beyond the end of a segment.
+    /// Something could have been read and was not: for want of room, or beyond the end of a
+    /// segment.
     fn is_cut_short(&self, wanted: &Wanted) -> bool {
         match self {
             Self::Found(outcome) => outcome.is_cut_short(Offset(wanted.fetch_offset)),

@@ -1,5 +1,7 @@
-//! The first batch that a transaction writes to a partition: its coordinator has to know of it (KIP-890).
-//! Law: the coordinator is asked once for all partitions of a request, and never under a partition's lock.
+//! The first batch that a transaction writes to a partition: its coordinator has to know of it
+//! (KIP-890).
+//! Law: the coordinator is asked once for all partitions of a request, and never under a
+//! partition's lock.
 
 use std::sync::Arc;
 

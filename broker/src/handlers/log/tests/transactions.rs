@@ -66,7 +66,8 @@ fn committed_fetch(fetch_offset: i64) -> FetchRequest {
     }
 }
 
-/// Who reads what was committed stops before the first open transaction, and is told which ones were given up.
+/// Who reads what was committed stops before the first open transaction, and is told which ones
+/// were given up.
 #[tokio::test]
 async fn consumers_are_told_what_was_committed() {
     let desk = Desk::with(&[Topic::default()]).await;

@@ -41,7 +41,8 @@ impl Office {
         }
     }
 
-    /// The follower asks for what comes from there on. Returns whether there is something, and the high watermark.
+    /// The follower asks for what comes from there on. Returns whether there is something, and the
+    /// high watermark.
     async fn follow(&self, from: i64) -> (bool, i64) {
         let answer = fetch(&self.desk.internal(), follower_fetch(from), 15).await;
         let partition = &answer.responses[0].partitions[0];

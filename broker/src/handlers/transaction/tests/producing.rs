@@ -87,7 +87,8 @@ impl Office {
     }
 }
 
-/// Who may begin to write in a transaction. By version of the request; whether the client has added the partition; in whose name.
+/// Who may begin to write in a transaction. By version of the request; whether the client has added
+/// the partition; in whose name.
 #[tokio::test]
 async fn a_leader_asks_the_coordinator_before_a_transaction_begins() {
     use ErrorCode::{
@@ -156,7 +157,8 @@ async fn a_leader_asks_the_coordinator_before_a_transaction_begins() {
     }
 }
 
-/// KAFKA-14884, KAFKA-19999: a late batch opens no transaction that nobody will end, and an end that comes again ends none that came after it.
+/// KAFKA-14884, KAFKA-19999: a late batch opens no transaction that nobody will end, and an end
+/// that comes again ends none that came after it.
 #[tokio::test]
 async fn what_comes_late_changes_nothing() {
     let office = Office::open().await;

@@ -7,7 +7,8 @@ use proptest::sample::Index;
 
 use super::*;
 
-/// What happens to a log. An [`Index`] chooses among the places where batches begin above the high watermark.
+/// What happens to a log. An [`Index`] chooses among the places where batches begin above the high
+/// watermark.
 #[derive(Clone, Debug)]
 enum Step {
     Write(Vec<Vec<Record>>),
@@ -29,7 +30,8 @@ enum Step {
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    // Some keys come often, and others not again for long. Records without one are from before the topic was compacted.
+    // Some keys come often, and others not again for long. Records without one are from before the
+    // topic was compacted.
     let key = prop_oneof![0..3_u8, 0..40_u8];
     let record = (weighted(0.95, key), weighted(0.6, any::<u8>()));
     let batches = vec(vec(record, 1..4), 10..30);
@@ -48,7 +50,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     vec(step, 20..80)
 }
 
-/// A consumer that reads the topic from its beginning, and again and again, each time in less than `delete.retention.ms`.
+/// A consumer that reads the topic from its beginning, and again and again, each time in less than
+/// `delete.retention.ms`.
 #[derive(Default)]
 struct Consumer {
     began: i64,

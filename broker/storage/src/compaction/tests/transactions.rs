@@ -1,4 +1,5 @@
-//! Compaction changes nothing for one who reads what was committed, and leaves no transaction open that had its end.
+//! Compaction changes nothing for one who reads what was committed, and leaves no transaction open
+//! that had its end.
 
 use kuorum_protocol::record::TransactionEnd;
 use proptest::prelude::*;
@@ -101,7 +102,8 @@ fn acts() -> impl Strategy<Value = Vec<Act>> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 64, ..ProptestConfig::default() })]
 
-    /// Power fails after any number of changes to the disk, and the newest snapshots of the producers are lost, too.
+    /// Power fails after any number of changes to the disk, and the newest snapshots of the
+    /// producers are lost, too.
     #[test]
     fn what_was_committed_stays(acts in acts(), seed in any::<u64>(), cut in 1..80u64) {
         let dir = SimDir::new(seed);

@@ -82,7 +82,8 @@ fn offsets(log: &Log<SimDir>, high_watermark: i64) -> Vec<i64> {
 fn nothing_is_stable_before_the_marker_is_on_every_replica() {
     let dir = SimDir::new(1);
     let mut log = open(&dir, Known::default()).0;
-    // 0 plain, 1 and 3 of one transaction, 2 and 5 of another, 4 commits the first, 6 aborts the second.
+    // 0 plain, 1 and 3 of one transaction, 2 and 5 of another, 4 commits the first, 6 aborts the
+    // second.
     for producer in [None, Some(1), Some(2), Some(1)] {
         write(&mut log, producer).unwrap();
     }
@@ -120,7 +121,8 @@ fn a_marker_counts_once() {
     /// Epoch of the producer, epoch of the coordinator, version.
     type End = (i16, i32, i8);
     type Row = (&'static str, Option<End>, bool, End, &'static str);
-    // What ended the transaction before, if one did; whether one is open now, in the producer's epoch; what is asked, and what comes of it.
+    // What ended the transaction before, if one did; whether one is open now, in the producer's
+    // epoch; what is asked, and what comes of it.
     let rows: [Row; 13] = [
         ("nothing is open", None, false, (0, 3, 1), "marker"),
         ("it is open", None, true, (0, 3, 1), "marker"),
@@ -199,7 +201,8 @@ fn a_marker_counts_once() {
     }
 }
 
-/// The file is Kafka's; whoever damages or deletes it costs a restart a longer look, and no consumer sees what was given up.
+/// The file is Kafka's; whoever damages or deletes it costs a restart a longer look, and no
+/// consumer sees what was given up.
 #[test]
 fn a_damaged_or_missing_index_of_aborted_transactions_is_made_again() {
     let dir = SimDir::new(1);
@@ -413,7 +416,8 @@ impl Model {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 96, ..ProptestConfig::default() })]
 
-    /// What is known of transactions holds over many segments, cuts, deletions, power cuts and restarts.
+    /// What is known of transactions holds over many segments, cuts, deletions, power cuts and
+    /// restarts.
     #[test]
     fn consumers_see_what_was_committed(seed in any::<u64>(), steps in steps()) {
         let dir = SimDir::new(seed);
