@@ -251,12 +251,12 @@ impl Fetchers {
         lost.collect()
     }
 
-    /// Whether the answers of `leader` arrive in time.
-    pub fn hears_from(&self, leader: BrokerId) -> bool {
+    /// Whether `leader` has answered within that time.
+    pub fn hears_from(&self, leader: BrokerId, within: Duration) -> bool {
         let state = self.state.lock();
         let shared = state.leaders.get(&leader);
         let heard = shared.and_then(|shared| shared.sight.lock().heard);
-        heard.is_some_and(|at| at.elapsed() < self.limits.wait_max + ANSWER_PATIENCE)
+        heard.is_some_and(|at| at.elapsed() < within)
     }
 
     /// The task of a leader, begun when it is first followed. There are never more than there are

@@ -13,6 +13,7 @@ mod tests;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use kuorum_metadata::{LogStates, MetadataImage};
 use kuorum_protocol::error_code::ErrorCode;
@@ -80,8 +81,8 @@ impl ReplicaManager {
     }
 
     /// [`Fetchers::hears_from`].
-    pub fn hears_from(&self, leader: BrokerId) -> bool {
-        self.hosts.tools.fetchers.hears_from(leader)
+    pub fn hears_from(&self, leader: BrokerId, within: Duration) -> bool {
+        self.hosts.tools.fetchers.hears_from(leader, within)
     }
 
     /// Holds nothing yet.

@@ -87,7 +87,7 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> FetchRe
 #[derive(Debug)]
 struct Asker {
     reader: Reader,
-    /// The brokers in a consumer's rack, if followers serve consumers.
+    /// The brokers in a consumer's rack.
     nearby: Vec<BrokerId>,
 }
 
@@ -104,7 +104,7 @@ impl Asker {
             _ => Isolation::ReadUncommitted,
         };
         let mut nearby = Vec::new();
-        if cx.config.follower_reads && id < 0 && !request.rack_id.is_empty() {
+        if id < 0 && !request.rack_id.is_empty() {
             let (image, rack) = (cx.metadata.image(), Some(&request.rack_id));
             let in_rack = image.brokers().filter(|it| it.rack.as_ref() == rack);
             nearby.extend(in_rack.map(|it| it.id).filter(|id| image.is_active(*id)));

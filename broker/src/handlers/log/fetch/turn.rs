@@ -27,6 +27,9 @@ use crate::replica_manager::Hosted;
 const HEARSAY: Duration = Duration::from_millis(100);
 const SECOND_LOOK: Duration = Duration::from_millis(10);
 
+/// Ample time from the end of a broker's session until its successors are known.
+const ELECTION: Duration = Duration::from_secs(2);
+
 /// A log that is cut just while it is read is looked at so often in one turn.
 const PLANS_MOST: usize = 3;
 
@@ -263,11 +266,13 @@ fn read_one(
     let wait = limit.and_then(|limit| limit.admit(now.monotonic).err());
     let room = if wait.is_some() { 0 } else { room };
     let is_near = asker.nearby.contains(&cx.membership.id);
-    // A follower that is cut off would keep its consumers waiting for ever.
+    // A follower that is cut off would keep its consumers waiting for ever. But if the leader has
+    // frozen, they are better off here until it is replaced.
+    let patience = cx.config.session_timeout + cx.config.replica_fetch_wait_max + ELECTION;
     let hears_leader = || {
         let partition = image.partition(hosted.topic_id, hosted.index);
         let leader = partition.and_then(|partition| partition.leader);
-        leader.is_some_and(|leader| cx.replicas.hears_from(leader))
+        leader.is_some_and(|leader| cx.replicas.hears_from(leader, patience))
     };
     let spec = ReadSpec {
         from_follower: is_near && hears_leader(),
@@ -283,7 +288,8 @@ fn read_one(
     loop {
         let planned = hosted.with(|partition, fx| {
             let mut planned = partition.plan_read(spec, now, fx)?;
-            if !is_near
+            if cx.config.follower_reads
+                && !is_near
                 && planned.outcome.diverging.is_none()
                 && let Some(leader) = partition.leader()
                 && let Some(nearer) = leader.read_replica(&asker.nearby, spec.from)
