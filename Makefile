@@ -118,7 +118,7 @@ chaos-smoke: chaos-build ## the scenarios that CI runs, in four minutes
 conformance: build ## other people's Kafka clients against a real local cluster
 	chaos-tests/conformance/run.sh
 
-bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; last consumer groups and transactions, where a missed limit is an error
+bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; then partitions, compaction, groups, transactions and the client, where a missed limit is an error
 	chaos-tests/bench/run.sh
 
 bench-client: build ## the last part of bench alone: our client beside librdkafka, ordered workers, dedup
