@@ -169,11 +169,6 @@ const ROWS: &[Row] = &[
         60,
         &["moves-give-nothing-up"],
     ),
-    (
-        Mutation::EmptyLogsGoUntold,
-        2_000,
-        &["empty-logs-lead-last"],
-    ),
     (Mutation::CutWithoutSalvage, 100, &["given-up-is-salvaged"]),
 ];
 
@@ -227,6 +222,7 @@ const SPARE: &[Mutation] = &[
 const TOLD: &[Mutation] = &[
     Mutation::CutStopsAtLogStart,
     Mutation::DeletedWithoutSalvage,
+    Mutation::EmptyLogsGoUntold,
     Mutation::GapsUnconfirmed,
     Mutation::UnfilledLeadsTheRest,
 ];

@@ -66,6 +66,7 @@ pub const SHOWN_BY_HISTORIES: &[&str] = &[
     "no-zombie-reads",
     "no-stale-epoch-ack",
     "min-isr-visibility",
+    "empty-logs-lead-last",
 ];
 
 /// A property was found broken.

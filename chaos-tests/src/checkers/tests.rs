@@ -437,6 +437,16 @@ fn what_each_property_refuses() {
             "visible while too few have it",
             after(&[visible(2, 1)]),
         ),
+        (
+            "empty-logs-lead-last",
+            "an emptied log is elected while another has records",
+            History::sound().cut(0, &[(6, 20)]).with(|history| {
+                if let Some(Event::UncleanElection { passed_over, .. }) = history.events.last_mut()
+                {
+                    passed_over.push(BrokerId(2));
+                }
+            }),
+        ),
     ];
     for (name, what, history) in &rows {
         assert_eq!(history.refused_by(), [*name], "{what}");
