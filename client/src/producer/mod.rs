@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kuorum_protocol::Timestamp;
 use kuorum_protocol::record::{BatchBuilder, HEADER_SIZE, Header};
-use kuorum_transport::{Clock, Dialing, Instant, SystemNetwork};
+use kuorum_transport::{Clock, Dialing, SystemNetwork};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::JoinHandle;
@@ -308,8 +308,10 @@ impl Producer {
     pub async fn send(&self, record: ProducerRecord) -> Result<Delivery, ProduceError> {
         let shared = &self.shared;
         let own = &shared.config.own;
-        let begin = Instant::now();
-        let deadline = begin + own.max_block;
+        // The clock is read again only after a wait: it costs a tenth of a small record.
+        let mut now = shared.clock.now();
+        let begin = shared.clock.instant(now.monotonic);
+        let deadline = || begin + own.max_block;
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
         let size = HEADER_SIZE + BatchBuilder::record_size_bound(key, value, &record.headers);
         let limit = own.max_request_size.min(own.buffer_memory);
@@ -320,8 +322,9 @@ impl Producer {
             Some(topic) => topic,
             None => shared
                 .cluster
-                .topic(&record.topic, deadline)
+                .topic(&record.topic, deadline())
                 .await
+                .inspect(|_| now = shared.clock.now())
                 .map_err(|error| match error {
                     ClientError::Refused { code, message, .. } => ProduceError::Refused {
                         code,
@@ -348,15 +351,15 @@ impl Producer {
                 // What lingers holds the memory that is waited for.
                 self.hurry();
                 let memory = Arc::clone(&shared.memory).acquire_many_owned(permits);
-                tokio::time::timeout_at(deadline, memory)
+                tokio::time::timeout_at(deadline(), memory)
                     .await
+                    .inspect(|_| now = shared.clock.now())
                     .map_err(|_| ProduceError::BufferFull(begin.elapsed()))?
                     .map_err(|_| ProduceError::Closed)?
             }
         };
 
         let (reply, outcome) = oneshot::channel();
-        let now = shared.clock.now();
         let timestamp = record.timestamp.map_or(now.wall, Timestamp);
         let news = {
             let mut state = shared.state.lock();
