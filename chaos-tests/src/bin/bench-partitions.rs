@@ -35,12 +35,12 @@ async fn main() -> Result<ExitCode> {
     cluster.up(&place.set)?;
     let (admin, bootstrap) = (Admin::new(cluster.admin()?)?, cluster.bootstrap()?);
     let brokers = Brokers::new(&bootstrap);
-    let producer = Producer::new(ProducerConfig::new(&bootstrap)?.with("linger.ms", "0")?)?;
+    let producer = Producer::new(ProducerConfig::new(&bootstrap)?)?;
     let topics: Vec<_> = (0..10).map(|number| format!("idle-{number}")).collect();
     let mut table = Table::default();
 
     brokers.create(BUSY, 1).await?;
-    let alone = latencies(&producer).await?;
+    let alone = latencies(&bootstrap).await?;
 
     let mut creations = Vec::new();
     for topic in &topics[..3] {
@@ -73,7 +73,7 @@ async fn main() -> Result<ExitCode> {
     let busy = (processor_time(&pids)? - before) / A_WHILE.as_secs_f64() / 3.0;
     let what = "10,000 idle partitions: processor time of a broker";
     at_most(&mut table, what, busy * 100.0, 3.0, "% of a core");
-    let among = latencies(&producer).await?;
+    let among = latencies(&bootstrap).await?;
     let what = format!("… a flushed write, median ({:.2} ms alone)", alone[0]);
     at_most(&mut table, &what, among[0], 1.5 * alone[0], "ms");
     let what = format!("… 99 % ({:.2} ms alone)", alone[1]);
@@ -103,7 +103,9 @@ async fn write_to_each(producer: &Producer, topic: &str, partitions: i32) -> Res
 }
 
 /// The median and the 99th percentile of one write after the other, in milliseconds.
-async fn latencies(producer: &Producer) -> Result<[f64; 2]> {
+async fn latencies(bootstrap: &str) -> Result<[f64; 2]> {
+    // A producer of its own, so that only the brokers know of the other partitions.
+    let producer = Producer::new(ProducerConfig::new(bootstrap)?.with("linger.ms", "0")?)?;
     let (began, mut times) = (Instant::now(), Vec::new());
     while began.elapsed() < A_WHILE {
         let sent = Instant::now();
