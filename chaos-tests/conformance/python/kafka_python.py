@@ -1,6 +1,7 @@
 """kafka-python: produce with every codec it has, consume by assignment and in a group, administer."""
 import os
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, KafkaAdminClient, NewPartitions, NewTopic
@@ -141,13 +142,17 @@ def _():
 def _():
     members = [member() for _ in range(2)]
     deadline = time.monotonic() + 20
-    while True:
-        for consumer in members:
-            equal(consumer.poll(timeout_ms=50), {}, "what is left to read")
-        shares = [sorted(p.partition for p in consumer.assignment()) for consumer in members]
-        if [len(share) for share in shares] == [2, 2]:
-            break
-        assert time.monotonic() < deadline, f"the shares are {shares}"
+    shares = [[], []]
+
+    # A thread each, and long polls: kafka-python 3.0 discards a join that ends between two polls.
+    def take_part(number):
+        while [len(share) for share in shares] != [2, 2]:
+            assert time.monotonic() < deadline, f"the shares are {shares}"
+            equal(members[number].poll(timeout_ms=2000), {}, "what is left to read")
+            shares[number] = sorted(p.partition for p in members[number].assignment())
+
+    with ThreadPoolExecutor(2) as threads:
+        list(threads.map(take_part, range(2)))
     equal(sorted(sum(shares, [])), list(range(PARTITIONS)), "the partitions of both")
     for consumer in members:
         consumer.close()
