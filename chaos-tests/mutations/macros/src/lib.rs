@@ -45,6 +45,9 @@ fn expand(arm: TokenStream, function: TokenStream) -> Result<TokenStream, &'stat
             code(&format!("else {{ {name} }};")),
             body.stream(),
         ],
+        [TokenTree::Group(nothing)] if nothing.stream().is_empty() => {
+            vec![if_off, block([code("return;")]), body.stream()]
+        }
         value => vec![
             if_off,
             block([code("return"), stream(value), code(";")]),
