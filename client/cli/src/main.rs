@@ -148,7 +148,7 @@ enum Command {
     /// List the clusters in the profile file
     ///
     /// The file is KUORUM_PROFILE_FILE, or kuorum/profiles.toml in XDG_CONFIG_HOME or ~/.config.
-    /// Each [name] in it may set bootstrap-server, admin and timeout.
+    /// Each `[name]` in it may set bootstrap-server, admin and timeout.
     Profiles,
     /// Write a completion script for a shell
     Completion(completion::Completion),
