@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use kuorum_broker::partition::{Effects, Partition, ProduceError};
-use kuorum_protocol::{BrokerEpoch, BrokerId, ErrorCode, Now};
+use kuorum_protocol::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Now};
 use kuorum_replication::IsrReply;
 use kuorum_replication::follower::LogView;
 use kuorum_storage::SimDir;
@@ -151,10 +151,16 @@ impl World {
             mut fx,
         } = done;
         self.watch_cut(broker, number, &before, &mut fx);
+        // One fetch may complete produces and then find, as it reads, that the disk has failed.
+        // They were acknowledged while the replica still led.
+        let failed = self
+            .hosted(broker, number)
+            .filter(|_| fx.storage_failed.is_some());
+        let led_until_failure = failed.and_then(|hosted| hosted.lock().led);
         self.watch_leader(broker, number);
         let run = self.nodes[&broker].run;
         for (token, result) in fx.completed {
-            self.produce_ended(broker, number, token, result);
+            self.produce_ended(broker, number, token, result, led_until_failure);
         }
         if let Some(proposal) = fx.propose_isr {
             self.note(|| format!("broker {broker}, partition {number}: proposes {proposal:?}"));
@@ -266,6 +272,7 @@ impl World {
         number: PartitionNumber,
         token: Token,
         result: Result<(), ProduceError>,
+        led_until_failure: Option<LeaderEpoch>,
     ) {
         let Some(parked) = self
             .node(broker)
@@ -277,7 +284,7 @@ impl World {
         };
         let result = match (result, parked.outcome) {
             (Ok(()), Ok(appended)) => {
-                self.acknowledged(broker, number, &parked, &appended, true);
+                self.acknowledged(broker, number, &parked, &appended, true, led_until_failure);
                 Ok(appended.base_offset)
             }
             (Ok(()), Err(refused)) => Err(refused),

@@ -307,7 +307,7 @@ impl World {
             outcome: appended,
         };
         if let (Acks::Leader, Ok(appended)) = (asked.acks, &appended) {
-            self.acknowledged(broker, number, &parked, appended, false);
+            self.acknowledged(broker, number, &parked, appended, false, None);
             let offset = appended.base_offset;
             self.answer_producer(broker, parked.client, parked.attempt, Ok(offset));
             return;
@@ -346,10 +346,12 @@ impl World {
         parked: &Parked,
         appended: &Appended,
         all: bool,
+        led_until_failure: Option<LeaderEpoch>,
     ) {
         let led_under = self
             .hosted(broker, partition)
-            .and_then(|hosted| Some(hosted.lock().partition.leader()?.leader_epoch()));
+            .and_then(|hosted| Some(hosted.lock().partition.leader()?.leader_epoch()))
+            .or(led_until_failure);
         for (place, value) in parked.values.iter().enumerate() {
             self.tally.acked += 1;
             let offset = appended.base_offset.plus(place as i64);
