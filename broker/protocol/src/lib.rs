@@ -3,6 +3,7 @@
 //! never a panic.
 
 pub mod api_key;
+pub mod crc;
 pub mod error_code;
 pub mod frame;
 pub mod group_partition;

@@ -6,6 +6,7 @@
 use std::io;
 
 use kuorum_protocol::Offset;
+use kuorum_protocol::crc::crc32c;
 
 use crate::checkpoint::write_atomically;
 use crate::dir::{Dir, DirFile};
@@ -53,7 +54,7 @@ impl Mark {
         let mut bytes = self.magic.to_vec();
         bytes.extend_from_slice(&VERSION.to_be_bytes());
         bytes.extend_from_slice(&offset.0.to_be_bytes());
-        bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_be_bytes());
+        bytes.extend_from_slice(&crc32c(&bytes).to_be_bytes());
         bytes
     }
 
@@ -75,7 +76,7 @@ impl Mark {
         let Some((content, crc)) = bytes.split_last_chunk::<4>() else {
             return Ok(Marked::Damaged);
         };
-        let sound = u32::from_be_bytes(*crc) == crc32c::crc32c(content);
+        let sound = u32::from_be_bytes(*crc) == crc32c(content);
         if !sound || content.len() < 6 || content[..4] != *self.magic {
             return Ok(Marked::Damaged);
         }

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use kuorum_protocol::crc::{crc32c, crc32c_joined};
 use kuorum_protocol::record::{BatchView, EndMarker, TransactionEnd};
 use kuorum_protocol::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
@@ -441,8 +442,8 @@ impl ProducerStates {
 /// Of the version and what follows it, so that a damaged version is not taken for a newer one.
 fn checksum(version: u16, body: &[u8]) -> u32 {
     match version {
-        0..=2 => crc32c::crc32c(body),
-        _ => crc32c::crc32c_append(crc32c::crc32c(&version.to_be_bytes()), body),
+        0..=2 => crc32c(body),
+        _ => crc32c_joined(&version.to_be_bytes(), body),
     }
 }
 

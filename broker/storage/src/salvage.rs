@@ -17,6 +17,7 @@ mod tests;
 
 use std::io;
 
+use kuorum_protocol::crc::crc32c;
 use kuorum_protocol::{LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -167,7 +168,7 @@ impl Item {
 
     fn to_text(&self) -> Vec<u8> {
         let json = serde_json::to_string(self).expect("an item holds nothing JSON cannot say");
-        let crc = crc32c::crc32c(json.as_bytes());
+        let crc = crc32c(json.as_bytes());
         format!("{MAGIC} {VERSION}\n{json}\n{crc:08x}\n").into_bytes()
     }
 
@@ -185,7 +186,7 @@ impl Item {
         let crc = lines
             .next()
             .and_then(|line| u32::from_str_radix(line, 16).ok());
-        if crc != Some(crc32c::crc32c(json.as_bytes())) {
+        if crc != Some(crc32c(json.as_bytes())) {
             return Err(BadItem::Damaged);
         }
         serde_json::from_str(json).map_err(|_| BadItem::Damaged)

@@ -4,6 +4,7 @@
 
 use std::io;
 
+use kuorum_protocol::crc::crc32c;
 use kuorum_storage::{Dir, write_atomically};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -139,10 +140,6 @@ impl Kind {
             Some(body) => Ok(Some(serde_json::from_slice(&body)?)),
         }
     }
-}
-
-fn crc32c(bytes: &[u8]) -> u32 {
-    crc32c::crc32c(bytes)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use thiserror::Error;
 
 use super::compression::Codec;
 pub use super::validate::{InvalidBatch, ProduceLimits, Produced, validate_produced};
+use crate::crc::crc32c;
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use crate::time::Timestamp;
 
@@ -184,7 +185,7 @@ impl<'a> BatchView<'a> {
 
     /// Whether the CRC is the one of the bytes it guards.
     pub fn crc_is_valid(&self) -> bool {
-        crc32c::crc32c(&self.bytes[CRC_BEGIN..]) == self.crc()
+        crc32c(&self.bytes[CRC_BEGIN..]) == self.crc()
     }
 
     /// The attributes, see [`attributes`].
@@ -370,7 +371,7 @@ impl<'a> BatchMut<'a> {
 
     /// Writes the CRC of the bytes as they are.
     pub fn renew_crc(&mut self) {
-        let crc = crc32c::crc32c(&self.bytes[CRC_BEGIN..]);
+        let crc = crc32c(&self.bytes[CRC_BEGIN..]);
         self.bytes[CRC].copy_from_slice(&crc.to_be_bytes());
     }
 }
