@@ -12,8 +12,7 @@ pub const EVERY: Duration = Duration::from_millis(250);
 /// is only slow.
 const LOOKS_OF_ONE: u32 = 11;
 
-/// After so many looks at nothing but that, 5 s, the disk hangs: well before the 9 s after which a
-/// silent broker is fenced.
+/// After so many looks at nothing but that, 5 s, the disk hangs.
 const LOOKS: u32 = 20;
 
 /// What is known of one log directory's disk.

@@ -52,6 +52,8 @@ const OFFICE_DEADLINE: Duration = Duration::from_secs(5);
 const OFFICE_REST: Duration = Duration::from_millis(50);
 /// How often leaderless partitions and the like are looked for; each time all partitions are.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// A longer time between two ticks is a stall: this process stood still, or had no quorum.
+const LONGEST_TICK: Duration = Duration::from_millis(250);
 /// How many partitions get their preferred leader back at once.
 const REBALANCE_PARTITIONS: usize = 1_000;
 /// Things that time asks for are decided at most this many at once.
@@ -103,6 +105,7 @@ struct Desk {
     waiting: usize,
     /// When what time asks for was last looked at.
     looked: Monotonic,
+    ticked: Monotonic,
     wake: Arc<Notify>,
     clock: Clock,
 }
@@ -287,6 +290,7 @@ impl Active {
                 next_offset: offset + 1,
                 waiting: 0,
                 looked: Monotonic::default(),
+                ticked: self.inner.clock.now().monotonic,
                 wake: Arc::clone(&wake),
                 clock: self.inner.clock.clone(),
             });
@@ -495,6 +499,10 @@ impl Active {
     /// Decides what time asks for: expired sessions, and leaders that have become possible.
     pub(crate) fn tick(&self) {
         self.with_desk(|desk, now| {
+            let before = std::mem::replace(&mut desk.ticked, desk.clock.now().monotonic);
+            if let Some(stall) = desk.ticked.since(before).checked_sub(LONGEST_TICK) {
+                desk.heartbeats.stalled(stall, now);
+            }
             let expired = desk.heartbeats.next_deadline(&desk.ahead);
             let looked = now.monotonic.since(desk.looked) >= LOOK_INTERVAL
                 || expired.is_some_and(|deadline| deadline <= now.monotonic);
@@ -569,12 +577,12 @@ impl Active {
     /// The brokers that are out of this controller's sight, and where they listen for each other.
     pub(crate) fn missing(&self) -> Vec<(BrokerId, BrokerEpoch, String)> {
         let mut missing = Vec::new();
-        self.with_desk(|desk, now| {
+        self.with_desk(|desk, _| {
             let listener = |id| {
                 let listeners = &desk.ahead.broker(id)?.listeners;
                 listeners.iter().find(|one| one.name == INTERNAL)
             };
-            for (id, epoch) in desk.heartbeats.missing(&desk.ahead, now) {
+            for (id, epoch) in desk.heartbeats.missing(&desk.ahead) {
                 if let Some(listener) = listener(id) {
                     missing.push((id, epoch, format!("{}:{}", listener.host, listener.port)));
                 }

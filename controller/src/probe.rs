@@ -26,8 +26,10 @@ const PATIENCE: Duration = Duration::from_millis(250);
 
 /// Looks for missing brokers while this controller is in office. Runs until it is dropped.
 pub async fn run(active: Active, clock: Clock) {
+    let mut office = active.watch();
     loop {
         tokio::select! {
+            Ok(()) = office.changed() => look(&active),
             () = clock.sleep(INTERVAL) => look(&active),
             () = active.stream_ended() => {
                 for pause in AT_ONCE {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::http::{Method, Request, Response, header};
@@ -80,6 +81,8 @@ struct Shared {
     from: String,
     controllers: Vec<ControllerPeer>,
     active: watch::Sender<Option<u64>>,
+    /// Where in `controllers` the next search for the active one begins.
+    search_from: AtomicUsize,
     /// The controllers whose last answer was that they are of another cluster, and how each said
     /// it.
     strangers: watch::Sender<BTreeMap<u64, String>>,
@@ -119,6 +122,7 @@ impl ControllerClient {
             from: format!("broker-{me}"),
             controllers,
             active: watch::Sender::new(None),
+            search_from: AtomicUsize::new(0),
             strangers: watch::Sender::default(),
         };
         Self {
@@ -338,6 +342,8 @@ impl ControllerClient {
                 }
                 Err(error) => {
                     self.doubt(controller.id);
+                    let next = (turn + 1) % self.shared.controllers.len();
+                    self.shared.search_from.store(next, Ordering::Relaxed);
                     error
                 }
             };
@@ -407,10 +413,12 @@ impl ControllerClient {
         self.shared.carrier.carry(request.body(body)?).await
     }
 
-    /// The one believed active, or else the first of the list.
+    /// The one believed active, or else the one after the last that failed to answer: a frozen
+    /// controller would use up the patience of every call that began with it.
     fn first_choice(&self) -> usize {
         let active = *self.shared.active.borrow();
-        active.and_then(|id| self.position(id)).unwrap_or(0)
+        let known = active.and_then(|id| self.position(id));
+        known.unwrap_or_else(|| self.shared.search_from.load(Ordering::Relaxed))
     }
 
     fn position(&self, id: u64) -> Option<usize> {

@@ -29,8 +29,8 @@ const SESSION_SILENCE: Duration = Duration::from_secs(3);
 const FENCED_INTERVAL: Duration = Duration::from_millis(200);
 /// While shutting down likewise.
 const LEAVING_INTERVAL: Duration = Duration::from_millis(100);
-/// A broker that is leaving and finds no active controller so many times does not wait for one.
-const UNHEARD_MOST: u32 = 2;
+/// A broker that is leaving and finds no active controller for so long does not wait for one.
+const UNHEARD_MOST: Duration = Duration::from_secs(3);
 const REGISTER_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Where this broker process stands; shared by everybody who must name its epoch or ask whether it
@@ -311,7 +311,7 @@ impl Lifecycle {
 
     async fn heartbeats(&self, epoch: BrokerEpoch, leave: &CancellationToken) -> Ended {
         let mut leaving_until: Option<Instant> = None;
-        let mut unheard = 0;
+        let mut unheard_since: Option<Instant> = None;
         loop {
             if leaving_until.is_none() && leave.is_cancelled() {
                 info!("asking the controllers for leave");
@@ -325,7 +325,9 @@ impl Lifecycle {
                 want_shut_down: leaving_until.is_some(),
                 offline_directories: self.membership.offline_directories(),
                 online_again: self.membership.hanging(false),
+                interval_ms: u32::try_from(self.heartbeat_interval.as_millis()).ok(),
             };
+            let sent = Instant::now();
             let patience = leaving_until.map_or(self.heartbeat_interval, |until| {
                 until
                     .saturating_duration_since(Instant::now())
@@ -333,7 +335,7 @@ impl Lifecycle {
             });
             match self.controllers.heartbeat(&request, patience).await {
                 Ok(reply) => {
-                    unheard = 0;
+                    unheard_since = None;
                     if reply.fenced == self.membership.is_unfenced() {
                         info!(
                             broker_epoch = epoch.0,
@@ -359,8 +361,9 @@ impl Lifecycle {
                         None => Ended::Forgotten,
                     };
                 }
+                Err(cause) if unheard_since.is_some() => debug!(%cause, "still no answer"),
                 Err(cause) => {
-                    unheard += 1;
+                    unheard_since = Some(sent);
                     warn!(%cause, "a heartbeat was not answered");
                 }
             }
@@ -368,7 +371,7 @@ impl Lifecycle {
                 info!("nobody is there to take over what this broker leads");
                 return Ended::Left;
             }
-            let nobody_there = unheard >= UNHEARD_MOST;
+            let nobody_there = unheard_since.is_some_and(|since| since.elapsed() >= UNHEARD_MOST);
             if leaving_until.is_some_and(|until| nobody_there || Instant::now() >= until) {
                 warn!("the controllers gave no leave in time; going anyway");
                 return Ended::Left;
@@ -379,7 +382,7 @@ impl Lifecycle {
                 (None, false) => FENCED_INTERVAL.min(self.heartbeat_interval),
             };
             tokio::select! {
-                () = tokio::time::sleep(interval) => {}
+                () = tokio::time::sleep_until(sent + interval) => {}
                 () = self.membership.nudge.notified() => {}
                 () = leave.cancelled(), if leaving_until.is_none() => {}
             }
@@ -434,7 +437,7 @@ async fn hold_session(
                     () = stop.cancelled() => return,
                     () = tokio::time::sleep(pause) => {}
                 }
-                pause = (pause * 2).min(Duration::from_millis(100));
+                pause = (pause * 2).min(Duration::from_millis(50));
             }
         }
     }

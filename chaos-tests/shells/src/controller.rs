@@ -29,7 +29,7 @@ pub(crate) const CLUSTER: &str = "under-turmoil";
 const CONNECTIONS: usize = 4_096;
 /// Shorter than in production, so that brokers that are cut off are fenced within a run.
 const TIMINGS: Timings = Timings {
-    session_timeout: Duration::from_secs(4),
+    session_timeout: Some(Duration::from_secs(4)),
     disconnect_grace: Duration::from_millis(250),
 };
 

@@ -180,6 +180,7 @@ impl Outsider {
                 want_fence: false,
                 want_shut_down: false,
                 offline_directories: Vec::new(),
+                interval_ms: None,
                 online_again: Vec::new(),
             };
             let reply: Result<HeartbeatReply, Failed> = self.call(PATH_HEARTBEAT, &request).await;

@@ -57,7 +57,7 @@ struct Former {
 impl Controller {
     pub(super) fn new(plan: &Plan, now: Now) -> Self {
         let timings = Timings {
-            session_timeout: plan.session_timeout,
+            session_timeout: Some(plan.session_timeout),
             disconnect_grace: Duration::from_millis(250),
         };
         let mut controller = Self {
@@ -183,12 +183,7 @@ impl Controller {
         if self.active.is_none() {
             return Err(ErrorCode::NotController);
         }
-        self.soft.heard(
-            request.broker_id,
-            request.broker_epoch,
-            request.metadata_offset,
-            now,
-        );
+        self.soft.heard(request, now);
         let decision = brokers::heartbeat(&self.image, &mut self.soft, request, now)
             .map_err(|refusal| refusal.code)?;
         let has_session = self
@@ -244,9 +239,9 @@ impl Controller {
     }
 
     /// Whom the controller in office misses.
-    pub(super) fn missing(&self, now: Now) -> Vec<(BrokerId, BrokerEpoch)> {
+    pub(super) fn missing(&self) -> Vec<(BrokerId, BrokerEpoch)> {
         match self.active {
-            Some(_) => self.soft.missing(&self.image, now),
+            Some(_) => self.soft.missing(&self.image),
             None => Vec::new(),
         }
     }

@@ -669,7 +669,7 @@ impl World {
     /// A host that can be reached and whose process is gone refuses connections; a paused process
     /// does not.
     fn look_for_missing(&mut self, now: Now) {
-        for (broker, epoch) in self.controller.missing(now) {
+        for (broker, epoch) in self.controller.missing() {
             let (here, there) = (Peer::Controller, Peer::Broker(broker));
             let cut = self.network.is_cut(here, there) || self.network.is_cut(there, here);
             if !cut && !self.nodes[&broker].is_up() {

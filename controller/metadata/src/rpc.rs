@@ -127,6 +127,9 @@ pub struct HeartbeatRequest {
     /// A broker of an older version says none.
     #[serde(default)]
     pub online_again: Vec<DirectoryId>,
+    /// `broker.heartbeat.interval.ms`. A broker of an older version does not say.
+    #[serde(default)]
+    pub interval_ms: Option<u32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

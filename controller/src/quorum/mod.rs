@@ -76,8 +76,7 @@ pub struct QuorumConfig {
     /// How often the leader lets the others hear from it. One AppendEntries has this long to be
     /// answered.
     pub heartbeat_interval: Duration,
-    /// The shortest time for which a member still waits, once nobody has to trust the leader any
-    /// more, before it stands for election.
+    /// The shortest time for which a member waits before it stands for election again.
     pub election_timeout_min: Duration,
     /// The longest; also how long a member trusts a leader, and votes for nobody else, after it has
     /// heard from it.

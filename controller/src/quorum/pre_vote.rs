@@ -34,14 +34,14 @@ impl View {
 
     /// How much longer this member waits before it asks for votes; `drawn` is its election timeout
     /// this time. Who has heard from a leader is refused by the others for as long as they trust
-    /// it, and waits for that too.
+    /// it. After that it waits only the random part of its timeout.
     pub(super) fn patience(&self, drawn: Duration, config: &QuorumConfig) -> Duration {
-        let trusted = if self.elected {
-            config.election_timeout_max
+        let wait = if self.elected {
+            config.election_timeout_max + drawn.saturating_sub(config.election_timeout_min)
         } else {
-            Duration::ZERO
+            drawn
         };
-        (trusted + drawn).saturating_sub(self.silent)
+        wait.saturating_sub(self.silent)
     }
 }
 
@@ -99,9 +99,9 @@ mod tests {
     fn a_member_asks_when_the_others_may_miss_the_leader_too() {
         let config = QuorumConfig::default();
         for (silent, elected, left) in [
-            (ms(0), true, ms(800)),
-            (ms(500), true, ms(300)),
-            (ms(800), true, ms(0)),
+            (ms(0), true, ms(550)),
+            (ms(500), true, ms(50)),
+            (ms(550), true, ms(0)),
             (ms(9_000), true, ms(0)),
             (ms(0), false, ms(300)),
             (ms(300), false, ms(0)),

@@ -297,6 +297,7 @@ pub fn heartbeat(id: i32, broker_epoch: BrokerEpoch) -> HeartbeatRequest {
         want_fence: false,
         want_shut_down: false,
         offline_directories: Vec::new(),
+        interval_ms: None,
         online_again: Vec::new(),
     }
 }

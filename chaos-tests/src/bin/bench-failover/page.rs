@@ -33,7 +33,7 @@ const PHASES: [(&str, &str, &str); 4] = [
 const KILLED_MEDIAN: f64 = 1_000.0;
 const KILLED_WORST: f64 = 2_000.0;
 /// `broker.session.timeout.ms`, and a second.
-const FRESH_WORST: f64 = 9_000.0 + 1_000.0;
+const FRESH_WORST: f64 = 2_000.0 + 1_000.0;
 
 /// From a fault to the next acknowledgement, phase by phase, in milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -569,10 +569,10 @@ mod tests {
             }];
             one.held()
         };
-        assert!(held(&[900.0, 1_000.0, 2_000.0], 10_000.0));
-        assert!(!held(&[900.0, 1_001.0, 1_002.0], 10_000.0));
-        assert!(!held(&[900.0, 1_000.0, 2_001.0], 10_000.0));
-        assert!(!held(&[900.0], 10_001.0));
+        assert!(held(&[900.0, 1_000.0, 2_000.0], 3_000.0));
+        assert!(!held(&[900.0, 1_001.0, 1_002.0], 3_000.0));
+        assert!(!held(&[900.0, 1_000.0, 2_001.0], 3_000.0));
+        assert!(!held(&[900.0], 3_001.0));
     }
 
     #[test]

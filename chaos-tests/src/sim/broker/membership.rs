@@ -97,6 +97,7 @@ impl World {
             want_fence: false,
             want_shut_down: leaving,
             offline_directories: Vec::new(),
+            interval_ms: None,
             online_again: Vec::new(),
         };
         self.send(

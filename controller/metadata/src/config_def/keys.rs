@@ -246,8 +246,8 @@ pub static KEYS: &[ConfigKey] = &[
     // Both roles.
     key("node.id", Process, int(0), Required, "This process's number in its role."),
     key("controller.quorum.voters", Process, List, Required, "The controllers, as id@host:port of their controller.listener."),
-    key("broker.session.timeout.ms", Process, int(1), Is("9000"), "A broker that has not been heard from for so long is fenced."),
-    key("broker.heartbeat.interval.ms", Process, int(1), Is("2000"), "How often a broker tells the active controller that it lives."),
+    key("broker.session.timeout.ms", Process, int(1), Null, "A broker that has not been heard from for so long is fenced. If not set: three of that broker's heartbeat intervals, and at least 2000."),
+    key("broker.heartbeat.interval.ms", Process, int(1), Is("500"), "How often a broker tells the active controller that it lives."),
     key("log.format", Process, Choice(&["text", "json"]), Is("text"), "The form of log lines (ours)."),
 
     // A broker's own.
@@ -351,8 +351,8 @@ pub static KEYS: &[ConfigKey] = &[
     key("metadata.log.dir", Controller, Text, Required, "The directory of the metadata log, its vote and its snapshots."),
     key("broker.disconnect.grace.ms", Controller, int(0), Is("250"), "A broker whose session stream broke without a goodbye is fenced after so long, and after 50 ms at most if its address refuses connections (ours)."),
     key("quorum.heartbeat.interval.ms", Controller, int(1), Is("100"), "How often the leader of the quorum is heard (ours)."),
-    key("quorum.election.timeout.min.ms", Controller, int(1), Is("250"), "The shortest silence after which a controller stands for election (ours)."),
-    key("quorum.election.timeout.max.ms", Controller, int(1), Is("500"), "The longest silence after which a controller stands for election (ours)."),
+    key("quorum.election.timeout.min.ms", Controller, int(1), Is("250"), "The shortest wait before a controller stands for election again (ours)."),
+    key("quorum.election.timeout.max.ms", Controller, int(1), Is("500"), "The longest such wait, and how long the quorum trusts a silent leader (ours)."),
     key("quorum.install.snapshot.timeout.ms", Controller, int(1), Is("5000"), "How long sending one piece of a snapshot may take (ours)."),
     key("metadata.log.max.records.between.snapshots", Controller, long(1), Is("10000"), "After how many entries a snapshot is written (ours)."),
     key("metadata.log.kept.after.snapshot", Controller, long(0), Is("5000"), "How many entries stay in the log below a snapshot, for those a little behind (ours)."),

@@ -11,6 +11,7 @@ use super::value::items;
 use super::{
     ConfigError, ConfigKey, KeyDefault, RawConfig, Scope, did_you_mean, file_key, unknown_key,
 };
+use crate::control::heartbeats::{Timings, default_session};
 use crate::record::Listener;
 
 /// The listener clients use.
@@ -109,6 +110,10 @@ impl Validated {
 
     fn millis(&self, name: &'static str) -> Duration {
         Duration::from_millis(self.number(name))
+    }
+
+    fn optional_millis(&self, name: &'static str) -> Option<Duration> {
+        self.optional(name).map(|_| self.millis(name))
     }
 
     /// A time that two other keys bound.
@@ -323,8 +328,10 @@ impl BrokerConfig {
                 )
             })
         };
-        let session_timeout = values.millis("broker.session.timeout.ms");
         let heartbeat_interval = values.millis("broker.heartbeat.interval.ms");
+        let session_timeout = values
+            .optional_millis("broker.session.timeout.ms")
+            .unwrap_or_else(|| default_session(heartbeat_interval));
         if heartbeat_interval >= session_timeout {
             return Err(ConfigError::new(
                 "broker.heartbeat.interval.ms",
@@ -433,7 +440,7 @@ pub struct ControllerConfig {
     pub admin_allow_unauthenticated: bool,
     pub metadata_log_dir: PathBuf,
     pub log_format: LogFormat,
-    pub session_timeout: Duration,
+    pub session_timeout: Option<Duration>,
     pub disconnect_grace: Duration,
     pub quorum_heartbeat_interval: Duration,
     pub quorum_election_timeout_min: Duration,
@@ -460,7 +467,7 @@ impl ControllerConfig {
             admin_allow_unauthenticated: values.flag("admin.allow.unauthenticated"),
             metadata_log_dir: PathBuf::from(values.text("metadata.log.dir")),
             log_format: values.log_format(),
-            session_timeout: values.millis("broker.session.timeout.ms"),
+            session_timeout: values.optional_millis("broker.session.timeout.ms"),
             disconnect_grace: values.millis("broker.disconnect.grace.ms"),
             quorum_heartbeat_interval: values.millis("quorum.heartbeat.interval.ms"),
             quorum_election_timeout_min: values.millis("quorum.election.timeout.min.ms"),
@@ -521,8 +528,8 @@ impl ControllerConfig {
     }
 
     /// How long silence is forgiven.
-    pub fn timings(&self) -> crate::control::heartbeats::Timings {
-        crate::control::heartbeats::Timings {
+    pub fn timings(&self) -> Timings {
+        Timings {
             session_timeout: self.session_timeout,
             disconnect_grace: self.disconnect_grace,
         }

@@ -224,7 +224,7 @@ pub fn heartbeat(
 ) -> Result<Decision<HeartbeatReply>, Refusal> {
     let id = request.broker_id;
     let broker = known_incarnation(image, id, request.broker_epoch)?;
-    soft.heard(id, request.broker_epoch, request.metadata_offset, now);
+    soft.heard(request, now);
     let caught_up = request.metadata_offset >= broker.epoch.0;
 
     let mut records = Vec::new();

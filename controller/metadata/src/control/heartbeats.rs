@@ -10,17 +10,27 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic, Now};
 
 use super::election::Standing;
 use crate::image::MetadataImage;
+use crate::rpc::HeartbeatRequest;
 
 /// How long a stream must have been broken before its broker is fenced even though nobody listens
 /// at its address: whoever was killed together with it is noticed first, so that none of the dead
 /// is elected and none leaves the ISR.
 const SETTLE: Duration = Duration::from_millis(50);
 
+/// The session of a broker that has not told this controller its heartbeat interval. It is an older
+/// program, or it is still looking for the active controller.
+const UNTOLD_SESSION: Duration = Duration::from_secs(9);
+
+/// The session of a broker with this heartbeat interval, unless `broker.session.timeout.ms` is set.
+pub fn default_session(heartbeat_interval: Duration) -> Duration {
+    (3 * heartbeat_interval).max(Duration::from_secs(2))
+}
+
 /// How long silence is forgiven.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timings {
-    /// `broker.session.timeout.ms`
-    pub session_timeout: Duration,
+    /// `broker.session.timeout.ms`, if it is set.
+    pub session_timeout: Option<Duration>,
     /// `broker.disconnect.grace.ms`
     pub disconnect_grace: Duration,
 }
@@ -28,7 +38,7 @@ pub struct Timings {
 impl Default for Timings {
     fn default() -> Self {
         Self {
-            session_timeout: Duration::from_secs(9),
+            session_timeout: None,
             disconnect_grace: Duration::from_millis(250),
         }
     }
@@ -58,6 +68,8 @@ struct Contact {
     heard: bool,
     /// How far its image has come; −1 before the first heartbeat.
     metadata_offset: i64,
+    /// How often it sends heartbeats, if it has said so.
+    interval: Option<Duration>,
     stream: Stream,
     /// With a controlled shutdown: the offset every active broker must have applied before it may
     /// go.
@@ -117,14 +129,20 @@ impl Contact {
             last_heard: now,
             heard,
             metadata_offset: -1,
+            interval: None,
             stream: Stream::None,
             shutdown_offset: None,
         }
     }
 
+    fn session(&self, timings: &Timings) -> Duration {
+        let default = self.interval.map_or(UNTOLD_SESSION, default_session);
+        timings.session_timeout.unwrap_or(default)
+    }
+
     fn deadline(&self, timings: &Timings) -> (Monotonic, Silence) {
         let expired = (
-            self.last_heard + timings.session_timeout,
+            self.last_heard + self.session(timings),
             Silence::SessionExpired,
         );
         let sooner = match self.stream {
@@ -174,9 +192,19 @@ impl Heartbeats {
 
     /// A heartbeat arrived. To be called on arrival, so that a busy controller does not take a
     /// queue for silence. Heartbeats of an older incarnation are ignored.
-    pub fn heard(&mut self, broker: BrokerId, epoch: BrokerEpoch, metadata_offset: i64, now: Now) {
-        if let Some(contact) = self.contact(broker, epoch, now) {
-            contact.metadata_offset = contact.metadata_offset.max(metadata_offset);
+    pub fn heard(&mut self, heartbeat: &HeartbeatRequest, now: Now) {
+        if let Some(contact) = self.contact(heartbeat.broker_id, heartbeat.broker_epoch, now) {
+            contact.metadata_offset = contact.metadata_offset.max(heartbeat.metadata_offset);
+            contact.interval = heartbeat
+                .interval_ms
+                .map(|ms| Duration::from_millis(ms.into()));
+        }
+    }
+
+    /// This controller could take no heartbeats for so long, which is no broker's silence.
+    pub fn stalled(&mut self, stall: Duration, now: Now) {
+        for contact in self.brokers.values_mut() {
+            contact.last_heard = (contact.last_heard + stall).min(now.monotonic);
         }
     }
 
@@ -221,18 +249,14 @@ impl Heartbeats {
     }
 
     /// The unfenced brokers, and their incarnations, whose stream broke, and those that have not
-    /// come to this controller although they had `broker.disconnect.grace.ms` to do so. Whoever
-    /// died, be it together with the controller before, is among them; so is who is slow. To be
-    /// asked of their hosts: does anybody listen there?
-    pub fn missing(&self, image: &MetadataImage, now: Now) -> Vec<(BrokerId, BrokerEpoch)> {
+    /// come to this controller. Whoever died, be it together with the controller before, is among
+    /// them; so is who is slow. To be asked of their hosts: does anybody listen there?
+    pub fn missing(&self, image: &MetadataImage) -> Vec<(BrokerId, BrokerEpoch)> {
         self.deadlines(image)
             .filter_map(|(id, _, _)| Some((id, self.brokers.get(&id)?)))
             .filter(|(_, contact)| match contact.stream {
                 Stream::Broken { refused, .. } => !refused,
-                Stream::None => {
-                    !contact.heard
-                        && contact.last_heard + self.timings.disconnect_grace <= now.monotonic
-                }
+                Stream::None => !contact.heard,
                 Stream::Open { .. } | Stream::Refused { .. } | Stream::Left => false,
             })
             .map(|(id, contact)| (id, contact.epoch))
@@ -256,7 +280,7 @@ impl Heartbeats {
             Stream::Broken { at, .. } | Stream::Refused { at } => (at, Duration::ZERO),
             Stream::None if !contact.heard => (contact.last_heard, self.timings.disconnect_grace),
             Stream::None | Stream::Open { .. } | Stream::Left => {
-                (contact.last_heard, self.timings.session_timeout / 2)
+                (contact.last_heard, contact.session(&self.timings) / 2)
             }
         };
         Some(now.monotonic.since(since)).filter(|silence| *silence >= forgiven)
@@ -342,9 +366,9 @@ impl Heartbeats {
 
     /// Whether a broker was heard from within a session of the latest sign of life of anybody.
     fn is_recent(&self, broker: BrokerId) -> bool {
-        self.brokers
-            .get(&broker)
-            .is_some_and(|contact| self.latest < contact.last_heard + self.timings.session_timeout)
+        self.brokers.get(&broker).is_some_and(|contact| {
+            self.latest < contact.last_heard + contact.session(&self.timings)
+        })
     }
 
     /// Whether its stream broke just now and nobody listens at its address: a heartbeat of it was

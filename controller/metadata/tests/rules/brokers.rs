@@ -890,18 +890,49 @@ fn a_new_controller_fences_nobody_and_still_notices_a_death() {
 }
 
 #[test]
+fn a_session_follows_the_heartbeat_interval_unless_it_is_set() {
+    use std::time::Duration;
+
+    use kuorum_metadata::control::heartbeats::{Heartbeats, Timings};
+
+    for (set, interval_ms, stall, fenced_after) in [
+        (None, Some(500), 0, 2_000),
+        (None, Some(20), 0, 2_000),
+        (None, Some(2_000), 0, 6_000),
+        (None, None, 0, 9_000),
+        (Some(1_000), Some(500), 0, 1_000),
+        (Some(30_000), Some(500), 0, 30_000),
+        // The controller's own stall does not count.
+        (None, Some(500), 5_000, 7_000),
+    ] {
+        let mut world = World::with_brokers(1);
+        world.soft = Heartbeats::new(Timings {
+            session_timeout: set.map(Duration::from_millis),
+            ..Timings::default()
+        });
+        let mut heartbeat = world.heartbeat(1);
+        heartbeat.interval_ms = interval_ms;
+        world.send(&heartbeat).unwrap();
+        world.pass(fenced_after - 1);
+        world.soft.stalled(Duration::from_millis(stall), world.now);
+        assert_eq!(world.tick(), [], "{set:?}, {interval_ms:?}");
+        world.pass(1);
+        let fenced = Ticked::Fenced(BrokerId(1), Silence::SessionExpired);
+        assert_eq!(world.tick(), [fenced], "{set:?}, {interval_ms:?}");
+    }
+}
+
+#[test]
 fn who_died_with_the_controller_is_fenced_as_soon_as_its_host_says_so() {
     let (one, two) = (BrokerId(1), BrokerId(2));
     let missing = |world: &World| -> Vec<BrokerId> {
-        let missing = world.soft.missing(&world.image, world.now);
+        let missing = world.soft.missing(&world.image);
         missing.into_iter().map(|(id, _)| id).collect()
     };
     let mut world = World::with_brokers(3);
     world.topic("t", "1,2,3");
     world.new_controller(2, &BTreeMap::new());
     world.beat(3);
-    assert_eq!(missing(&world), [], "they have had no time to come");
-    world.pass(GRACE);
     assert_eq!(missing(&world), [one, two]);
 
     // Nobody listens at 1 and 2; but 2 comes all the same: it was restarted, or something stood in
@@ -960,12 +991,12 @@ fn a_broken_stream_and_an_address_that_refuses_are_a_death() {
     let epoch = world.epoch(1);
     break_stream(&mut world, 1);
     assert_eq!(
-        world.soft.missing(&world.image, world.now),
+        world.soft.missing(&world.image),
         [(BrokerId(1), epoch)],
         "its host is asked at once"
     );
     refuse(&mut world, 1);
-    assert_eq!(world.soft.missing(&world.image, world.now), []);
+    assert_eq!(world.soft.missing(&world.image), []);
     world.pass(SETTLE - 1);
     // A heartbeat that was still under way.
     world.beat(1);

@@ -148,7 +148,7 @@ fn a_broker_with_its_defaults() {
     assert_eq!(config.internal_listener.port, 9102);
     assert_eq!(config.advertised_listeners[0].port, 9092);
     assert_eq!(config.replica_lag_time_max, Duration::from_secs(30));
-    assert_eq!(config.heartbeat_interval, Duration::from_secs(2));
+    assert_eq!(config.heartbeat_interval, Duration::from_millis(500));
     assert_eq!(config.log_dirs.len(), 2);
     assert!(config.auto_create_topics_enable);
 }
@@ -190,7 +190,7 @@ fn the_shipped_files_are_valid() {
 #[test]
 fn a_controller_with_its_defaults() {
     let config = controller("").unwrap();
-    assert_eq!(config.session_timeout, Duration::from_secs(9));
+    assert_eq!(config.session_timeout, None);
     assert_eq!(config.disconnect_grace, Duration::from_millis(250));
     assert_eq!(config.quorum_heartbeat_interval, Duration::from_millis(100));
     assert_eq!(
@@ -447,7 +447,7 @@ fn what_is_wrong_with_a_file_is_one_sentence() {
             "controller.quorum.voters: `1:2` is not id@host:port",
         ),
         (
-            broker("broker.heartbeat.interval.ms=9000").err(),
+            broker("broker.session.timeout.ms=500").err(),
             "broker.heartbeat.interval.ms must be below broker.session.timeout.ms",
         ),
         (

@@ -211,6 +211,7 @@ impl World {
             want_fence: false,
             want_shut_down: false,
             offline_directories: Vec::new(),
+            interval_ms: None,
             online_again: Vec::new(),
         }
     }

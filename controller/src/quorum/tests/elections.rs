@@ -96,10 +96,16 @@ async fn who_lost_its_proposal_to_a_snapshot_takes_office_when_it_leads_again() 
         "it got a snapshot"
     );
 
-    // The others have stopped trusting the second, and none of them stands for election yet.
-    members.network.cut_off(second);
-    members.clock.sleep(Duration::from_millis(550)).await;
-    let quorum = members.quorum(deposed);
-    quorum.inner.raft.trigger().elect().await.unwrap();
-    members.active(&[deposed]).await;
+    // Either of the others may win an election. Whoever wins has to take office.
+    let mut active = second;
+    for _ in 0..30 {
+        members.network.cut_off(active);
+        active = members.active(&others(active)).await;
+        if active == deposed {
+            return;
+        }
+        members.network.mend();
+        members.clock.sleep(Duration::from_secs(1)).await;
+    }
+    panic!("controller {deposed} never led again");
 }

@@ -180,7 +180,7 @@ impl Members {
             let quorum = open(fresh(id), id, config, &network, &clock).await;
             network.inner.lock().members.insert(id, quorum.clone());
             let timings = Timings {
-                session_timeout: Duration::from_secs(9),
+                session_timeout: None,
                 disconnect_grace: Duration::from_millis(250),
             };
             let desk = Active::new(quorum, clock, timings, BTreeMap::new());
