@@ -25,6 +25,8 @@ pub struct Effects<T = ProduceToken> {
     pub high_watermark_advanced: bool,
     /// `begin_flush` has something to do.
     pub log_dirty: bool,
+    /// A flush is due that nobody waits for.
+    pub write_behind: bool,
     /// Replicas have something new to fetch.
     pub appended: bool,
     /// What was deleted may be deleted on more replicas by now, or fewer are waited for.
@@ -71,6 +73,7 @@ impl<T> Default for Effects<T> {
             propose_isr: None,
             high_watermark_advanced: false,
             log_dirty: false,
+            write_behind: false,
             appended: false,
             deletions_advanced: false,
             fetcher_ready: false,

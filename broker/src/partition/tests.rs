@@ -353,9 +353,9 @@ fn a_page_cache_topic_flushes_sealed_segments_so_that_they_are_compacted() {
         ..LogConfig::default()
     });
     leader.append(1).unwrap();
-    assert!(!leader.last.log_dirty);
+    assert!(!leader.last.write_behind);
     leader.append(1).unwrap();
-    assert!(leader.last.log_dirty, "the first segment is sealed");
+    assert!(leader.last.write_behind, "the first segment is sealed");
     leader.flush();
     assert!(leader.it.plan_compaction(now(1)).is_some());
 }
@@ -367,7 +367,7 @@ fn a_page_cache_topic_flushes_every_few_megabytes() {
     for batches in 1..=10 {
         // Just under a megabyte.
         leader.append(45_000).unwrap();
-        if leader.last.log_dirty {
+        if leader.last.write_behind {
             flushed_after.push(batches);
             leader.flush();
         }

@@ -237,9 +237,10 @@ impl<D: Dir, T> Partition<D, T> {
             return;
         }
         let by_count = log_end.0 - flushed_end.0 >= self.log.config().flush_messages;
-        if self.terms.durability == Durability::Flushed || by_count || self.log.is_flush_due() {
+        if self.terms.durability == Durability::Flushed || by_count {
             fx.log_dirty = true;
         } else {
+            fx.write_behind |= self.log.is_flush_due();
             self.dirty_since.get_or_insert(now.monotonic);
         }
     }

@@ -52,6 +52,7 @@ pub struct Hosted {
     /// Whom to wake when the follower has something new to ask.
     pub(super) fetcher: Mutex<Option<Arc<Notify>>>,
     pub(super) flush: OnceLock<FlushHandle>,
+    pub(super) background_flush: OnceLock<FlushHandle>,
     /// Held while a flush runs: it writes by name, so it must end before the name means another
     /// log.
     pub(super) flushing: Mutex<()>,
@@ -341,6 +342,7 @@ impl Hosted {
             propose_isr,
             high_watermark_advanced,
             log_dirty,
+            write_behind,
             appended,
             deletions_advanced,
             fetcher_ready,
@@ -367,6 +369,9 @@ impl Hosted {
             self.deletions.notify_waiters();
         }
         if log_dirty && let Some(flush) = self.flush.get() {
+            flush.submit();
+        }
+        if write_behind && let Some(flush) = self.background_flush.get() {
             flush.submit();
         }
         if fetcher_ready && let Some(fetcher) = &*self.fetcher.lock() {

@@ -71,6 +71,7 @@ impl Shell for Hosts {
             deletions: Notify::new(),
             fetcher: Mutex::new(None),
             flush: OnceLock::new(),
+            background_flush: OnceLock::new(),
             flushing: Mutex::new(()),
             at_rest: AtomicBool::new(false),
             removed: AtomicBool::new(false),
@@ -84,9 +85,11 @@ impl Shell for Hosts {
             hands: Arc::clone(&self.hands),
         });
         let target = Arc::new(FlushTarget(Arc::downgrade(&hosted)));
-        let handle = self.tools.flusher.register(target, number);
+        let flusher = &self.tools.flusher;
+        let background = flusher.register_background(target.clone(), number);
+        let handle = flusher.register(target, number);
         assert!(
-            hosted.flush.set(handle).is_ok(),
+            hosted.flush.set(handle).is_ok() && hosted.background_flush.set(background).is_ok(),
             "a partition is registered with the flusher once"
         );
         hosted

@@ -56,6 +56,9 @@ pub trait Flushable: Send + Sync + 'static {
 pub struct Flusher {
     /// One for each log directory: a disk that hangs keeps only its own threads.
     queues: Vec<Arc<Queue>>,
+    /// Likewise for flushes that nobody waits for. They run one at a time: a sync that a producer
+    /// waits for would queue in the disk behind all of them.
+    background: Vec<Arc<Queue>>,
     /// None if they are borrowed.
     threads: Vec<JoinHandle<()>>,
 }
@@ -232,20 +235,30 @@ impl Flusher {
         threads: usize,
         essential: impl Fn() -> E + Clone + Send + 'static,
     ) -> io::Result<Self> {
-        let queues: Vec<Arc<Queue>> = (0..directories.max(1)).map(|_| Arc::default()).collect();
-        let start = |(directory, number): (usize, usize)| {
-            let (queue, essential) = (Arc::clone(&queues[directory]), essential.clone());
-            Builder::new()
-                .name(format!("flush-{directory}-{number}"))
-                .spawn(move || {
-                    let _essential = essential();
-                    queue.work();
-                })
+        let start = |name: String, queue: &Arc<Queue>| {
+            let (queue, essential) = (Arc::clone(queue), essential.clone());
+            Builder::new().name(name).spawn(move || {
+                let _essential = essential();
+                queue.work();
+            })
         };
-        let each = |directory| (0..threads.max(1)).map(move |number| (directory, number));
-        let all = (0..queues.len()).flat_map(each);
-        let threads = all.map(start).collect::<io::Result<_>>()?;
-        Ok(Self { queues, threads })
+        let queues = || (0..directories.max(1)).map(|_| Arc::default()).collect();
+        let mut flusher = Self {
+            queues: queues(),
+            background: queues(),
+            threads: Vec::new(),
+        };
+        for (directory, queue) in flusher.queues.iter().enumerate() {
+            for number in 0..threads.max(1) {
+                let name = format!("flush-{directory}-{number}");
+                flusher.threads.push(start(name, queue)?);
+            }
+        }
+        for (directory, queue) in flusher.background.iter().enumerate() {
+            let name = format!("flush-{directory}-behind");
+            flusher.threads.push(start(name, queue)?);
+        }
+        Ok(flusher)
     }
 
     /// One without threads: whoever calls takes what is to be done, and does it.
@@ -255,6 +268,7 @@ impl Flusher {
             queue: Arc::clone(&queue),
         };
         let flusher = Self {
+            background: vec![Arc::clone(&queue)],
             queues: vec![queue],
             threads: Vec::new(),
         };
@@ -263,14 +277,12 @@ impl Flusher {
 
     /// A handle through which `target` is flushed, which lies in the directory of that number.
     pub fn register(&self, target: Arc<dyn Flushable>, directory: usize) -> FlushHandle {
-        let ticket = Ticket {
-            target,
-            state: Mutex::new(State::Idle),
-        };
-        FlushHandle {
-            ticket: Arc::new(ticket),
-            queue: Arc::clone(&self.queues[directory % self.queues.len()]),
-        }
+        FlushHandle::new(target, &self.queues[directory % self.queues.len()])
+    }
+
+    /// The same for flushes that nobody waits for.
+    pub fn register_background(&self, target: Arc<dyn Flushable>, directory: usize) -> FlushHandle {
+        FlushHandle::new(target, &self.background[directory % self.background.len()])
     }
 
     /// Runs what is queued, then ends the threads and waits for them.
@@ -283,7 +295,7 @@ impl Flusher {
     }
 
     fn end(&mut self) {
-        for queue in &self.queues {
+        for queue in self.queues.iter().chain(&self.background) {
             queue.close();
         }
         for thread in self.threads.drain(..) {
@@ -301,6 +313,14 @@ impl Drop for Flusher {
 }
 
 impl FlushHandle {
+    fn new(target: Arc<dyn Flushable>, queue: &Arc<Queue>) -> Self {
+        let state = Mutex::new(State::Idle);
+        Self {
+            ticket: Arc::new(Ticket { target, state }),
+            queue: Arc::clone(queue),
+        }
+    }
+
     /// Asks for a flush that begins after this call. Cheap, and never waits for a disk.
     pub fn submit(&self) {
         let mut state = self.ticket.state.lock();

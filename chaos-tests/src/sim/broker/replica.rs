@@ -225,7 +225,7 @@ impl World {
         if let Some(misfit) = fx.misfit {
             self.note(|| format!("broker {broker}, partition {number}: {misfit}"));
         }
-        if fx.log_dirty {
+        if fx.log_dirty || fx.write_behind {
             self.begin_flush(broker, number, run);
         }
         if fx.fetcher_ready {
