@@ -241,6 +241,10 @@ impl Dir for AnyDir {
 }
 
 impl DirFile for AnyFile {
+    fn retire(&self) {
+        self.pulse.during(|| self.inner.retire());
+    }
+
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         self.pulse.during(|| self.inner.read_at(buf, at))
     }

@@ -630,6 +630,10 @@ impl ChaosFile {
 }
 
 impl DirFile for ChaosFile {
+    fn retire(&self) {
+        self.real.retire();
+    }
+
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         if let Some(laboratory) = &self.laboratory {
             laboratory.fault("read", &self.path)?;

@@ -126,6 +126,8 @@ pub trait DirFile: Send + Sync + Debug + 'static {
     fn allocate(&self, len: u64) -> io::Result<()>;
     /// When the file was last written to; `None` on a disk that keeps no times.
     fn modified(&self) -> io::Result<Option<Timestamp>>;
+    /// Announces that the file will be deleted, and that its space may be freed at leisure.
+    fn retire(&self) {}
 
     /// Reads until `buf` is full or the file ends; how many bytes were read.
     fn read_full_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
@@ -321,6 +323,10 @@ pub struct RealLock {
 }
 
 impl DirFile for RealFile {
+    fn retire(&self) {
+        self.file.retire();
+    }
+
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         self.file.with(|file| file.read_at(buf, at))
     }

@@ -31,6 +31,7 @@ pub mod open_files;
 pub mod producer_state;
 pub mod pulse;
 pub mod read_plan;
+mod reclaim;
 pub mod recovery;
 mod retention;
 pub mod salvage;

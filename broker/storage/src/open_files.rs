@@ -6,8 +6,9 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI32, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -16,6 +17,7 @@ use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
 use crate::error::{Removed, is_removed, is_shortage};
+use crate::reclaim;
 
 /// The part of the process's descriptors that log files may take. Connections have half of them.
 const SHARE: u64 = 4;
@@ -61,6 +63,8 @@ struct Shared {
     /// The error of a sync that failed, 0 if none has: the kernel says it once, and what it could
     /// not write stays lost.
     lost: AtomicI32,
+    /// It is large and being deleted.
+    retired: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -73,7 +77,6 @@ enum State {
 type Identity = (u64, Option<SystemTime>);
 
 fn identity(file: &File) -> io::Result<Identity> {
-    use std::os::unix::fs::MetadataExt;
     let metadata = file.metadata()?;
     // Numbers of removed files are given to new ones.
     Ok((metadata.ino(), metadata.created().ok()))
@@ -143,6 +146,7 @@ impl OpenFiles {
             written: AtomicU64::new(0),
             synced: AtomicU64::new(0),
             lost: AtomicI32::new(0),
+            retired: AtomicBool::new(false),
         });
         let place = self.ring.lock().enter(&shared);
         *shared.state.write() = State::Open { file, place };
@@ -372,6 +376,13 @@ impl CachedFile {
         }
     }
 
+    /// The file is about to be deleted. Opening it keeps its space until [`reclaim`] frees it.
+    pub(crate) fn retire(&self) {
+        let metadata = self.with(File::metadata);
+        let is_large = metadata.is_ok_and(|it| it.nlink() == 1 && it.len() > reclaim::STEP);
+        self.shared.retired.store(is_large, Ordering::Relaxed);
+    }
+
     fn reopen(&self) -> io::Result<RwLockReadGuard<'_, State>> {
         self.files.make_room();
         let mut state = self.shared.state.write();
@@ -396,8 +407,13 @@ impl CachedFile {
 impl Drop for CachedFile {
     fn drop(&mut self) {
         let state = std::mem::replace(&mut *self.shared.state.write(), State::Closed(None));
-        if let State::Open { place, .. } = state {
+        if let State::Open { place, file } = state {
             self.files.ring.lock().leave(place);
+            if self.shared.retired.load(Ordering::Relaxed)
+                && let Some(directory) = self.shared.path.parent()
+            {
+                reclaim::later(file, directory.to_owned());
+            }
         }
     }
 }

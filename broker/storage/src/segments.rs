@@ -6,7 +6,7 @@ use std::io;
 
 use kuorum_protocol::Offset;
 
-use crate::dir::Dir;
+use crate::dir::{Dir, DirFile};
 use crate::segment::{INDEX, LOG, Segment, TIME_INDEX, file_name};
 
 #[derive(Debug)]
@@ -105,6 +105,7 @@ impl<D: Dir> Segments<D> {
     /// Removes the `count` oldest segments, oldest first; the active one always stays.
     pub(crate) fn remove_oldest(&mut self, dir: &D, count: usize) -> io::Result<()> {
         for segment in self.list.drain(..count.min(self.list.len() - 1)) {
+            segment.log.retire();
             remove_files(dir, segment.base)?;
         }
         Ok(())

@@ -12,7 +12,7 @@ use super::producers::remove_snapshots;
 use crate::compaction::fates::Fates;
 use crate::compaction::plan::{Candidate, Dirt, Plan, plan};
 use crate::compaction::{CLEANED, Compacted, Compaction, Rewriting, SWAP, Source, discard};
-use crate::dir::Dir;
+use crate::dir::{Dir, DirFile};
 use crate::error::LogError;
 use crate::segment::{INDEX, LOG, TIME_INDEX, file_name};
 use crate::segments::remove_files;
@@ -112,6 +112,9 @@ impl<D: Dir> Log<D> {
         self.let_markers_go(&compacted.gone_markers)?;
         let (base, others) = (compacted.segment.base, &compacted.bases[1..]);
         let name = |extension, ending: &str| format!("{}{ending}", file_name(base, extension));
+        for replaced in self.segments.iter().skip(place).take(compacted.bases.len()) {
+            replaced.log.retire();
+        }
         let mut from = CLEANED;
         if !others.is_empty() {
             // From here on a restart finishes what a crash cuts short. The others are gone before

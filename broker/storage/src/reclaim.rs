@@ -1,0 +1,75 @@
+//! Gives the space of deleted segments back a little at a time. Freeing a gigabyte at once holds up
+//! every sync on that disk, and the thread that closes the file.
+//! Law: a file is shortened only after its last name is durably gone and its last reader is done.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::thread;
+use std::time::Duration;
+
+/// Files shrink to multiples of this. Such a cut drops whole huge pages and zeroes none that a
+/// socket may still hold.
+pub(crate) const STEP: u64 = 4 * 1024 * 1024;
+const REST: Duration = Duration::from_millis(5);
+/// When so many files wait, the next is freed at once.
+const WAITING_MOST: usize = 64;
+
+/// Takes over the last descriptor of a file that was deleted from `directory`.
+pub(crate) fn later(file: File, directory: PathBuf) {
+    static QUEUE: LazyLock<SyncSender<(File, PathBuf)>> = LazyLock::new(|| {
+        let (sender, files) = sync_channel(WAITING_MOST);
+        // Without the thread the queue is closed.
+        let _ = thread::Builder::new()
+            .name("reclaim".to_owned())
+            .spawn(|| work(files));
+        sender
+    });
+    // A file that finds no place is closed, which frees it too.
+    let _ = QUEUE.try_send((file, directory));
+}
+
+fn work(files: Receiver<(File, PathBuf)>) {
+    for (file, directory) in files {
+        if let Err(cause) = shrink(&file, &directory) {
+            tracing::debug!(%cause, "a deleted segment is freed at once");
+        }
+    }
+}
+
+fn shrink(file: &File, directory: &Path) -> io::Result<()> {
+    let metadata = file.metadata()?;
+    if metadata.nlink() > 0 {
+        return Ok(());
+    }
+    File::open(directory)?.sync_all()?;
+    for steps in (0..metadata.len().div_ceil(STEP)).rev() {
+        file.set_len(steps * STEP)?;
+        thread::sleep(REST);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn a_file_stays_whole_while_it_has_any_name() {
+        let home = tempfile::tempdir().unwrap();
+        let (segment, backup) = (home.path().join("segment"), home.path().join("backup"));
+        let file = File::create(&segment).unwrap();
+        file.set_len(STEP + 1).unwrap();
+        fs::hard_link(&segment, &backup).unwrap();
+        for (removed, left) in [(segment, STEP + 1), (backup, 0)] {
+            fs::remove_file(removed).unwrap();
+            shrink(&file, home.path()).unwrap();
+            assert_eq!(file.metadata().unwrap().len(), left);
+        }
+    }
+}
