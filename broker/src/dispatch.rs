@@ -4,6 +4,8 @@
 //! nothing is guessed.
 
 use std::future::Future;
+use std::io;
+use std::os::fd::BorrowedFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +15,12 @@ use kuorum_protocol::api_key::ApiKey;
 use kuorum_protocol::frame::{self, RequestHeader};
 use kuorum_protocol::message::Message;
 use kuorum_protocol::messages::Request;
-use kuorum_transport::{Instant, Outcome, Peer, Service};
+use kuorum_storage::FileRange;
+use kuorum_transport::{FilePart, Instant, Outcome, Peer, Response, Service};
 
 use crate::authorizer::{Resource, ResourceKind};
 use crate::context::{ANONYMOUS, CLIENT, Context, Rooms};
+use crate::disk_threads::spare_a_worker;
 use crate::handlers::{self, Row};
 use crate::metrics::ErrorCounts;
 use crate::metrics::clients::Counted;
@@ -30,6 +34,8 @@ const PATIENCE_WITH_OFFSETS: Duration = Duration::from_secs(1);
 pub enum Answer<R> {
     /// The answer.
     Now(R),
+    /// The answer, and for each of its fields of records the file range to send instead, if any.
+    WithRanges(R, Vec<Option<FileRange>>),
     /// What had to happen in order has happened; the rest may overlap what follows on the
     /// connection.
     Later(Pin<Box<dyn Future<Output = R> + Send>>),
@@ -43,6 +49,7 @@ impl<R: std::fmt::Debug> std::fmt::Debug for Answer<R> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Now(response) => f.debug_tuple("Now").field(response).finish(),
+            Self::WithRanges(response, _) => f.debug_tuple("WithRanges").field(response).finish(),
             Self::Later(_) => f.write_str("Later"),
             Self::Silent => f.write_str("Silent"),
             Self::Close(why) => f.debug_tuple("Close").field(why).finish(),
@@ -83,18 +90,44 @@ pub fn encode<A: IntoAnswer>(
     errors: ErrorCounts,
     answer: A,
 ) -> Outcome {
-    let reply = move |response: &A::Response| {
+    let reply = move |response: &A::Response, ranges: Vec<Option<FileRange>>| {
         response.errors(&mut |code| errors.count(code));
-        match frame::encode_response(api, version, correlation_id, response) {
-            Ok(parts) => Outcome::Reply(parts.into()),
+        let gaps = ranges.iter().map(|range| range.as_ref().map(|it| it.size));
+        match frame::encode_response_with_gaps(version, correlation_id, response, gaps.collect()) {
+            Ok(mut runs) => {
+                let parts = runs.remove(0);
+                let files = ranges.into_iter().flatten();
+                let files = files
+                    .map(|it| Box::new(Sending(it)) as _)
+                    .zip(runs)
+                    .collect();
+                Outcome::Reply(Response { parts, files })
+            }
             Err(error) => Outcome::Close(format!("cannot encode {api} version {version}: {error}")),
         }
     };
     match answer.into_answer() {
-        Answer::Now(response) => reply(&response),
-        Answer::Later(pending) => Outcome::Later(Box::pin(async move { reply(&pending.await) })),
+        Answer::Now(response) => reply(&response, Vec::new()),
+        Answer::WithRanges(response, ranges) => reply(&response, ranges),
+        Answer::Later(pending) => {
+            Outcome::Later(Box::pin(async move { reply(&pending.await, Vec::new()) }))
+        }
         Answer::Silent => Outcome::Silent,
         Answer::Close(why) => Outcome::Close(why),
+    }
+}
+
+#[derive(Debug)]
+struct Sending(FileRange);
+
+impl FilePart for Sending {
+    fn size(&self) -> usize {
+        self.0.size
+    }
+
+    fn send(&self, to: BorrowedFd<'_>, sent: usize) -> io::Result<usize> {
+        // The range was in memory when it was found, but a slow reader takes it much later.
+        spare_a_worker(|| self.0.send(to, sent))
     }
 }
 

@@ -2,6 +2,7 @@
 //! Law: tests only. The metadata is whatever the test says; the logs lie in a temporary directory.
 
 use std::collections::BTreeMap;
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -12,7 +13,9 @@ use kuorum_metadata::image::MetadataImage;
 use kuorum_metadata::record::{
     ConfigResource, Listener, MetadataRecord, PartitionChange, PartitionRecord, RegisterBroker,
 };
-use kuorum_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
+use kuorum_protocol::messages::fetch::{
+    FetchPartition, FetchRequest, FetchResponse, FetchTopic, ReplicaState,
+};
 use kuorum_protocol::record::Codec;
 use kuorum_protocol::record::writer::BatchBuilder;
 use kuorum_protocol::{
@@ -40,12 +43,13 @@ use crate::config::BrokerConfig;
 use crate::context::{ANONYMOUS, CLIENT, Context, INTERNAL, Rooms};
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
-use crate::dispatch::Dispatch;
+use crate::dispatch::{Answer, Dispatch};
 use crate::event_reporter::EventReports;
 use crate::fetch_memory::FetchMemory;
 use crate::fetch_session::FetchSessions;
 use crate::follower_session::FollowerSessions;
 use crate::group_watch::GroupWatch;
+use crate::handlers::log;
 use crate::handlers::log::limits::TopicLimits;
 use crate::loggers::Loggers;
 use crate::metrics::Metrics;
@@ -502,4 +506,21 @@ pub(crate) fn leader_change(topic: &str, leader: Option<i32>, epoch: i32) -> Met
         leader: Some(leader.map(BrokerId)),
         ..change(topic)
     })
+}
+
+/// The response to a fetch, with its file ranges as a socket would bring them.
+pub(crate) async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> FetchResponse {
+    let (mut response, ranges) = match log::fetch::fetch(cx, request, version).await {
+        Answer::Now(response) => return response,
+        Answer::WithRanges(response, ranges) => (response, ranges),
+        other => panic!("no response: {other:?}"),
+    };
+    let topics = response.responses.iter_mut();
+    for (partition, range) in topics.flat_map(|it| &mut it.partitions).zip(ranges) {
+        let Some(range) = range else { continue };
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        range.send(file.as_fd(), 0).expect("sent");
+        partition.records = Some(std::fs::read(&file).expect("read").into());
+    }
+    response
 }

@@ -102,14 +102,36 @@ pub fn encode_response<M: Message>(
     message: &M,
 ) -> Result<Vec<Bytes>, WireError> {
     assert_eq!(api, M::API, "an answer belongs to the API that was asked");
+    response(version, correlation_id, message, Vec::new()).map(Encoder::finish_parts)
+}
+
+/// The same with gaps for records that the caller sends from files. `gaps` has an entry for each
+/// field of bytes, in order: the length of its gap, or `None` if the message has its bytes. Returns
+/// the parts before the first gap, and those after each.
+pub fn encode_response_with_gaps<M: Message>(
+    version: i16,
+    correlation_id: i32,
+    message: &M,
+    gaps: Vec<Option<usize>>,
+) -> Result<Vec<Vec<Bytes>>, WireError> {
+    response(version, correlation_id, message, gaps).map(Encoder::finish_runs)
+}
+
+fn response<M: Message>(
+    version: i16,
+    correlation_id: i32,
+    message: &M,
+    gaps: Vec<Option<usize>>,
+) -> Result<Encoder, WireError> {
     let mut out = start(message.size_hint());
+    out.leave_gaps(gaps);
     out.put_i32(correlation_id);
-    if response_header_is_flexible(api, version) {
+    if response_header_is_flexible(M::API, version) {
         Tagged::new().write(&mut out);
     }
     message.encode(version, &mut out)?;
     end(&mut out)?;
-    Ok(out.finish_parts())
+    Ok(out)
 }
 
 fn start(body: usize) -> Encoder {

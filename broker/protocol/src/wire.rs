@@ -353,12 +353,15 @@ pub struct Encoder {
     before: usize,
     bytes: BytesMut,
     flexible: bool,
+    /// For each field of shared bytes still to come, the length of the gap to leave instead.
+    gaps: std::vec::IntoIter<Option<usize>>,
 }
 
 #[derive(Debug)]
 enum Part {
     Own(BytesMut),
     Shared(Bytes),
+    Gap,
 }
 
 impl Part {
@@ -366,6 +369,7 @@ impl Part {
         match self {
             Self::Own(bytes) => bytes.freeze(),
             Self::Shared(bytes) => bytes,
+            Self::Gap => unreachable!("what has gaps is finished in runs"),
         }
     }
 }
@@ -429,11 +433,31 @@ impl Encoder {
         self.parts.into_iter().map(Part::into_bytes).collect()
     }
 
+    pub(crate) fn leave_gaps(&mut self, gaps: Vec<Option<usize>>) {
+        self.gaps = gaps.into_iter();
+    }
+
+    /// The parts before the first gap, and those after each.
+    pub(crate) fn finish_runs(self) -> Vec<Vec<Bytes>> {
+        let (mut runs, mut run) = (Vec::new(), Vec::new());
+        for part in self.parts {
+            match part {
+                Part::Gap => runs.push(std::mem::take(&mut run)),
+                part => run.push(part.into_bytes()),
+            }
+        }
+        run.push(self.bytes.freeze());
+        runs.push(run);
+        runs
+    }
+
     /// Overwrites the first four bytes; frames learn their size last.
     pub(crate) fn set_first_i32(&mut self, value: i32) {
         let first = match self.parts.first_mut() {
             Some(Part::Own(bytes)) => bytes,
-            Some(Part::Shared(_)) => unreachable!("a length stands before what is shared"),
+            Some(Part::Shared(_) | Part::Gap) => {
+                unreachable!("a length stands before what is shared")
+            }
             None => &mut self.bytes,
         };
         first[..4].copy_from_slice(&value.to_be_bytes());
@@ -560,17 +584,18 @@ impl Encoder {
 
     /// The same, without a copy if they are many.
     pub fn put_shared_bytes(&mut self, value: Option<&Bytes>) -> Result<(), WireError> {
-        match value {
-            Some(bytes) if Self::bytes_copied(bytes) < bytes.len() => {
-                self.put_count(Some(bytes.len()))?;
-                let own = self.bytes.split();
-                self.before += own.len() + bytes.len();
-                self.parts.push(Part::Own(own));
-                self.parts.push(Part::Shared(bytes.clone()));
-                Ok(())
+        let (length, part) = match (self.gaps.next().flatten(), value) {
+            (Some(length), _) => (length, Part::Gap),
+            (None, Some(bytes)) if Self::bytes_copied(bytes) < bytes.len() => {
+                (bytes.len(), Part::Shared(bytes.clone()))
             }
-            _ => self.put_bytes(value.map(Bytes::as_ref)),
-        }
+            (None, _) => return self.put_bytes(value.map(Bytes::as_ref)),
+        };
+        self.put_count(Some(length))?;
+        let own = self.bytes.split();
+        self.before += own.len() + length;
+        self.parts.extend([Part::Own(own), part]);
+        Ok(())
     }
 
     /// The number of elements of an array, or null.

@@ -21,7 +21,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Dispatch, PATIENCE_WITH_OFFSETS};
 use crate::context::CLIENT;
-use crate::testing::{Desk, Topic, batch, topic_id};
+use crate::testing::{Desk, Topic, batch, fetch_request, topic_id};
 
 fn no_topics() -> MetadataRequest {
     MetadataRequest {
@@ -339,4 +339,69 @@ async fn produces_overlap_and_are_answered_in_order() {
         !none.contains("nowhere") && !none.contains("orders"),
         "{none}"
     );
+}
+
+/// Large batches go from their files and small ones from memory, in one response.
+#[tokio::test]
+async fn records_from_files_and_from_memory_arrive_in_their_places() {
+    let sizes = [900_000, 10, 40_000, 5_000, 900_000];
+    let desk = Desk::with(&[Topic {
+        partitions: 5,
+        ..Topic::default()
+    }])
+    .await;
+    let address = desk.listen(CLIENT).await;
+    let connection = Connection::connect(&address, None, soon())
+        .await
+        .expect("connected");
+    let batches = sizes.map(|size| batch(&[&"x".repeat(size)]));
+    let data = (0..)
+        .zip(&batches)
+        .map(|(index, batch)| PartitionProduceData {
+            index,
+            records: Some(batch.clone()),
+        });
+    let produce = ProduceRequest {
+        acks: -1,
+        timeout_ms: 10_000,
+        topic_data: vec![TopicProduceData {
+            name: "orders".to_owned(),
+            topic_id: topic_id("orders").0,
+            partition_data: data.collect(),
+        }],
+        ..ProduceRequest::default()
+    };
+    connection.call(9, &produce, soon()).await.expect("written");
+
+    // The topic has no partition 7.
+    let asked = [0, 1, 7, 2, 3, 4];
+    let mut fetch = fetch_request("orders", 0, 0);
+    let first = fetch.topics[0].partitions.remove(0);
+    fetch.max_bytes = 10 << 20;
+    fetch.topics[0].partitions = asked
+        .map(|partition| FetchPartition {
+            partition,
+            ..first.clone()
+        })
+        .into();
+    for version in 4..=18 {
+        let response = connection
+            .call(version, &fetch, soon())
+            .await
+            .expect("read");
+        let partitions = &response.responses[0].partitions;
+        assert_eq!(partitions.len(), asked.len());
+        for found in partitions {
+            // The first 16 bytes hold the offset and the epoch.
+            let written = batches
+                .get(found.partition_index as usize)
+                .map(|it| &it[16..]);
+            let read = found.records.as_ref().and_then(|it| it.get(16..));
+            assert!(
+                read == written,
+                "partition {}, version {version}",
+                found.partition_index
+            );
+        }
+    }
 }

@@ -6,7 +6,6 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use kuorum_protocol::TopicId;
-use kuorum_protocol::record::batches;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 
@@ -30,12 +29,10 @@ impl Traffic {
         self.messages_in.inc_by(records);
     }
 
-    /// A consumer is sent these batches.
-    pub fn consumed(&self, records: &[u8]) {
-        let batches = batches(records).filter_map(Result::ok);
-        let messages = batches.map(|batch| u64::try_from(batch.record_count()).unwrap_or(0));
-        self.bytes_out.inc_by(records.len() as u64);
-        self.messages_out.inc_by(messages.sum());
+    /// A consumer is sent so many.
+    pub fn consumed(&self, bytes: usize, records: u64) {
+        self.bytes_out.inc_by(bytes as u64);
+        self.messages_out.inc_by(records);
     }
 }
 

@@ -8,7 +8,7 @@ use kuorum_protocol::record::batches;
 use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Now, Offset, Timestamp};
 use kuorum_replication::Leader;
 use kuorum_replication::leader::{FetchRefused, FollowerFetch};
-use kuorum_storage::{Dir, EndedTransaction, ReadPlan, Unconfirmed};
+use kuorum_storage::{Dir, EndedTransaction, FileRange, ReadPlan, Unconfirmed};
 
 use super::{Effects, LeaderHint, Partition, ReadError, Role};
 
@@ -54,10 +54,23 @@ pub struct ReadSpec {
     pub from_follower: bool,
 }
 
+impl ReadSpec {
+    /// Whether records may go to this reader unread, although a cut could change them on their way.
+    /// Consumers get committed records, which are protected. A follower whose log has reached this
+    /// epoch takes only this epoch's batches, and checks their CRC: it refuses changed bytes.
+    fn takes_unread(&self) -> bool {
+        let is_in_epoch = self.last_fetched_epoch.is_some()
+            && self.last_fetched_epoch == self.current_leader_epoch;
+        matches!(self.reader, Reader::Consumer { .. }) || is_in_epoch
+    }
+}
+
 /// What a read found.
 #[derive(Clone, Debug)]
 pub struct ReadOutcome {
     pub records: Bytes,
+    /// Instead of `records`, if they go to the socket unread.
+    pub range: Option<FileRange>,
     /// Up to here this reader could have read.
     pub readable_until: Offset,
     pub high_watermark: Offset,
@@ -74,11 +87,28 @@ pub struct ReadOutcome {
 }
 
 impl ReadOutcome {
+    /// Bytes of the batches that were found.
+    pub fn size(&self) -> usize {
+        self.range
+            .as_ref()
+            .map_or(self.records.len(), |range| range.size)
+    }
+
+    /// How many records they hold.
+    pub fn record_count(&self) -> u64 {
+        let batches = batches(&self.records).filter_map(Result::ok);
+        let counts = batches.map(|batch| u64::try_from(batch.record_count()).unwrap_or(0));
+        self.range
+            .as_ref()
+            .map_or(counts.sum(), |range| range.records)
+    }
+
     /// Whether a read from `from` left something that it could have read: at a limit, or at the end
     /// of a segment.
     pub fn is_cut_short(&self, from: Offset) -> bool {
         let last = batches(&self.records).filter_map(Result::ok).last();
-        last.map_or(from, |batch| batch.next_offset()) < self.readable_until
+        let next = last.map_or(from, |batch| batch.next_offset());
+        self.range.as_ref().map_or(next, |range| range.next) < self.readable_until
     }
 }
 
@@ -207,10 +237,11 @@ impl<D: Dir, T> Partition<D, T> {
             } => log.plan_committed_read(from, until, most, spec.at_least_one),
             _ => log.plan_read(from, until, most, spec.at_least_one),
         };
-        match plan {
-            Ok(plan) => Ok(planned(self.read_outcome(spec.reader, until, None), plan)),
-            Err(error) => Err(self.read_failed(error.into(), fx)),
+        let mut plan = plan.map_err(|error| self.read_failed(error.into(), fx))?;
+        if spec.takes_unread() {
+            plan = plan.map(ReadPlan::unread);
         }
+        Ok(planned(self.read_outcome(spec.reader, until, None), plan))
     }
 
     /// The records of a planned read are here. `None` if the log was cut or another leader epoch
@@ -231,14 +262,21 @@ impl<D: Dir, T> Partition<D, T> {
         let Some(plan) = planned.plan.as_ref().filter(|_| is_same_epoch) else {
             return Ok(None);
         };
-        match self.log.finish_read(plan, read) {
-            Ok(found) => Ok(found.map(|found| ReadOutcome {
-                records: found.batches,
-                aborted: found.aborted,
-                ..planned.outcome.clone()
-            })),
-            Err(error) => Err(self.read_failed(error.into(), fx)),
+        let found = self.log.finish_read(plan, read);
+        let Some(found) = found.map_err(|error| self.read_failed(error.into(), fx))? else {
+            return Ok(None);
+        };
+        if let Some(range) = &found.range
+            && range.next <= self.high_watermark
+        {
+            self.log.protect(range);
         }
+        Ok(Some(ReadOutcome {
+            records: found.batches,
+            range: found.range,
+            aborted: found.aborted,
+            ..planned.outcome.clone()
+        }))
     }
 
     /// Answers ListOffsets. `replica` sees up to the log end.
@@ -468,6 +506,7 @@ impl<D: Dir, T> Partition<D, T> {
     ) -> ReadOutcome {
         ReadOutcome {
             records: Bytes::new(),
+            range: None,
             readable_until,
             high_watermark: self.high_watermark,
             last_stable_offset: self.last_stable_offset(),

@@ -168,7 +168,9 @@ async fn end(rooms: Arc<Rooms>, hanging: Hanging) -> Result<(), RpcError> {
     let answer = match write_txn_markers(&asks, request, 1).await {
         Answer::Now(answer) => answer,
         Answer::Later(answer) => answer.await,
-        Answer::Silent | Answer::Close(_) => WriteTxnMarkersResponse::default(),
+        Answer::WithRanges(..) | Answer::Silent | Answer::Close(_) => {
+            WriteTxnMarkersResponse::default()
+        }
     };
     let topics = answer.markers.iter().flat_map(|marker| &marker.topics);
     let mut ended = topics.flat_map(|topic| &topic.partitions);

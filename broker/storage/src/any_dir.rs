@@ -6,6 +6,7 @@
 use std::any::Any;
 use std::fmt::Debug;
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -241,6 +242,14 @@ impl Dir for AnyDir {
 }
 
 impl DirFile for AnyFile {
+    fn can_send(&self) -> bool {
+        self.inner.can_send()
+    }
+
+    fn send_at(&self, to: BorrowedFd<'_>, len: usize, at: u64) -> io::Result<usize> {
+        self.pulse.during(|| self.inner.send_at(to, len, at))
+    }
+
     fn retire(&self) {
         self.pulse.during(|| self.inner.retire());
     }

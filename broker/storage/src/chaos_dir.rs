@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
+use std::os::fd::BorrowedFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -630,6 +631,14 @@ impl ChaosFile {
 }
 
 impl DirFile for ChaosFile {
+    fn can_send(&self) -> bool {
+        self.real.can_send()
+    }
+
+    fn send_at(&self, to: BorrowedFd<'_>, len: usize, at: u64) -> io::Result<usize> {
+        self.real.send_at(to, len, at)
+    }
+
     fn retire(&self) {
         self.real.retire();
     }

@@ -6,6 +6,7 @@
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use std::time::UNIX_EPOCH;
 
 use kuorum_protocol::Timestamp;
 use rustix::buffer::spare_capacity;
-use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
+use rustix::fs::{FallocateFlags, fallocate, fstatvfs, sendfile};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use crate::open_files::{CachedFile, OpenFiles};
@@ -128,6 +129,15 @@ pub trait DirFile: Send + Sync + Debug + 'static {
     fn modified(&self) -> io::Result<Option<Timestamp>>;
     /// Announces that the file will be deleted, and that its space may be freed at leisure.
     fn retire(&self) {}
+    /// Whether `send_at` works.
+    fn can_send(&self) -> bool {
+        false
+    }
+    /// Sends up to `len` bytes from a position on, without a copy; how many, 0 at the end. The
+    /// socket shares the file's pages until its peer has them, also after this has returned.
+    fn send_at(&self, _to: BorrowedFd<'_>, _len: usize, _at: u64) -> io::Result<usize> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     /// Reads until `buf` is full or the file ends; how many bytes were read.
     fn read_full_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
@@ -323,6 +333,15 @@ pub struct RealLock {
 }
 
 impl DirFile for RealFile {
+    fn can_send(&self) -> bool {
+        true
+    }
+
+    fn send_at(&self, to: BorrowedFd<'_>, len: usize, mut at: u64) -> io::Result<usize> {
+        self.file
+            .with(|file| Ok(sendfile(to, file, Some(&mut at), len)?))
+    }
+
     fn retire(&self) {
         self.file.retire();
     }

@@ -14,6 +14,7 @@ use kuorum_protocol::{Offset, Timestamp};
 
 use crate::aborted_index::{IndexExtent, aborted_between};
 use crate::dir::{Dir, DirFile};
+use crate::file_range::FileRange;
 use crate::leader_epochs::LeaderEpochs;
 use crate::segment::{Extent, SegmentError};
 use crate::transactions::EndedTransaction;
@@ -41,13 +42,17 @@ pub struct ReadPlan<D: Dir> {
     pub(crate) history: u64,
     /// Where it is told which transactions were given up, for one who asks for that.
     pub(crate) aborted: Vec<IndexExtent<D::File>>,
+    /// The reader takes a [`FileRange`] too.
+    pub(crate) may_stay_unread: bool,
 }
 
 /// What a read has found.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct FoundRecords {
     /// Whole batches.
     pub batches: Bytes,
+    /// Instead of `batches`, if they were left [unread](ReadPlan::unread).
+    pub range: Option<FileRange>,
     /// The transactions among them that were given up, if that was asked for.
     pub aborted: Vec<EndedTransaction>,
 }
@@ -63,11 +68,18 @@ impl<D: Dir> ReadPlan<D> {
         self.wanted.max_bytes.min(self.extent.size as usize)
     }
 
+    /// Lets [`Self::read_at_once`] find a [`FileRange`] instead of reading the batches.
+    #[must_use]
+    pub fn unread(mut self) -> Self {
+        self.may_stay_unread = self.log.can_send();
+        self
+    }
+
     /// Reads it. May wait for the disk.
     #[must_use]
     pub fn read(&self) -> Unconfirmed {
         let indexes = self.aborted.iter().map(|extent| &*extent.file);
-        Unconfirmed(self.read_from(&*self.log, &*self.index, indexes))
+        Unconfirmed(self.read_from(&*self.log, &*self.index, indexes, None))
     }
 
     /// Reads it if all of that is in memory.
@@ -77,7 +89,8 @@ impl<D: Dir> ReadPlan<D> {
         let (log, index) = (in_memory(&self.log), in_memory(&self.index));
         let indexes = self.aborted.iter().map(|extent| in_memory(&extent.file));
         let indexes: Vec<_> = indexes.collect();
-        match self.read_from(&log, &index, indexes.iter()) {
+        let sender = self.may_stay_unread.then(|| Arc::clone(&self.log) as _);
+        match self.read_from(&log, &index, indexes.iter(), sender) {
             Err(SegmentError::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => None,
             read => Some(Unconfirmed(read)),
         }
@@ -89,23 +102,21 @@ impl<D: Dir> ReadPlan<D> {
         log: &F,
         index: &F,
         indexes: impl Iterator<Item = &'a F>,
+        sender: Option<Arc<dyn DirFile>>,
     ) -> Result<FoundRecords, SegmentError> {
-        let found = self.extent.read(log, index, &self.wanted, &self.epochs)?;
-        let last = match self.aborted.is_empty() {
-            true => None,
-            false => batches(&found).filter_map(Result::ok).last(),
-        };
-        let Some(until) = last.map(|last| last.next_offset()) else {
-            return Ok(FoundRecords {
-                batches: found,
-                aborted: Vec::new(),
-            });
-        };
-        let counts = self.aborted.iter().map(|extent| extent.count);
-        Ok(FoundRecords {
-            aborted: aborted_between(indexes.zip(counts), self.wanted.from, until)?,
-            batches: found,
-        })
+        let mut found = self
+            .extent
+            .read(log, index, &self.wanted, &self.epochs, sender)?;
+        if self.aborted.is_empty() {
+            return Ok(found);
+        }
+        let last = batches(&found.batches).filter_map(Result::ok).last();
+        let after_range = found.range.as_ref().map(|range| range.next);
+        if let Some(until) = last.map(|last| last.next_offset()).or(after_range) {
+            let counts = self.aborted.iter().map(|extent| extent.count);
+            found.aborted = aborted_between(indexes.zip(counts), self.wanted.from, until)?;
+        }
+        Ok(found)
     }
 }
 

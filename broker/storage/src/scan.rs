@@ -39,6 +39,8 @@ pub(crate) struct Scan<'a, F> {
     buffer: Vec<u8>,
     buffer_at: u64,
     read_bytes: u64,
+    /// How much is read for the next header: a whole chunk pays only among small batches.
+    header_chunk: usize,
 }
 
 /// One step of a walk.
@@ -59,6 +61,7 @@ impl<'a, F: DirFile> Scan<'a, F> {
             buffer: Vec::new(),
             buffer_at: 0,
             read_bytes: 0,
+            header_chunk: HEADER_SIZE,
         }
     }
 
@@ -88,25 +91,29 @@ impl<'a, F: DirFile> Scan<'a, F> {
         Ok(&self.buffer[(at - self.buffer_at) as usize..])
     }
 
-    fn size_here(&mut self, chunk: usize) -> io::Result<Step<usize>> {
+    fn size_here(&mut self) -> io::Result<Step<usize>> {
         let (position, end) = (self.position, self.end);
         if position >= end {
             return Ok(Step::End);
         }
-        let bytes = self.bytes(position, HEADER_SIZE, chunk)?;
+        let bytes = self.bytes(position, HEADER_SIZE, self.header_chunk)?;
         if bytes.len() < HEADER_SIZE {
             return Ok(Step::Bad("the file ends inside a batch's header"));
         }
         Ok(match claimed_size(bytes) {
             Ok(size) if position + size as u64 > end => Step::Bad("the file ends inside a batch"),
-            Ok(size) => Step::Batch(size),
+            Ok(size) => {
+                let is_small = size < HEADER_CHUNK / 2;
+                self.header_chunk = if is_small { HEADER_CHUNK } else { HEADER_SIZE };
+                Step::Batch(size)
+            }
             Err(_) => Step::Bad("no batch begins here"),
         })
     }
 
     /// The next batch's header.
     pub(crate) fn next_header(&mut self) -> io::Result<Step<BatchHeader>> {
-        let size = match self.size_here(HEADER_CHUNK)? {
+        let size = match self.size_here()? {
             Step::Batch(size) => size,
             Step::Bad(reason) => return Ok(Step::Bad(reason)),
             Step::End => return Ok(Step::End),
@@ -138,7 +145,7 @@ impl<'a, F: DirFile> Scan<'a, F> {
 
     /// The next batch as a whole, its CRC checked.
     pub(crate) fn next_batch(&mut self) -> io::Result<Step<BatchView<'_>>> {
-        let size = match self.size_here(HEADER_CHUNK)? {
+        let size = match self.size_here()? {
             Step::Batch(size) => size,
             Step::Bad(reason) => return Ok(Step::Bad(reason)),
             Step::End => return Ok(Step::End),

@@ -3,22 +3,25 @@
 //! write are checked each time they are handed out; an index entry is believed only after a look at
 //! where it lands.
 
+mod extent;
+
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use kuorum_protocol::record::{BatchMut, BatchView, DecompressLimit, find_record};
+use kuorum_protocol::record::{BatchView, DecompressLimit, find_record};
 use kuorum_protocol::{Offset, Timestamp};
 
-use crate::compaction::part_of_filler;
+use crate::compaction::CLEANED;
 use crate::config::LogConfig;
 use crate::dir::{Dir, DirFile};
-use crate::leader_epochs::LeaderEpochs;
-use crate::offset_index::{Hint, OffsetIndex, Place};
-use crate::read_plan::Wanted;
+use crate::offset_index::{OffsetIndex, Place};
 use crate::scan::{BatchHeader, Scan, Step};
 use crate::time_index::TimeIndex;
+pub(crate) use extent::Extent;
+use extent::header_at;
 
+/// So much is copied at once.
+const COPY_CHUNK: usize = 1024 * 1024;
 /// The first step of preallocation; each next one is twice as big.
 const FIRST_STEP: u64 = 64 * 1024;
 /// The largest step of preallocation.
@@ -85,6 +88,8 @@ pub(crate) struct Segment<D: Dir> {
     step: u64,
     /// Bytes before this position were not written by this process.
     pub(crate) trusted_from: u64,
+    /// Sockets may share the pages before this position, and no cut may change them.
+    pub(crate) protected: u64,
     bytes_since_entry: u64,
 }
 
@@ -141,6 +146,7 @@ impl<D: Dir> Segment<D> {
             allocated,
             step: FIRST_STEP,
             trusted_from: allocated,
+            protected: 0,
             bytes_since_entry: 0,
         })
     }
@@ -334,7 +340,7 @@ impl<D: Dir> Segment<D> {
     }
 
     /// Cuts away everything from the batch that reaches `end`; durable when it returns.
-    pub(crate) fn truncate(&mut self, end: Offset) -> Result<(), SegmentError> {
+    pub(crate) fn truncate(&mut self, dir: &D, end: Offset) -> Result<(), SegmentError> {
         let Some(first_cut) = self.find(end)? else {
             return Ok(());
         };
@@ -342,12 +348,38 @@ impl<D: Dir> Segment<D> {
         self.size = first_cut.position;
         self.allocated = self.size;
         self.trusted_from = self.trusted_from.min(self.size);
+        if self.size < self.protected {
+            self.replace_by_copy(dir)?;
+        }
         self.log.set_len(self.size)?;
         self.log.sync_data()?;
         self.offsets.truncate_to_size(self.size)?;
         self.times.truncate(self.next)?;
         self.step = FIRST_STEP;
         self.learn_timestamps()?;
+        Ok(())
+    }
+
+    /// Goes on in a copy of its log file. The old one stays unchanged for the sockets that send it.
+    fn replace_by_copy(&mut self, dir: &D) -> io::Result<()> {
+        let name = file_name(self.base, LOG);
+        // A start removes what has this ending.
+        let temporary = format!("{name}.cut{CLEANED}");
+        let copied = dir.create_file(&temporary).and_then(|copy| {
+            for at in (0..self.size).step_by(COPY_CHUNK) {
+                let wanted = COPY_CHUNK.min((self.size - at) as usize);
+                copy.write_at(&self.log.read_up_to(wanted, at)?, at)?;
+            }
+            copy.sync_data()
+        });
+        if copied.is_err() {
+            let _ = dir.remove(&temporary);
+            return copied;
+        }
+        dir.rename(&temporary, &name)?;
+        dir.sync()?;
+        self.log = Arc::new(dir.open(&name)?);
+        self.protected = 0;
         Ok(())
     }
 
@@ -503,150 +535,5 @@ impl<D: Dir> Segment<D> {
             return Err(corrupt());
         }
         find_record(&batch, DecompressLimit::CONSUMED, matches).map_err(|_| corrupt())
-    }
-}
-
-fn header_at<F: DirFile>(log: &F, position: u64, size: u64) -> io::Result<Option<BatchHeader>> {
-    match Scan::new(log, position, size).next_header()? {
-        Step::Batch(header) => Ok(Some(header)),
-        Step::Bad(_) | Step::End => Ok(None),
-    }
-}
-
-/// What a segment's files hold, as it was at one moment, with a hint where one offset is.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Extent {
-    base: Offset,
-    /// The offset after its last record.
-    pub(crate) next: Offset,
-    /// Bytes of the log file that hold batches.
-    pub(crate) size: u64,
-    /// Bytes before this position were not written by this process.
-    pub(crate) trusted_from: u64,
-    hint: Hint,
-}
-
-impl Extent {
-    /// Where to begin a walk for `offset`: at the batch of an index entry if that is where it says,
-    /// else at the start.
-    fn walk_from<F: DirFile>(&self, log: &F, index: &F, offset: Offset) -> io::Result<u64> {
-        let Some(place) = self.hint.look(index, self.base, offset)? else {
-            return Ok(0);
-        };
-        let lands = place.position < self.size
-            && header_at(log, place.position, self.size)?
-                .is_some_and(|header| header.view().last_offset() == place.last);
-        Ok(if lands { place.position } else { 0 })
-    }
-
-    /// The first batch that reaches `offset`, which the hint is for.
-    fn find<F: DirFile>(
-        &self,
-        log: &F,
-        index: &F,
-        offset: Offset,
-    ) -> Result<Option<BatchHeader>, SegmentError> {
-        let from = self.walk_from(log, index, offset)?;
-        let mut scan = Scan::new(log, from, self.size);
-        let mut reached = self.base;
-        loop {
-            match scan.next_header()? {
-                Step::End => return Ok(None),
-                Step::Bad(_) => return Err(SegmentError::Corrupt(reached)),
-                Step::Batch(header) => {
-                    reached = header.view().next_offset();
-                    if reached > offset {
-                        return Ok(Some(header));
-                    }
-                }
-            }
-        }
-    }
-
-    /// Whole batches from the one that reaches `wanted.from`, which the hint is for.
-    pub(crate) fn read<F: DirFile>(
-        &self,
-        log: &F,
-        index: &F,
-        wanted: &Wanted,
-        epochs: &LeaderEpochs,
-    ) -> Result<Bytes, SegmentError> {
-        // A log has no gaps: a segment that reaches beyond `from` has the batch `from` is in,
-        // unless it is damaged.
-        let Some(first) = self.find(log, index, wanted.from)? else {
-            return match self.next > wanted.from {
-                true => Err(SegmentError::Corrupt(wanted.from)),
-                false => Ok(Bytes::new()),
-            };
-        };
-        if first.view().base_offset() > wanted.from {
-            return Err(SegmentError::Corrupt(wanted.from));
-        }
-        if first.view().next_offset() > wanted.until {
-            return match self.is_sound(log, &first)? {
-                true => Ok(Bytes::new()),
-                false => Err(SegmentError::Corrupt(first.view().base_offset())),
-            };
-        }
-        let mut size = (wanted.max_bytes as u64).min(self.size - first.position);
-        if size < first.size {
-            if !wanted.at_least_one {
-                return Ok(Bytes::new());
-            }
-            size = first.size;
-        }
-        let mut bytes = log.read_up_to(size as usize, first.position)?;
-        let good = self.good_prefix(&bytes, first.position, wanted.until);
-        if good == 0 {
-            return Err(SegmentError::Corrupt(first.view().base_offset()));
-        }
-        bytes.truncate(good);
-        if first.position < self.trusted_from {
-            restore_epochs(&mut bytes, epochs);
-        }
-        let begins = BatchView::parse(&bytes).ok();
-        if let Some(part) = begins.and_then(|first| part_of_filler(&first, wanted.from)) {
-            bytes[..part.len()].copy_from_slice(&part);
-        }
-        Ok(Bytes::from(bytes))
-    }
-
-    /// Whether a batch is what was written, as far as its checksum can tell.
-    fn is_sound<F: DirFile>(&self, log: &F, batch: &BatchHeader) -> Result<bool, SegmentError> {
-        if batch.position >= self.trusted_from {
-            return Ok(true);
-        }
-        let size = batch.size.min(self.size - batch.position) as usize;
-        let bytes = log.read_up_to(size, batch.position)?;
-        Ok(BatchView::parse(&bytes).is_ok_and(|batch| batch.crc_is_valid()))
-    }
-
-    /// How many of `bytes`, which stand at `position`, are whole and sound batches that end at or
-    /// before `until`.
-    fn good_prefix(&self, bytes: &[u8], position: u64, until: Offset) -> usize {
-        let mut good = 0;
-        let mut reached = None;
-        while let Ok(batch) = BatchView::parse(&bytes[good..]) {
-            let follows = reached.is_none_or(|reached| batch.base_offset() == reached);
-            let known = position + good as u64 >= self.trusted_from || batch.crc_is_valid();
-            if batch.next_offset() > until || !follows || !known {
-                break;
-            }
-            reached = Some(batch.next_offset());
-            good += batch.size();
-        }
-        good
-    }
-}
-
-/// Gives batches the leader epochs they were written in. No checksum covers those, and a follower
-/// or a consumer that learnt a false one would find that its history is not the leader's.
-fn restore_epochs(mut bytes: &mut [u8], epochs: &LeaderEpochs) {
-    while let Ok(mut batch) = BatchMut::parse(bytes) {
-        let size = batch.view().size();
-        if let Some(epoch) = epochs.epoch_of(&batch.view()) {
-            batch.set_leader_epoch(epoch);
-        }
-        bytes = &mut bytes[size..];
     }
 }

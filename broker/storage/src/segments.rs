@@ -60,6 +60,11 @@ impl<D: Dir> Segments<D> {
         &self.list[after.saturating_sub(1)..]
     }
 
+    pub(crate) fn holding_mut(&mut self, offset: Offset) -> &mut Segment<D> {
+        let at = self.list.len() - self.from(offset).len();
+        &mut self.list[at]
+    }
+
     pub(crate) fn push(&mut self, segment: Segment<D>) {
         assert!(segment.base >= self.active().next, "a log has no overlaps");
         self.list.push(segment);

@@ -18,14 +18,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::framed::{FrameError, FrameReader, write_all};
+use crate::framed::{FrameError, FrameReader};
 use crate::quiet::Quiet;
+pub use crate::response::Response;
 use crate::tcp::{Accepting, TcpListener};
 
 /// The shortest request: api key, version and correlation id.
@@ -74,25 +74,6 @@ pub struct Peer {
     /// The how manieth connection this is. A client that gives one up for another gets a higher
     /// number.
     pub number: u64,
-}
-
-/// An answer as it goes on the wire, its length field included, in as many pieces as it was made
-/// of.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Response {
-    pub parts: Vec<Bytes>,
-}
-
-impl From<Bytes> for Response {
-    fn from(whole: Bytes) -> Self {
-        Self { parts: vec![whole] }
-    }
-}
-
-impl From<Vec<Bytes>> for Response {
-    fn from(parts: Vec<Bytes>) -> Self {
-        Self { parts }
-    }
 }
 
 /// An answer that is still being waited for.
@@ -218,7 +199,7 @@ impl<S: Service, L: Accepting> Server<S, L> {
                 tokio::select! {
                     biased;
                     () = abort.cancelled() => {}
-                    () = serve(&shared, stream, peer, &shutdown) => {}
+                    () = serve::<S, L>(&shared, stream, peer, &shutdown) => {}
                 }
                 drop(permit);
             });
@@ -253,15 +234,15 @@ async fn accept<L: Accepting>(
     Ok((stream, address, permit))
 }
 
-async fn serve<S: Service>(
+async fn serve<S: Service, L: Accepting>(
     shared: &Shared<S>,
-    stream: impl AsyncRead + AsyncWrite + Unpin,
+    stream: L::Stream,
     peer: Peer,
     shutdown: &CancellationToken,
 ) {
     let address = peer.address;
     let mut session = shared.service.connected(&peer);
-    let end = converse(shared, stream, &mut session, shutdown).await;
+    let end = converse::<S, L>(shared, stream, &mut session, shutdown).await;
     shared.service.disconnected(session);
     let why = match end {
         End::Left => return,
@@ -310,9 +291,9 @@ enum Event {
     Idle,
 }
 
-async fn converse<S: Service>(
+async fn converse<S: Service, L: Accepting>(
     shared: &Shared<S>,
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    mut stream: L::Stream,
     session: &mut S::Session,
     shutdown: &CancellationToken,
 ) -> End {
@@ -327,7 +308,7 @@ async fn converse<S: Service>(
         let patience = shared.service.patience(session);
         let patience = patience.unwrap_or(config.max_idle).min(config.max_idle);
         let frame = loop {
-            if let Err(end) = send_ready(&mut answers, stream, config.max_idle).await {
+            if let Err(end) = send_ready::<L>(&mut answers, stream, config.max_idle).await {
                 return end;
             }
             if shutdown.is_cancelled() && answers.is_empty() {
@@ -375,7 +356,7 @@ async fn converse<S: Service>(
                         Ok(None) => {}
                         Err(end) => return end,
                     }
-                    if let Err(end) = send_ready(&mut answers, stream, config.max_idle).await {
+                    if let Err(end) = send_ready::<L>(&mut answers, stream, config.max_idle).await {
                         return end;
                     }
                 }
@@ -389,7 +370,7 @@ async fn converse<S: Service>(
                         Ok(None) => {}
                         Err(end) => {
                             // What was answered before the offence is still owed.
-                            flush_before_close(&mut answers, stream, config.max_idle).await;
+                            flush_before_close::<L>(&mut answers, stream, config.max_idle).await;
                             return end;
                         }
                     }
@@ -420,19 +401,19 @@ fn settle(outcome: Outcome) -> Result<Option<Slot>, End> {
 }
 
 /// Sends every answer whose turn has come. Answers that are ready together leave together.
-async fn send_ready(
+async fn send_ready<L: Accepting>(
     answers: &mut VecDeque<Slot>,
-    to: &mut (impl AsyncWrite + Unpin),
+    to: &mut L::Stream,
     max_stall: Duration,
 ) -> Result<(), End> {
     while let Some(Slot::Ready(_)) = answers.front() {
-        let mut parts = Vec::new();
+        let mut ready = Response::default();
         while let Some(Slot::Ready(_)) = answers.front() {
             if let Some(Slot::Ready(response)) = answers.pop_front() {
-                parts.extend(response.parts);
+                ready.append(response);
             }
         }
-        match timeout(max_stall, write_all(to, parts)).await {
+        match timeout(max_stall, ready.send::<L>(to)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => return Err(End::Socket(error)),
             Err(_) => return Err(End::Idle),
@@ -443,14 +424,14 @@ async fn send_ready(
 
 /// Gives outstanding answers the time a connection may be idle, at most, before the connection
 /// closes over an offence.
-async fn flush_before_close(
+async fn flush_before_close<L: Accepting>(
     answers: &mut VecDeque<Slot>,
-    to: &mut (impl AsyncWrite + Unpin),
+    to: &mut L::Stream,
     max_idle: Duration,
 ) {
     let until = Instant::now() + max_idle;
     loop {
-        if send_ready(answers, to, max_idle).await.is_err() || answers.is_empty() {
+        if send_ready::<L>(answers, to, max_idle).await.is_err() || answers.is_empty() {
             return;
         }
         let Ok(outcome) = timeout_at(until, front(answers)).await else {

@@ -26,6 +26,11 @@ pub trait Accepting: Send + Sync + 'static {
 
     /// Where it listens.
     fn local_addr(&self) -> io::Result<SocketAddr>;
+
+    /// A connection as the system's socket, if it is one. Files can be sent to no other.
+    fn as_tcp(_stream: &mut Self::Stream) -> Option<&mut TcpStream> {
+        None
+    }
 }
 
 impl Accepting for TcpListener {
@@ -40,6 +45,10 @@ impl Accepting for TcpListener {
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         Self::local_addr(self)
+    }
+
+    fn as_tcp(stream: &mut TcpStream) -> Option<&mut TcpStream> {
+        Some(stream)
     }
 }
 

@@ -59,6 +59,7 @@ impl Scripted {
 
 fn answer(id: u8) -> Outcome {
     Outcome::Reply(Response {
+        files: Vec::new(),
         parts: vec![
             Bytes::from_static(&[0, 0, 0, 5]),
             Bytes::copy_from_slice(&[0, 0, 0, id, id]),

@@ -14,6 +14,7 @@ use kuorum_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use kuorum_protocol::{BrokerEpoch, BrokerId, TopicId};
 
 use crate::context::Context;
+use crate::dispatch::Answer;
 use crate::fetch_memory::Share;
 use crate::fetch_session::{FINAL_EPOCH, FetchPlan, NO_SESSION, SessionAsk, TopicKey, Wanted};
 use crate::partition::{Isolation, Reader};
@@ -30,7 +31,7 @@ const MAX_WAIT: Duration = Duration::from_secs(300);
 const READ_COMMITTED: i8 = 1;
 
 /// Reads what there is, waiting for `min_bytes` up to `max_wait_ms`.
-pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> FetchResponse {
+pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Answer<FetchResponse> {
     let asker = Asker::read(cx, &request);
     cx.metrics.fetch_requests.inc();
     if asker.is_replica() && !cx.is_internal() {

@@ -37,14 +37,13 @@ use kuorum_storage::AnyDir;
 use uuid::Uuid;
 
 use super::delete_records::delete_records;
-use super::fetch::fetch;
 use super::list_offsets::list_offsets;
 use super::offset_for_leader_epoch::offset_for_leader_epoch;
 use super::produce::produce;
 use crate::context::Context;
 use crate::dispatch::Answer;
 use crate::testing::{
-    Desk, ME, Topic, batch, batch_at, change, fetch_request, follower_fetch, leader_change,
+    Desk, ME, Topic, batch, batch_at, change, fetch, fetch_request, follower_fetch, leader_change,
     topic_id,
 };
 

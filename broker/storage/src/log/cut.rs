@@ -118,7 +118,7 @@ impl<D: Dir> Log<D> {
         }
         self.dir.sync()?;
         // Files of removed segments need no flush any more, and it does no harm.
-        self.segments.active_mut().truncate(end)?;
+        self.segments.active_mut().truncate(&self.dir, end)?;
         let end = self.end_offset();
         self.aborted.truncate(&self.dir, end)?;
         self.flushed.set(end.min(self.flushed.end));

@@ -9,6 +9,7 @@ use kuorum_protocol::{LeaderEpoch, Offset, Timestamp};
 use super::Log;
 use crate::dir::Dir;
 use crate::error::{ReadError, StorageFailure};
+use crate::file_range::FileRange;
 use crate::leader_epochs::LeaderEpochs;
 use crate::read_plan::{FoundRecords, ReadPlan, Unconfirmed, Wanted};
 use crate::segment::SegmentError;
@@ -86,6 +87,7 @@ impl<D: Dir> Log<D> {
             },
             history: self.history,
             aborted: Vec::new(),
+            may_stay_unread: false,
         }))
     }
 
@@ -105,6 +107,13 @@ impl<D: Dir> Log<D> {
         }
         let read = read.0.map_err(|error| self.read_error("read", error))?;
         Ok(Some(read))
+    }
+
+    /// No cut will change the bytes of `range`, which `finish_read` has just confirmed. A cut that
+    /// reaches them has to copy their segment, so this is for committed records.
+    pub fn protect(&mut self, range: &FileRange) {
+        let segment = self.segments.holding_mut(range.next.plus(-1));
+        segment.protected = segment.protected.max(range.position + range.size as u64);
     }
 
     fn read_error(&self, what: &'static str, error: SegmentError) -> ReadError {

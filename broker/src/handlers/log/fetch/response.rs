@@ -15,6 +15,7 @@ use kuorum_storage::EndedTransaction;
 use super::Asker;
 use super::turn::{Read, Trouble};
 use crate::context::Context;
+use crate::dispatch::Answer;
 use crate::fetch_memory::Share;
 use crate::fetch_session::{TopicKey, Wanted};
 use crate::handlers::log::leaders::{Elsewhere, Endpoints};
@@ -26,7 +27,8 @@ pub(super) fn answer(
     told: impl IntoIterator<Item = (Wanted, Read)>,
     share: Option<Share>,
     asker: &Asker,
-) -> FetchResponse {
+) -> Answer<FetchResponse> {
+    let mut ranges = Vec::new();
     let share = share.map(Arc::new);
     let image = cx.metadata.image();
     let mut endpoints = Endpoints::default();
@@ -36,17 +38,19 @@ pub(super) fn answer(
         let (topic, index) = &wanted.key;
         let partition = match read {
             Read::Found(mut outcome) => {
-                bytes += outcome.records.len();
-                if !asker.is_replica() && !outcome.records.is_empty() {
-                    count_consumed(cx, &image, &wanted, &outcome.records);
+                bytes += outcome.size();
+                if !asker.is_replica() && outcome.size() > 0 {
+                    count_consumed(cx, &image, &wanted, &outcome);
                 }
                 if let Some(share) = &share {
                     outcome.records = share.hold(outcome.records);
                 }
+                ranges.push(outcome.range.take());
                 found(*index, outcome, asker)
             }
             Read::Failed(trouble) => {
                 failed += 1;
+                ranges.push(None);
                 trouble.on_the_wire(*index, &image, &cx.listener, &mut endpoints)
             }
         };
@@ -62,7 +66,7 @@ pub(super) fn answer(
     };
     counter.inc_by(bytes as u64);
     cx.metrics.failed_fetch_requests.inc_by(failed);
-    FetchResponse {
+    let response = FetchResponse {
         session_id,
         responses,
         node_endpoints: endpoints
@@ -75,18 +79,24 @@ pub(super) fn answer(
             })
             .collect(),
         ..FetchResponse::default()
+    };
+    match ranges.iter().any(Option::is_some) {
+        true => Answer::WithRanges(response, ranges),
+        false => Answer::Now(response),
     }
 }
 
 /// Counts what a consumer is sent among the traffic of its topic.
-fn count_consumed(cx: &Context, image: &MetadataImage, wanted: &Wanted, records: &[u8]) {
+fn count_consumed(cx: &Context, image: &MetadataImage, wanted: &Wanted, outcome: &ReadOutcome) {
     let (topic, index) = &wanted.key;
     let topic_id = match topic {
         TopicKey::Name(name) => image.topic(name).map(|topic| topic.id),
         TopicKey::Id(id) => Some(*id),
     };
     if let Some(hosted) = topic_id.and_then(|id| cx.replicas.get(id, *index)) {
-        hosted.traffic.consumed(records);
+        hosted
+            .traffic
+            .consumed(outcome.size(), outcome.record_count());
     }
 }
 
@@ -191,7 +201,7 @@ impl Trouble {
 
 /// The same error for everything that was asked, and, where the version has it, for the request
 /// itself.
-pub(super) fn refused(request: &FetchRequest, error: ErrorCode) -> FetchResponse {
+pub(super) fn refused(request: &FetchRequest, error: ErrorCode) -> Answer<FetchResponse> {
     let responses = request
         .topics
         .iter()
@@ -211,9 +221,9 @@ pub(super) fn refused(request: &FetchRequest, error: ErrorCode) -> FetchResponse
                 .collect(),
         })
         .collect();
-    FetchResponse {
+    Answer::Now(FetchResponse {
         error_code: error.code(),
         responses,
         ..FetchResponse::default()
-    }
+    })
 }

@@ -123,7 +123,7 @@ impl<'a> Reading<'a> {
             let interest = (&self.parked, *place);
             let read = match read_one(cx, &image, wanted, asker, room, is_first, interest) {
                 Ok(Looked::Now(outcome, wait)) => {
-                    bytes += outcome.records.len();
+                    bytes += outcome.size();
                     withheld = withheld.max(wait);
                     Read::Found(outcome)
                 }
@@ -232,7 +232,7 @@ async fn read_from_disk(
             |partition: &mut Partition<_>, fx: &mut _| partition.finish_read(&planned, read, fx);
         match cx.replicas.with(&hosted, finish) {
             Ok(Some(outcome)) => {
-                bytes += outcome.records.len();
+                bytes += outcome.size();
                 charge(cx, &hosted, asker, &outcome);
                 found[at] = Read::Found(outcome);
             }
@@ -328,7 +328,7 @@ fn charge(cx: &Context, hosted: &Arc<Hosted>, asker: &Asker, outcome: &ReadOutco
     if let Reader::Replica { broker, .. } = asker.reader
         && let Some(limit) = hosted.serving_limit(broker)
     {
-        limit.charge(outcome.records.len(), cx.clock.now().monotonic);
+        limit.charge(outcome.size(), cx.clock.now().monotonic);
     }
 }
 
@@ -385,7 +385,7 @@ impl Read {
     /// There was nothing to read, and will not be before a change.
     pub(super) fn is_nothing(&self, wanted: &Wanted) -> bool {
         match self {
-            Self::Found(outcome) => outcome.records.is_empty() && !self.is_cut_short(wanted),
+            Self::Found(outcome) => outcome.size() == 0 && !self.is_cut_short(wanted),
             Self::Failed(_) => false,
         }
     }
@@ -406,8 +406,8 @@ impl Read {
                     log_start_offset: outcome.log_start.0,
                     last_stable_offset: outcome.last_stable_offset.0,
                 },
-                must_tell: !outcome.records.is_empty() || self.is_urgent(),
-                has_records: !outcome.records.is_empty(),
+                must_tell: outcome.size() > 0 || self.is_urgent(),
+                has_records: outcome.size() > 0,
             },
             Self::Failed(_) => Finding {
                 told: Told {

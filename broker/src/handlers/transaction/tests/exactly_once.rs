@@ -5,7 +5,7 @@ use kuorum_protocol::messages::fetch::FetchRequest;
 use kuorum_protocol::record::{BatchBuilder, Codec, batches};
 
 use super::*;
-use crate::handlers::log::fetch::fetch;
+use crate::testing::fetch;
 use crate::testing::{batch, fetch_request, follower_fetch};
 
 /// What a consumer is given.

@@ -1,0 +1,214 @@
+//! Finding and reading batches in a segment's files, without the log's lock.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kuorum_protocol::Offset;
+use kuorum_protocol::record::{BatchMut, BatchView};
+
+use super::SegmentError;
+use crate::compaction::part_of_filler;
+use crate::dir::DirFile;
+use crate::file_range::{FileRange, LEAST_RANGE};
+use crate::leader_epochs::LeaderEpochs;
+use crate::offset_index::Hint;
+use crate::read_plan::{FoundRecords, Wanted};
+use crate::scan::{BatchHeader, Scan, Step};
+
+pub(super) fn header_at<F: DirFile>(
+    log: &F,
+    position: u64,
+    size: u64,
+) -> io::Result<Option<BatchHeader>> {
+    match Scan::new(log, position, size).next_header()? {
+        Step::Batch(header) => Ok(Some(header)),
+        Step::Bad(_) | Step::End => Ok(None),
+    }
+}
+
+/// What a segment's files hold, as it was at one moment, with a hint where one offset is.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Extent {
+    pub(super) base: Offset,
+    /// The offset after its last record.
+    pub(crate) next: Offset,
+    /// Bytes of the log file that hold batches.
+    pub(crate) size: u64,
+    /// Bytes before this position were not written by this process.
+    pub(crate) trusted_from: u64,
+    pub(super) hint: Hint,
+}
+
+impl Extent {
+    /// Where to begin a walk for `offset`: at the batch of an index entry if that is where it says,
+    /// else at the start.
+    fn walk_from<F: DirFile>(&self, log: &F, index: &F, offset: Offset) -> io::Result<u64> {
+        let Some(place) = self.hint.look(index, self.base, offset)? else {
+            return Ok(0);
+        };
+        let lands = place.position < self.size
+            && header_at(log, place.position, self.size)?
+                .is_some_and(|header| header.view().last_offset() == place.last);
+        Ok(if lands { place.position } else { 0 })
+    }
+
+    /// The first batch that reaches `offset`, which the hint is for.
+    pub(super) fn find<F: DirFile>(
+        &self,
+        log: &F,
+        index: &F,
+        offset: Offset,
+    ) -> Result<Option<BatchHeader>, SegmentError> {
+        let from = self.walk_from(log, index, offset)?;
+        let mut scan = Scan::new(log, from, self.size);
+        let mut reached = self.base;
+        loop {
+            match scan.next_header()? {
+                Step::End => return Ok(None),
+                Step::Bad(_) => return Err(SegmentError::Corrupt(reached)),
+                Step::Batch(header) => {
+                    reached = header.view().next_offset();
+                    if reached > offset {
+                        return Ok(Some(header));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Whole batches from the one that reaches `wanted.from`, which the hint is for. Given a
+    /// `sender`, they are left unread where that is safe and pays.
+    pub(crate) fn read<F: DirFile>(
+        &self,
+        log: &F,
+        index: &F,
+        wanted: &Wanted,
+        epochs: &LeaderEpochs,
+        sender: Option<Arc<dyn DirFile>>,
+    ) -> Result<FoundRecords, SegmentError> {
+        // A log has no gaps: a segment that reaches beyond `from` has the batch `from` is in,
+        // unless it is damaged.
+        let Some(first) = self.find(log, index, wanted.from)? else {
+            return match self.next > wanted.from {
+                true => Err(SegmentError::Corrupt(wanted.from)),
+                false => Ok(FoundRecords::default()),
+            };
+        };
+        if first.view().base_offset() > wanted.from {
+            return Err(SegmentError::Corrupt(wanted.from));
+        }
+        if first.view().next_offset() > wanted.until {
+            return match self.is_sound(log, &first)? {
+                true => Ok(FoundRecords::default()),
+                false => Err(SegmentError::Corrupt(first.view().base_offset())),
+            };
+        }
+        let mut size = (wanted.max_bytes as u64).min(self.size - first.position);
+        if size < first.size {
+            if !wanted.at_least_one {
+                return Ok(FoundRecords::default());
+            }
+            size = first.size;
+        }
+        // A batch without records may have to be shortened.
+        let goes_unchanged = first.position >= self.trusted_from && first.view().record_count() > 0;
+        if let Some(file) = sender.filter(|_| goes_unchanged && size >= LEAST_RANGE) {
+            return Ok(FoundRecords {
+                range: Some(range(log, file, &first, size, wanted.until)?),
+                ..FoundRecords::default()
+            });
+        }
+        let mut bytes = log.read_up_to(size as usize, first.position)?;
+        let good = self.good_prefix(&bytes, first.position, wanted.until);
+        if good == 0 {
+            return Err(SegmentError::Corrupt(first.view().base_offset()));
+        }
+        bytes.truncate(good);
+        if first.position < self.trusted_from {
+            restore_epochs(&mut bytes, epochs);
+        }
+        let begins = BatchView::parse(&bytes).ok();
+        if let Some(part) = begins.and_then(|first| part_of_filler(&first, wanted.from)) {
+            bytes[..part.len()].copy_from_slice(&part);
+        }
+        Ok(FoundRecords {
+            batches: Bytes::from(bytes),
+            ..FoundRecords::default()
+        })
+    }
+
+    /// Whether a batch is what was written, as far as its checksum can tell.
+    fn is_sound<F: DirFile>(&self, log: &F, batch: &BatchHeader) -> Result<bool, SegmentError> {
+        if batch.position >= self.trusted_from {
+            return Ok(true);
+        }
+        let size = batch.size.min(self.size - batch.position) as usize;
+        let bytes = log.read_up_to(size, batch.position)?;
+        Ok(BatchView::parse(&bytes).is_ok_and(|batch| batch.crc_is_valid()))
+    }
+
+    /// How many of `bytes`, which stand at `position`, are whole and sound batches that end at or
+    /// before `until`.
+    fn good_prefix(&self, bytes: &[u8], position: u64, until: Offset) -> usize {
+        let mut good = 0;
+        let mut reached = None;
+        while let Ok(batch) = BatchView::parse(&bytes[good..]) {
+            let follows = reached.is_none_or(|reached| batch.base_offset() == reached);
+            let known = position + good as u64 >= self.trusted_from || batch.crc_is_valid();
+            if batch.next_offset() > until || !follows || !known {
+                break;
+            }
+            reached = Some(batch.next_offset());
+            good += batch.size();
+        }
+        good
+    }
+}
+
+/// `first` and the batches after it that fit into `size` bytes and end at or before `until`. Their
+/// headers and their last byte are read from `log`, which shows whether they are in memory.
+fn range<F: DirFile>(
+    log: &F,
+    file: Arc<dyn DirFile>,
+    first: &BatchHeader,
+    size: u64,
+    until: Offset,
+) -> Result<FileRange, SegmentError> {
+    let position = first.position;
+    let mut range = FileRange {
+        file,
+        position,
+        size: 0,
+        records: 0,
+        next: first.view().base_offset(),
+    };
+    let mut scan = Scan::new(log, position + first.size, position + size);
+    let mut step = Step::Batch(first.clone());
+    while let Step::Batch(header) = step {
+        let batch = header.view();
+        if batch.base_offset() != range.next || batch.next_offset() > until {
+            break;
+        }
+        range.size += header.size as usize;
+        range.records += u64::try_from(batch.record_count()).unwrap_or(0);
+        range.next = batch.next_offset();
+        step = scan.next_header()?;
+    }
+    match log.read_full_at(&mut [0], position + range.size as u64 - 1)? {
+        0 => Err(SegmentError::Corrupt(first.view().base_offset())),
+        _ => Ok(range),
+    }
+}
+
+/// Gives batches the leader epochs they were written in. No checksum covers those, and a follower
+/// or a consumer that learnt a false one would find that its history is not the leader's.
+fn restore_epochs(mut bytes: &mut [u8], epochs: &LeaderEpochs) {
+    while let Ok(mut batch) = BatchMut::parse(bytes) {
+        let size = batch.view().size();
+        if let Some(epoch) = epochs.epoch_of(&batch.view()) {
+            batch.set_leader_epoch(epoch);
+        }
+        bytes = &mut bytes[size..];
+    }
+}
