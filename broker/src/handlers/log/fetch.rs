@@ -3,6 +3,7 @@
 //! and the first one even if it is larger than every limit.
 
 mod follower;
+mod out_of_range;
 mod response;
 mod turn;
 
@@ -74,9 +75,12 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Answer<
     };
     let session_id = plan.session_id();
     let reading = Reading::begin(cx, &asker, limits, Arc::default());
-    let Some((reads, share)) = read_until(&reading, &plan).await else {
+    let Some((mut reads, share)) = read_until(&reading, &plan).await else {
         return answer(cx, session_id, [], None, &asker);
     };
+    if !asker.is_replica() {
+        out_of_range::confirm(cx, &plan.wanted, &mut reads).await;
+    }
     let findings: Vec<_> = reads.iter().map(Read::finding).collect();
     let is_news = cx.sessions.finish(&plan, &findings);
     let all = plan.wanted.into_iter().zip(reads).zip(is_news);

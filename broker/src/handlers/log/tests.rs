@@ -732,13 +732,36 @@ async fn offsets_outside_the_log() {
         (-1, ErrorCode::OffsetOutOfRange),
         (0, ErrorCode::None),
         (2, ErrorCode::None),
-        (3, ErrorCode::OffsetOutOfRange),
+        // Nobody confirms that this broker still leads.
+        (3, ErrorCode::NotLeaderOrFollower),
     ];
     for (offset, expected) in rows {
         let response = fetch(&cx, fetch_request("orders", 0, offset), FETCH).await;
         let code = the_partition(&response).error_code;
         assert_eq!(ErrorCode::from(code), expected, "{offset}");
     }
+}
+
+#[tokio::test]
+async fn beyond_the_end_is_out_of_range_once_the_leader_is_confirmed() {
+    let desk = Desk::with(&[Topic::default()]).await;
+    let cx = desk.client();
+    let mut asking = std::pin::pin!(fetch(&cx, fetch_request("orders", 0, 1), FETCH));
+    assert!(futures_util::FutureExt::now_or_never(&mut asking).is_none());
+    let hosted = cx.replicas.get(topic_id("orders"), 0).unwrap();
+    let (number, partition_epoch) = hosted.with(|partition, _| {
+        let leader = partition.leader().unwrap();
+        (leader.next_proposal() - 1, leader.partition_epoch())
+    });
+    let accepted = IsrReply::Accepted {
+        leader_epoch: LeaderEpoch(0),
+        partition_epoch,
+        isr: [ME].into(),
+        elr: [].into(),
+    };
+    hosted.isr_decided(number, accepted);
+    let code = the_partition(&asking.await).error_code;
+    assert_eq!(ErrorCode::from(code), ErrorCode::OffsetOutOfRange);
 }
 
 #[tokio::test]

@@ -332,7 +332,11 @@ fn charge(cx: &Context, hosted: &Arc<Hosted>, asker: &Asker, outcome: &ReadOutco
     }
 }
 
-fn find(cx: &Context, image: &MetadataImage, wanted: &Wanted) -> Result<Arc<Hosted>, Trouble> {
+pub(super) fn find(
+    cx: &Context,
+    image: &MetadataImage,
+    wanted: &Wanted,
+) -> Result<Arc<Hosted>, Trouble> {
     let (topic, index) = &wanted.key;
     let topic = match topic {
         TopicKey::Name(name) => leaders::topic(image, name, TopicId::ZERO, false),
