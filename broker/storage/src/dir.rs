@@ -14,7 +14,7 @@ use std::time::UNIX_EPOCH;
 
 use kuorum_protocol::Timestamp;
 use rustix::buffer::spare_capacity;
-use rustix::fs::{FallocateFlags, fallocate, fstatvfs, sendfile};
+use rustix::fs::{FallocateFlags, FsWord, fallocate, fstatfs, fstatvfs, sendfile};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use crate::open_files::{CachedFile, OpenFiles};
@@ -25,6 +25,9 @@ const LEFT_TO_DATA: u64 = 16;
 
 /// So much is read at once of what is in memory.
 const AT_ONCE: usize = 128 * 1024;
+
+/// The type of a file system that is all memory.
+const TMPFS: FsWord = 0x0102_1994;
 
 /// One name in a directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -390,6 +393,9 @@ impl DirFile for RealFile {
         self.file.with_open(|file| {
             let into = &mut [io::IoSliceMut::new(buf)];
             let read = preadv2(file, into, at, ReadWriteFlags::NOWAIT);
+            if read == Err(Errno::OPNOTSUPP) && fstatfs(file)?.f_type == TMPFS {
+                return file.read_at(buf, at);
+            }
             read.map_err(|error| match error {
                 // A file system that cannot tell may wait.
                 Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL => io::ErrorKind::WouldBlock.into(),

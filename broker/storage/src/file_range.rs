@@ -83,10 +83,9 @@ mod tests {
             .range
     }
 
-    /// Not the system's temporary directory: tmpfs cannot tell what is in memory.
+    /// Not every file system can tell what is in memory.
     fn home() -> tempfile::TempDir {
-        let program = std::env::current_exe().unwrap();
-        tempfile::tempdir_in(program.parent().unwrap()).unwrap()
+        tempfile::tempdir_in("/dev/shm").unwrap()
     }
 
     #[test]

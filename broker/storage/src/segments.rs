@@ -16,8 +16,9 @@ pub(crate) struct Segments<D: Dir> {
 
 impl<D: Dir> Segments<D> {
     /// `list` must not be empty.
-    pub(crate) fn new(list: Vec<Segment<D>>) -> Self {
+    pub(crate) fn new(mut list: Vec<Segment<D>>) -> Self {
         assert!(!list.is_empty(), "a log has an active segment");
+        list.shrink_to_fit();
         Self { list }
     }
 

@@ -205,7 +205,7 @@ fn a_read_that_was_planned_before_is_planned_again() {
     let plan = log.plan_read(Offset(3), end, 9_999, true).expect("a plan");
     let plan = plan.expect("there is something to read");
     assert!(compact(&mut log, 10));
-    assert_eq!(log.finish_read(&plan, plan.read()).expect("no error"), None);
+    assert!(matches!(log.finish_read(&plan, plan.read()), Ok(None)));
     // Somebody who has read up to here gets what is left of the offsets that are gone.
     let bytes = log.read(Offset(3), end, 1, true).expect("a batch");
     let batch = BatchView::parse(&bytes).expect("a whole one");
