@@ -84,6 +84,7 @@ pub struct RawRecord<'a> {
 }
 
 /// Takes `length` bytes, or nothing for −1, from the head of `input`.
+#[inline]
 fn take_nullable<'a>(input: &mut &'a [u8]) -> Result<Option<&'a [u8]>, &'static str> {
     let length = read_int(input).ok_or("a length is cut off")?;
     if length == -1 {
@@ -100,6 +101,7 @@ fn take_nullable<'a>(input: &mut &'a [u8]) -> Result<Option<&'a [u8]>, &'static 
 impl<'a> RawRecord<'a> {
     /// Reads one record from the head of `payload` and moves it on. Everything but the UTF-8 of
     /// header names is checked.
+    #[inline]
     pub(crate) fn read(payload: &mut &'a [u8]) -> Result<Self, &'static str> {
         let length = read_int(payload).ok_or("its length is cut off")?;
         let length = usize::try_from(length).map_err(|_| "its length is negative")?;
@@ -110,6 +112,7 @@ impl<'a> RawRecord<'a> {
     }
 
     /// Reads a record that is all of `body`, which its length does not belong to.
+    #[inline]
     fn of_body(mut body: &'a [u8]) -> Result<Self, &'static str> {
         let (_attributes, after) = body.split_first().ok_or("its attributes are cut off")?;
         body = after;
@@ -203,6 +206,7 @@ impl<'a> RawRecords<'a> {
 impl<'a> Iterator for RawRecords<'a> {
     type Item = Result<RawRecord<'a>, RecordError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.failed {
             return None;
@@ -274,6 +278,7 @@ impl<'a> RecordHeads<'a> {
 impl Iterator for RecordHeads<'_> {
     type Item = Result<RecordHead, RecordError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         match self {
             Self::Plain(records) => records.next().map(|record| {
@@ -509,6 +514,7 @@ impl RecordsReader {
 impl Iterator for RecordsReader {
     type Item = Result<Record, RecordError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.failed {
             return None;

@@ -3,6 +3,7 @@
 
 /// Reads a signed 64-bit number from the head of `input` and moves it on. `None` if it is cut off
 /// or too long.
+#[inline]
 pub fn read_long(input: &mut &[u8]) -> Option<i64> {
     let mut value = 0u64;
     for (index, &byte) in input.iter().enumerate().take(10) {
@@ -20,6 +21,7 @@ pub fn read_long(input: &mut &[u8]) -> Option<i64> {
 
 /// Reads a signed 32-bit number from the head of `input` and moves it on. `None` if it is cut off
 /// or too long.
+#[inline]
 pub fn read_int(input: &mut &[u8]) -> Option<i32> {
     let mut value = 0u32;
     for (index, &byte) in input.iter().enumerate().take(5) {
@@ -36,6 +38,7 @@ pub fn read_int(input: &mut &[u8]) -> Option<i32> {
 }
 
 /// Appends a signed number; a 32-bit one has the same bytes.
+#[inline]
 pub fn write_long(out: &mut Vec<u8>, value: i64) {
     let mut rest = ((value << 1) ^ (value >> 63)) as u64;
     while rest >= 0x80 {
@@ -46,6 +49,7 @@ pub fn write_long(out: &mut Vec<u8>, value: i64) {
 }
 
 /// How many bytes [`write_long`] appends.
+#[inline]
 pub fn long_size(value: i64) -> usize {
     let rest = ((value << 1) ^ (value >> 63)) as u64;
     (70 - (rest | 1).leading_zeros() as usize) / 7
