@@ -118,8 +118,24 @@ chaos-smoke: chaos-build ## the scenarios that CI runs, in four minutes
 conformance: build ## other people's Kafka clients against a real local cluster
 	chaos-tests/conformance/run.sh
 
-bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; then partitions, compaction, groups, transactions and the client, where a missed limit is an error
-	chaos-tests/bench/run.sh
+bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; then partitions, compaction, groups, transactions and the client, where a missed limit is an error; PEER=kafka: beside Apache Kafka, and bench-peer too
+	PEER="$(PEER)" chaos-tests/bench/run.sh $(PEER_ARGS)
+
+PEER_ARGS = $(if $(BEFORE),--before "$(BEFORE)") $(ARGS)
+# Refused before the build, which takes minutes.
+ifneq ($(and $(filter bench bench-peer,$(MAKECMDGOALS)),$(filter-out kafka,$(PEER))),)
+$(error PEER=$(PEER) is unknown: the only peer is PEER=kafka)
+endif
+
+.PHONY: bench-peer bench-long bench-fencing
+bench-peer: build ## throughput, CPU, latency and memory beside Apache Kafka: BEFORE=directory of older programs, ARGS=--help
+	chaos-tests/bench/peer/comparison.py $(PEER_ARGS)
+
+bench-long: build ## writes at 60 % of the disk's speed; a gap over 100 ms or growing memory is an error: MINUTES=10, ARGS=--help
+	chaos-tests/bench/peer/long_run.py $(addprefix --minutes ,$(MINUTES)) $(ARGS)
+
+bench-fencing: build ## busy cores and a slow disk; a fenced broker is an error: MINUTES=60, ARGS=--help
+	chaos-tests/bench/peer/fencing.py $(addprefix --minutes ,$(MINUTES)) $(ARGS)
 
 bench-client: build ## the last part of bench alone: our client beside librdkafka, ordered workers, dedup
 	chaos-tests/bench/client.sh

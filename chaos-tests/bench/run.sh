@@ -1,9 +1,15 @@
 #!/usr/bin/env bash
 # The table of `make bench`: criterion for the hot paths, then a real cluster, each figure beside what this machine can do at most.
 # Last come consumer groups, transactions and the client, with limits: to miss one is an error. BENCH_PEER names a program that starts another cluster to compare with.
+# PEER=kafka makes that Apache Kafka, and adds the table of peer/comparison.py with our arguments.
 # The driver is librdkafka's own example `rdkafka_performance`, built from Debian's librdkafka-dev (installed if this runs as root).
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+case ${PEER:-} in
+    '') ;;
+    kafka) export BENCH_PEER=$PWD/chaos-tests/bench/peer/kafka.sh ;;
+    *) echo "bench: PEER=$PEER is unknown: the only peer is PEER=kafka" >&2; exit 2 ;;
+esac
 target=${CARGO_TARGET_DIR:-target}
 work=${BENCH_DIR:-.bench}
 mkdir -p "$work"
@@ -30,4 +36,5 @@ CLUSTER_DIR="$work/compaction" "$target/release/bench-compaction" || missed=1
 CLUSTER_DIR="$work/groups" "$target/release/bench-groups" || missed=1
 CLUSTER_DIR="$work/transactions" "$target/release/bench-transactions" || missed=1
 chaos-tests/bench/client.sh || missed=1
+[ -z "${PEER:-}" ] || chaos-tests/bench/peer/comparison.py --bin "$target/release" "$@" || missed=1
 exit $missed

@@ -1,0 +1,138 @@
+#!/usr/bin/env python3
+"""Kuorum beside Apache Kafka and an older Kuorum: the same loads on each, in turn."""
+
+import argparse
+import contextlib
+import itertools
+import json
+import resource
+import time
+from pathlib import Path
+
+import load
+import machine
+import program
+import report
+from cells import CELLS, PARTITIONS, Meter, Write
+from cluster import Kafka, Kuorum
+from program import count, positive, say
+
+
+def some_of(known):
+    def names(text):
+        for name in text.split(","):
+            if name not in known:
+                raise argparse.ArgumentTypeError(f"{name!r} is none of {', '.join(known)}")
+        return [name for name in known if name in text.split(",")]
+
+    return {"type": names, "default": ",".join(known), "help": "some of the default"}
+
+
+def parse():
+    parser = program.parser(__doc__, port=23000)
+    add = parser.add_argument
+    add("--clusters", **some_of(["kuorum", "kafka"]))
+    add("--before", type=program.programs, help="older Kuorum programs, as one more contender")
+    add("--cells", **some_of([*CELLS, "limits"]))
+    add("--durability", **some_of(Kuorum.durabilities))
+    add("--rounds", type=positive(int), default=3, help="measurements of each cell")
+    add("--seconds", type=positive(float), default=3, help="of one measurement")
+    add("--mb", type=positive(int), default=400, help="a burst ends early after so many")
+    add("--warm", type=count, default=150, help="seconds of load before Kafka is measured")
+    add("--idle-partitions", type=count, default=0, help="beside the load, three replicas each")
+    add("--drain", action="store_true", help="count CPU until all is on the disk")
+    add("--out", type=Path, default=program.WORK / "peer.jsonl", help="a line per measurement")
+    options = parser.parse_args()
+    # A broker takes half as many replicas as it may open files, those under load included.
+    room = resource.getrlimit(resource.RLIMIT_NOFILE)[1] // 2 - PARTITIONS
+    if options.idle_partitions > room:
+        say(f"`ulimit -Hn` leaves room for only {room} idle partitions: measuring with those")
+        options.idle_partitions = room
+    return options
+
+
+def contenders(options, scratch):
+    if "kuorum" in options.clusters:
+        yield Kuorum("kuorum", scratch, options.port, options.bin, options.set)
+    if options.before:
+        yield Kuorum("before", scratch, options.port + 100, options.before)
+    if "kafka" in options.clusters:
+        yield Kafka(scratch, options.port + 200)
+
+
+def prepare(cluster, options):
+    meter = Meter(cluster, [])
+    if isinstance(cluster, Kafka):
+        say(f"warming kafka for {options.warm} s")
+        end = time.monotonic() + options.warm
+        # Java compiles what is called often, so small requests get more than their share.
+        loads = [name for name in CELLS if name != "idle"] + ["requests-16k", "latency"]
+        for name in itertools.cycle(loads):
+            if time.monotonic() >= end:
+                break
+            CELLS[name].run(meter, "page.cache", options.seconds, options.mb)
+    for made in range(0, options.idle_partitions, 1000):
+        partitions = min(1000, options.idle_partitions - made)
+        durability = "flushed" if "flushed" in cluster.durabilities else "page.cache"
+        # An empty burst writes one record to each partition, so every replica has its files.
+        load.Topic(cluster, partitions, durability).burst(100, 0, 0, {})
+    CELLS["write-1k"].run(meter, "page.cache", min(1, options.seconds), options.mb)
+
+
+def one_round(clusters, options, scratch):
+    for name, cluster in itertools.product(options.cells, clusters):
+        if name == "limits":
+            continue
+        possible = [one for one in CELLS[name].durabilities if one in cluster.durabilities]
+        meter = Meter(cluster, [other for other in clusters if other is not cluster], options.drain)
+        for durability in options.durability if len(possible) > 1 else possible:
+            machine.flush(scratch)
+            if isinstance(CELLS[name], Write):
+                machine.warm_memory(options.mb)
+            row = CELLS[name].run(meter, durability, options.seconds, options.mb)
+            yield {"cluster": cluster.name, "cell": name, "durability": durability} | row
+    if "limits" in options.cells:
+        for name in report.LIMITS:
+            yield {"cluster": "machine", "cell": name} | machine.limit(options.bin, scratch, name)
+
+
+def sitting(clusters, options, scratch, note):
+    with contextlib.ExitStack() as running:
+        for cluster in clusters:
+            say(f"starting {cluster.name}")
+            prepare(running.enter_context(cluster), options)
+        for number in range(options.rounds):
+            first = number % len(clusters)
+            for row in one_round(clusters[first:] + clusters[:first], options, scratch):
+                note({"round": number + 1, "at": time.time()} | row)
+
+
+def main(options, scratch):
+    load.build()
+    clusters = list(contenders(options, scratch))
+    setting = f"{machine.description(scratch)}, {options.idle_partitions:,} idle partitions"
+    rows = []
+    options.out.write_text("")
+
+    def note(row):
+        rows.append(row)
+        with options.out.open("a") as out:
+            print(json.dumps(row | {"setting": setting}), file=out)
+        what = [str(row.get(key, "")) for key in ("round", "cluster", "cell", "durability")]
+        figures = [f"{key}={report.number(row[key])}" for key in report.FIGURES if key in row]
+        say(" ".join([time.strftime("%T"), *what, *figures]))
+
+    # With many partitions a cluster that waits for its turn is too busy to stand by.
+    groups = [[cluster] for cluster in clusters] if options.idle_partitions else [clusters]
+    try:
+        for group in groups:
+            sitting(group, options, scratch, note)
+    finally:
+        if rows:
+            print(f"\n{setting}. Median (least–most), rounds: {rows[-1]['round']}.")
+            report.print_comparison(rows, [cluster.name for cluster in clusters])
+    return []
+
+
+if __name__ == "__main__":
+    program.run(main, parse())

@@ -1,0 +1,148 @@
+#!/usr/bin/env bash
+# Apache Kafka as a peer to measure against: three controllers and three brokers on 127.0.0.1.
+# Clients connect to PORT to PORT+2; controllers take PORT+30 to PORT+32.
+# SET="key=value …" adds settings. Maven brings the jars into KAFKA_LIB on first use.
+# Law: a process is ended by its pid file and by nothing else.
+set -euo pipefail
+
+VERSION=4.4.0
+LOG4J_VERSION=2.25.5
+KAFKA_LIB=$(realpath -m "${KAFKA_LIB:-$HOME/.cache/kafka-peer/lib}")
+CONTROLLERS=(101 102 103)
+NODES=(1 2 3 "${CONTROLLERS[@]}")
+
+die() { echo "kafka.sh: $*" >&2; exit 1; }
+usage() { die "usage: up DIRECTORY PORT | pids DIRECTORY | kill DIRECTORY 1-3 | clean DIRECTORY"; }
+is_broker() { [ "$1" -lt 100 ]; }
+home() { if is_broker "$1"; then echo "$dir/broker-$1"; else echo "$dir/controller-${1#10}"; fi; }
+address() { echo "127.0.0.1:$((port + ($1 < 100 ? $1 - 1 : $1 - 101 + 30)))"; }
+uuid() { echo "A$(head -c 16 /dev/urandom | base64 | tr '+/' '-_' | cut -c2-21)A"; }
+artifact() { echo "<groupId>$1</groupId><artifactId>$2</artifactId><version>$3</version>"; }
+
+fetch() {
+    command -v mvn >/dev/null || die "Maven (mvn) is needed to get Kafka $VERSION"
+    # Kafka's distribution has the two log4j bindings beside what its poms name.
+    cat >"$dir/pom.xml" <<XML
+<project><modelVersion>4.0.0</modelVersion>$(artifact peer peer 1)<dependencies>
+<dependency>$(artifact org.apache.kafka kafka_2.13 $VERSION)</dependency>
+<dependency>$(artifact org.apache.kafka kafka-tools $VERSION)</dependency>
+<dependency>$(artifact org.apache.logging.log4j log4j-slf4j-impl $LOG4J_VERSION)</dependency>
+<dependency>$(artifact org.apache.logging.log4j log4j-1.2-api $LOG4J_VERSION)</dependency>
+</dependencies></project>
+XML
+    mvn -q -B -f "$dir/pom.xml" dependency:copy-dependencies -DincludeScope=runtime \
+        -DoutputDirectory="$KAFKA_LIB" >&2 || die "Maven did not bring Kafka $VERSION"
+}
+
+# A node's pid, or failure. A number that now belongs to another program does not count.
+running() {
+    local pid
+    pid=$(cat "$(home "$1")/pid" 2>/dev/null) || return 1
+    grep -qszxF "$(home "$1")/server.properties" "/proc/$pid/cmdline" && echo "$pid"
+}
+
+properties() {
+    local role=controller listener=CONTROLLER
+    if is_broker "$1"; then role=broker listener=PLAINTEXT; fi
+    cat <<TXT
+node.id=$1
+process.roles=$role
+listeners=$listener://$(address "$1")
+controller.listener.names=CONTROLLER
+controller.quorum.bootstrap.servers=$(address 101),$(address 102),$(address 103)
+log.dirs=$(home "$1")/data
+default.replication.factor=3
+min.insync.replicas=2
+group.initial.rebalance.delay.ms=0
+TXT
+    tr ' ' '\n' <<<"${SET:-}"
+}
+
+format() { # node cluster-id voters
+    local home how=(--initial-controllers "$3")
+    home=$(home "$1")
+    if is_broker "$1"; then how=(--no-initial-controllers); fi
+    mkdir "$home"
+    properties "$1" >"$home/server.properties"
+    "${java[@]}" -Xmx256m -XX:TieredStopAtLevel=1 kafka.tools.StorageTool format \
+        -t "$2" -c "$home/server.properties" "${how[@]}" >"$home/log" 2>&1 ||
+        die "could not format node $1: $(tail -n 5 "$home/log")"
+}
+
+start() {
+    local home heap=512m
+    home=$(home "$1")
+    if is_broker "$1"; then heap=1g; fi
+    # The flags of Kafka's own start scripts, but for the controllers' smaller heap.
+    setsid "${java[@]}" -Xmx$heap -Xms$heap -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 \
+        -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent \
+        -XX:MaxInlineLevel=15 -Djava.awt.headless=true \
+        kafka.Kafka "$home/server.properties" >>"$home/log" 2>&1 </dev/null &
+    echo $! >"$home/pid"
+    disown $!
+}
+
+await_serving() {
+    local log deadline=$((SECONDS + 120))
+    log=$(home "$1")/log
+    until grep -q 'Kafka Server started' "$log"; do
+        sleep 0.2
+        running "$1" >/dev/null && [ $SECONDS -lt $deadline ] ||
+            die "node $1 did not start: $(grep -m 3 -E 'ERROR|Exception' "$log" || tail "$log")"
+    done
+}
+
+end() {
+    local pid deadline=$((SECONDS + 30))
+    pid=$(running "$1") || return 0
+    kill -KILL "$pid" 2>/dev/null || true
+    # Its ports and files are held until the last thread is gone.
+    while [ "$(ls "/proc/$pid/task" 2>/dev/null | wc -l)" -gt 1 ]; do
+        [ $SECONDS -lt $deadline ] || die "node $1 is still there 30 s after SIGKILL"
+        sleep 0.02
+    done
+}
+
+clean() {
+    local node
+    [ -f "$dir/kafka-peer" ] || [ -z "$(ls -A "$dir" 2>/dev/null)" ] ||
+        die "$dir is no cluster of this script: left alone"
+    for node in "${NODES[@]}"; do end "$node"; done
+    rm -rf "$dir"
+}
+
+# Always a new cluster: what an interrupted run left in the directory goes first.
+up() {
+    local node job id voters='' jobs=()
+    command -v java >/dev/null || die "Kafka needs Java 17 or newer"
+    clean
+    mkdir -p "$dir"
+    touch "$dir/kafka-peer"
+    trap 'wait; clean' EXIT
+    [ -f "$KAFKA_LIB/kafka_2.13-$VERSION.jar" ] || fetch
+    cat >"$dir/log4j2.xml" <<'XML'
+<Configuration>
+<Appenders><Console name="out"><PatternLayout pattern="[%d] %p %m (%c)%n"/></Console></Appenders>
+<Loggers><Root level="INFO"><AppenderRef ref="out"/></Root></Loggers>
+</Configuration>
+XML
+    id=$(uuid)
+    for node in "${CONTROLLERS[@]}"; do voters+=",$node@$(address "$node"):$(uuid)"; done
+    for node in "${NODES[@]}"; do format "$node" "$id" "${voters:1}" & jobs+=($!); done
+    for job in "${jobs[@]}"; do wait "$job"; done
+    for node in "${NODES[@]}"; do start "$node"; done
+    for node in "${NODES[@]}"; do await_serving "$node"; done
+    trap - EXIT
+    echo "Kafka $VERSION is up: $(address 1),$(address 2),$(address 3)"
+}
+
+[ -n "${2:-}" ] || usage
+dir=$(realpath -m "$2")
+java=(java "-Dlog4j2.configurationFile=$dir/log4j2.xml" -cp "$KAFKA_LIB/*")
+case $1 in
+    up) port=${3:-}; [[ $port =~ ^[1-9][0-9]*$ ]] || usage; up ;;
+    pids) for node in "${NODES[@]}"; do running "$node" || true; done ;;
+    kill) [[ ${3:-} =~ ^[1-3]$ ]] || usage; end "$3" ;;
+    clean) clean ;;
+    *) usage ;;
+esac

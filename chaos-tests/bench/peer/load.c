@@ -1,0 +1,309 @@
+/* The load, on librdkafka: the same program, payloads and settings for every cluster.
+ *
+ *   load VERB BOOTSTRAP TOPIC PARTITIONS [option]…      -X key=value sets a key of the client
+ *     create  [-C key=value]…                           three replicas; returns when all are led
+ *     delete
+ *     burst   -s BYTES -d SECONDS -n RECORDS            as fast as it goes, into an empty topic
+ *     stream  -s BYTES -d SECONDS -r RATE -g GAP_MS     at a fixed rate; SIGTERM ends it early
+ *     read    -d SECONDS                                the whole topic, again and again
+ *
+ * The result is the last line, in JSON. Before it, a stream prints a line for each gap.
+ * Law: latency counts from when a record was due, so a stall cannot hide by slowing the sender. */
+#include <librdkafka/rdkafka.h>
+#include <math.h>
+#include <pthread.h>
+#include <signal.h>
+#include <stdatomic.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/prctl.h>
+#include <time.h>
+#include <unistd.h>
+
+enum { PATIENCE_S = 60, POOL_BYTES = 8 << 20, CONFIGS_MAX = 16, BUCKETS = 4096 };
+/* Latencies are counted in buckets that widen by this factor: hours take no more memory. */
+static const double BUCKET_STEP = 1.005;
+
+static struct {
+    const char *topic;
+    char *configs[CONFIGS_MAX];
+    int partitions, config_count;
+    long size, records;
+    double seconds, rate, gap_ms;
+} asked;
+
+static struct {
+    atomic_long records, failed;
+    long bytes, latencies[BUCKETS];
+    double start, last_ack, gap_max, latency_max;
+} seen;
+
+static rd_kafka_t *client;
+static rd_kafka_topic_t *topic;
+static atomic_int stopped;
+static char why[512];
+
+static double seconds_of(clockid_t clock) {
+    struct timespec time;
+    clock_gettime(clock, &time);
+    return time.tv_sec + time.tv_nsec / 1e9;
+}
+
+static double now(void) { return seconds_of(CLOCK_MONOTONIC); }
+
+static void die(const char *what, const char *reason) {
+    fprintf(stderr, "load: %s: %s\n", what, reason);
+    _exit(1);
+}
+
+static void check(const char *what, rd_kafka_resp_err_t error) {
+    if (error) die(what, rd_kafka_err2str(error));
+}
+
+/* Cuts `key=value` down to the key, and returns the value. */
+static char *split(char *pair) {
+    char *sign = strchr(pair, '=');
+    if (!sign) die(pair, "expected key=value");
+    *sign = 0;
+    return sign + 1;
+}
+
+/* --- topics --- */
+
+/* The sum of the high watermarks, or -1 while a partition has no leader that answers. */
+static long committed(void) {
+    rd_kafka_topic_partition_list_t *list = rd_kafka_topic_partition_list_new(asked.partitions);
+    for (int i = 0; i < asked.partitions; i++)
+        rd_kafka_topic_partition_list_add(list, asked.topic, i)->offset = RD_KAFKA_OFFSET_END;
+    long sum = rd_kafka_offsets_for_times(client, list, 5000) ? -1 : 0;
+    for (int i = 0; i < list->cnt && sum >= 0; i++)
+        sum = list->elems[i].err || list->elems[i].offset < 0 ? -1 : sum + list->elems[i].offset;
+    rd_kafka_topic_partition_list_destroy(list);
+    return sum;
+}
+
+static long await_committed(long wanted) {
+    for (double end = now() + PATIENCE_S; now() < end; usleep(20000)) {
+        const struct rd_kafka_metadata *metadata;
+        long sum = committed();
+        if (sum >= wanted) return sum;
+        /* The client would go on believing that a new topic does not exist. */
+        if (sum < 0 && !rd_kafka_metadata(client, 0, topic, &metadata, 5000))
+            rd_kafka_metadata_destroy(metadata);
+    }
+    die(asked.topic, "a partition has no leader, or lacks acknowledged records");
+    return -1;
+}
+
+typedef const rd_kafka_topic_result_t **results_of(const rd_kafka_event_t *, size_t *);
+
+static void await_answer(rd_kafka_queue_t *queue, results_of *results) {
+    size_t count;
+    rd_kafka_event_t *event = rd_kafka_queue_poll(queue, PATIENCE_S * 1000);
+    if (!event) die(asked.topic, "no answer");
+    check(asked.topic, rd_kafka_event_error(event));
+    const rd_kafka_topic_result_t *result = results(event, &count)[0];
+    if (rd_kafka_topic_result_error(result))
+        die(asked.topic, rd_kafka_topic_result_error_string(result));
+}
+
+static void create(void) {
+    rd_kafka_queue_t *queue = rd_kafka_queue_new(client);
+    rd_kafka_NewTopic_t *new =
+        rd_kafka_NewTopic_new(asked.topic, asked.partitions, 3, why, sizeof why);
+    if (!new) die(asked.topic, why);
+    for (int i = 0; i < asked.config_count; i++)
+        rd_kafka_NewTopic_set_config(new, asked.configs[i], split(asked.configs[i]));
+    rd_kafka_CreateTopics(client, &new, 1, NULL, queue);
+    await_answer(queue, rd_kafka_CreateTopics_result_topics);
+    await_committed(0);
+}
+
+static void delete(void) {
+    rd_kafka_queue_t *queue = rd_kafka_queue_new(client);
+    rd_kafka_DeleteTopic_t *old = rd_kafka_DeleteTopic_new(asked.topic);
+    rd_kafka_DeleteTopics(client, &old, 1, NULL, queue);
+    await_answer(queue, rd_kafka_DeleteTopics_result_topics);
+}
+
+/* --- writing --- */
+
+static double due(long record) { return seen.start + record / asked.rate; }
+
+static void time_ack(long record) {
+    double at = now(), gap = at - seen.last_ack, latency = at - due(record);
+    seen.latencies[(int)fmin(log(fmax(latency * 1e6, 1)) / log(BUCKET_STEP), BUCKETS - 1)]++;
+    seen.latency_max = fmax(seen.latency_max, latency);
+    seen.gap_max = fmax(seen.gap_max, gap);
+    seen.last_ack = at;
+    if (gap * 1e3 > asked.gap_ms)
+        printf("{\"at\": %.3f, \"ms\": %.1f}\n", seconds_of(CLOCK_REALTIME) - gap, gap * 1e3);
+}
+
+static double percentile_ms(double part) {
+    long bucket = 0, below = seen.latencies[0];
+    while (below < part * seen.records && bucket < BUCKETS - 1) below += seen.latencies[++bucket];
+    return pow(BUCKET_STEP, bucket + 0.5) / 1e3;
+}
+
+static void delivered(rd_kafka_t *from, const rd_kafka_message_t *message, void *opaque) {
+    (void)from, (void)opaque;
+    if (!seen.start) {
+        check("first write", message->err);
+    } else if (message->err) {
+        if (!seen.failed++) fprintf(stderr, "load: %s\n", rd_kafka_err2str(message->err));
+    } else {
+        if (asked.rate) time_ack((long)message->_private);
+        seen.bytes += message->len;
+        seen.records++;
+    }
+}
+
+static void *poll_for_ever(void *unused) {
+    for (;;) rd_kafka_poll(client, 1000);
+    return unused;
+}
+
+static void send_record(int partition, char *payload, long record) {
+    while (rd_kafka_produce(topic, partition, 0, payload, asked.size, NULL, 0, (void *)record)) {
+        rd_kafka_resp_err_t error = rd_kafka_last_error();
+        if (error != RD_KAFKA_RESP_ERR__QUEUE_FULL) check("produce", error);
+        usleep(1000);
+    }
+}
+
+/* Returns payloads. Each partition gets a record first, so that connecting is not timed. */
+static char *begin_writing(void) {
+    pthread_t poller;
+    int *pool = calloc(POOL_BYTES + asked.size, 1);
+    if (!pool) die("payloads", "out of memory");
+    for (size_t i = 0; i < POOL_BYTES / sizeof *pool; i++) pool[i] = mrand48();
+    await_committed(0);
+    for (int i = 0; i < asked.partitions; i++) send_record(i, (char *)pool, 0);
+    check("first write", rd_kafka_flush(client, PATIENCE_S * 1000));
+    await_committed(asked.partitions);
+    seen.start = seen.last_ack = now();
+    if (pthread_create(&poller, NULL, poll_for_ever, NULL)) die("poller", "no thread");
+    return (char *)pool;
+}
+
+/* Its deadline is the client's message.timeout.ms. */
+static void await_acks(long sent) {
+    while (seen.records + seen.failed < sent) usleep(500);
+}
+
+/* Leaves the JSON object open for what a verb has to add. */
+static void print_totals(void) {
+    printf("{\"records\": %ld, \"failed\": %ld, \"mb\": %.3f, \"seconds\": %.4f",
+           (long)seen.records, (long)seen.failed, seen.bytes / 1e6, now() - seen.start);
+}
+
+static void burst(void) {
+    char *pool = begin_writing();
+    long sent = 0;
+    for (; sent < asked.records && (sent % 256 || now() < seen.start + asked.seconds); sent++)
+        send_record(RD_KAFKA_PARTITION_UA, pool + sent * asked.size % POOL_BYTES, sent);
+    await_acks(sent);
+    print_totals();
+    double acked = now();
+    await_committed(seen.records + asked.partitions);
+    printf(", \"trail_s\": %.3f}\n", now() - acked);
+}
+
+static void stop(int number) { stopped = number; }
+
+static void stream(void) {
+    signal(SIGTERM, stop);
+    char *pool = begin_writing();
+    long sent = 0;
+    for (; sent < asked.rate * asked.seconds && !stopped; sent++) {
+        double early = due(sent) - now();
+        /* Waking for each of 70,000 records a second would take much of a core. */
+        if (early > 0) usleep(asked.rate > 2000 ? 1000 : early * 1e6);
+        send_record(RD_KAFKA_PARTITION_UA, pool + sent * asked.size % POOL_BYTES, sent);
+    }
+    await_acks(sent);
+    print_totals();
+    printf(", \"p50_ms\": %.3f, \"p99_ms\": %.3f, \"max_ms\": %.3f, \"gap_max_ms\": %.3f}\n",
+           percentile_ms(0.5), percentile_ms(0.99), seen.latency_max * 1e3, seen.gap_max * 1e3);
+}
+
+/* --- reading --- */
+
+static void consumed(rd_kafka_message_t *message, void *opaque) {
+    (void)opaque;
+    check("read", message->err);
+    seen.bytes += message->len;
+    seen.records++;
+}
+
+/* Without a group, which would make the cluster create its offsets topic meanwhile. */
+static void read_all(void) {
+    long records = await_committed(1);
+    rd_kafka_queue_t *queue = rd_kafka_queue_new(client);
+    seen.start = now();
+    for (long wanted = records; now() < seen.start + asked.seconds; wanted += records) {
+        for (int i = 0; i < asked.partitions; i++)
+            if (rd_kafka_consume_start_queue(topic, i, 0, queue))
+                check("read", rd_kafka_last_error());
+        for (double end = now() + PATIENCE_S; seen.records < wanted;) {
+            rd_kafka_consume_callback_queue(queue, 100, consumed, NULL);
+            if (now() > end) die("read", "records are missing");
+        }
+        for (int i = 0; i < asked.partitions; i++) rd_kafka_consume_stop(topic, i);
+    }
+    print_totals();
+    puts("}");
+}
+
+/* --- the command line --- */
+
+static void set(rd_kafka_conf_t *conf, const char *key, const char *value) {
+    if (rd_kafka_conf_set(conf, key, value, why, sizeof why)) die(key, why);
+}
+
+static rd_kafka_conf_t *parse(int argc, char **argv) {
+    if (argc < 5) die("usage", "load VERB BOOTSTRAP TOPIC PARTITIONS [option]…");
+    rd_kafka_conf_t *conf = rd_kafka_conf_new();
+    set(conf, "bootstrap.servers", argv[2]);
+    asked.topic = argv[3];
+    asked.partitions = atoi(argv[4]);
+    optind = 5;
+    for (int option; (option = getopt(argc, argv, "s:n:d:r:g:X:C:")) != -1;) {
+        switch (option) {
+        case 's': asked.size = atol(optarg); break;
+        case 'n': asked.records = atol(optarg); break;
+        case 'd': asked.seconds = atof(optarg); break;
+        case 'r': asked.rate = atof(optarg); break;
+        case 'g': asked.gap_ms = atof(optarg); break;
+        case 'X': set(conf, optarg, split(optarg)); break;
+        case 'C':
+            if (asked.config_count == CONFIGS_MAX) die("-C", "too many");
+            asked.configs[asked.config_count++] = optarg;
+            break;
+        default: exit(2);
+        }
+    }
+    return conf;
+}
+
+int main(int argc, char **argv) {
+    prctl(PR_SET_PDEATHSIG, SIGKILL);
+    rd_kafka_conf_t *conf = parse(argc, argv);
+    const char *verb = argv[1];
+    int reads = !strcmp(verb, "read");
+    if (!reads) rd_kafka_conf_set_dr_msg_cb(conf, delivered);
+    client = rd_kafka_new(reads ? RD_KAFKA_CONSUMER : RD_KAFKA_PRODUCER, conf, why, sizeof why);
+    if (!client) die("client", why);
+    topic = rd_kafka_topic_new(client, asked.topic, NULL);
+
+    if (reads) read_all();
+    else if (!strcmp(verb, "create")) create();
+    else if (!strcmp(verb, "delete")) delete();
+    else if (!strcmp(verb, "burst")) burst();
+    else if (!strcmp(verb, "stream")) stream();
+    else die(verb, "no such verb");
+    /* Taking the client down in order would only cost time. */
+    fflush(stdout);
+    _exit(0);
+}

@@ -1,0 +1,103 @@
+"""A topic and the loads on it: the door to load.c."""
+
+import contextlib
+import itertools
+import json
+import tempfile
+import time
+
+from program import HERE, WORK, Failure, child, output
+
+PROGRAM = WORK / "peer-load"
+GAP_MS = 100
+RECORD_BYTES = 1024
+# Nagle's algorithm would add the client's own waits to latencies. Java's client disables it too.
+CLIENT = {"socket.nagle.disable": "true", "enable.sparse.connections": "false", "log_level": 3}
+# A backlog that fills every batch, and leaves little to wait for at the end.
+PRODUCER = {"acks": "all", "linger.ms": 5, "message.timeout.ms": 60_000,
+            "queue.buffering.max.messages": 500_000, "queue.buffering.max.kbytes": 65_536}
+# librdkafka rests for up to a second when its queue is full, so it must never be.
+CONSUMER = {"queued.min.messages": 10_000_000, "queued.max.messages.kbytes": 2_000_000,
+            "fetch.wait.max.ms": 10}
+
+
+def build():
+    source = HERE / "load.c"
+    if PROGRAM.exists() and PROGRAM.stat().st_mtime > source.stat().st_mtime:
+        return
+    WORK.mkdir(parents=True, exist_ok=True)
+    try:
+        output("gcc", "-O2", "-o", PROGRAM, source, "-lrdkafka", "-lpthread", "-lm")
+    except (Failure, OSError) as problem:
+        raise Failure(f"the load program needs gcc and librdkafka-dev: {problem}") from None
+
+
+def flags(flag, settings):
+    return [f"{flag}{key}={value}" for key, value in settings.items()]
+
+
+class Topic:
+    """A new topic with three replicas. As a context it is deleted after a block that succeeds."""
+
+    numbers = itertools.count()
+
+    def __init__(self, cluster, partitions, durability, configs=None):
+        self.cluster, self.partitions = cluster, partitions
+        self.name = f"bench{next(self.numbers)}"
+        configs = {"min.insync.replicas": 2} | cluster.durabilities[durability] | (configs or {})
+        output(*self.command("create", {}, *flags("-C", configs)))
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, problem, *_):
+        if problem:
+            return
+        output(*self.command("delete", {}))
+        deadline = time.monotonic() + 60
+        while self.cluster.has_files_of(self.name):
+            if time.monotonic() > deadline:
+                raise Failure(f"{self.cluster.name} keeps the files of a deleted topic")
+            time.sleep(0.02)
+
+    def command(self, verb, client, *options):
+        return [PROGRAM, verb, self.cluster.bootstrap, self.name, self.partitions, *options,
+                *flags("-X", CLIENT | client)]
+
+    def burst(self, size, seconds, mb, client):
+        options = ["-s", size, "-d", seconds, "-n", int(mb * 1e6 / size)]
+        command = self.command("burst", PRODUCER | client, *options)
+        return json.loads(output(*command, timeout=seconds + 300))
+
+    def read(self, seconds):
+        command = self.command("read", CONSUMER, "-d", seconds)
+        return json.loads(output(*command, timeout=seconds + 300))
+
+    @contextlib.contextmanager
+    def stream(self, rate, seconds, linger_ms=0):
+        options = ["-s", RECORD_BYTES, "-d", seconds, "-r", rate, "-g", GAP_MS]
+        command = self.command("stream", PRODUCER | {"linger.ms": linger_ms}, *options)
+        # A full pipe would stall the load, and so could a file on the disk under test.
+        with tempfile.TemporaryFile(dir="/dev/shm") as lines:
+            with child(command, stdout=lines) as process:
+                yield Stream(process, lines, seconds)
+
+
+class Stream:
+    """Writes at a fixed rate, in the background."""
+
+    def __init__(self, process, lines, seconds):
+        self.process, self.lines, self.seconds = process, lines, seconds
+
+    def is_running(self):
+        return self.process.poll() is None
+
+    def stop(self):
+        self.process.terminate()
+
+    def result(self):
+        if self.process.wait(self.seconds + 300):
+            raise Failure(f"the load ended with {self.process.returncode}")
+        self.lines.seek(0)
+        *gaps, totals = map(json.loads, self.lines)
+        return totals | {"gaps": gaps}

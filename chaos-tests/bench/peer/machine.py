@@ -1,0 +1,77 @@
+"""What Linux counts, and what this machine can do at most. A MB is a million bytes."""
+
+import contextlib
+import mmap
+import os
+import resource
+import tempfile
+import time
+from pathlib import Path
+
+from program import Failure, output
+
+MB_PER_MIB = 1.048576
+# STREAM of chaos-tests/src/bin/limits.rs.
+LIMITS_STREAM_MB = 256 * MB_PER_MIB
+
+
+def cpu_seconds(pid):
+    """Of all threads, to the nanosecond: the clock that clock_getcpuclockid(3) names."""
+    try:
+        return time.clock_gettime(~pid << 3 | 2)
+    except OSError:
+        raise Failure(f"server process {pid} has ended") from None
+
+
+def children_cpu_seconds():
+    """Of the children that have ended."""
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
+
+
+def busy_seconds():
+    """Of all cores, from an arbitrary start. Idle time is clocked; busy time is only sampled."""
+    ticks = Path("/proc/stat").read_text().split()
+    idle, waiting, stolen = (int(ticks[n]) / os.sysconf("SC_CLK_TCK") for n in (4, 5, 8))
+    return time.monotonic() * os.cpu_count() - idle - waiting - stolen
+
+
+def memory_mb(pid, field="VmRSS"):
+    for line in Path(f"/proc/{pid}/status").read_text().splitlines():
+        if line.startswith(field):
+            return int(line.split()[1]) * 1024 / 1e6
+    raise Failure(f"server process {pid} has ended")
+
+
+def warm_memory(stream_mb):
+    """Touches and frees room for three copies. A virtual machine may hand free memory back to its
+    host, and whoever writes to it next is charged for getting it again."""
+    free = os.sysconf("SC_AVPHYS_PAGES") * mmap.PAGESIZE
+    size = min(int(3.5 * stream_mb * 1e6), free // 2)
+    with mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE) as memory:
+        with contextlib.suppress(OSError):
+            memory.madvise(mmap.MADV_HUGEPAGE)
+        for at in range(0, size, mmap.PAGESIZE):
+            memory[at] = 1
+
+
+def limit(programs, scratch, name):
+    """One figure of `limits`, in MB of the stream, of which three copies are made."""
+    flush(scratch)
+    warm_memory(LIMITS_STREAM_MB)
+    with tempfile.TemporaryDirectory(dir=scratch) as directory:
+        before = children_cpu_seconds()
+        _, mib_s, _ = output(programs / "limits", directory, name).split()
+        cpu = children_cpu_seconds() - before
+    return {"mb_s": float(mib_s) * MB_PER_MIB, "mb_per_cpu": LIMITS_STREAM_MB / cpu}
+
+
+def flush(directory):
+    """Waits until the file system has written all that it owes."""
+    output("sync", "--file-system", directory)
+
+
+def description(directory):
+    system = output("df", "--output=fstype", directory).split()[-1]
+    memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 1e9
+    return f"{time.strftime('%F')}, {os.cpu_count()} cores, {memory:.0f} GB, {system}"
