@@ -108,9 +108,8 @@ fn run(path: &Path) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(processors + SPARE_WORKERS)
         .max_blocking_threads(BLOCKING_THREADS)
-        // Whoever has a thread does not have to ask the system for one, which may have none to
-        // give.
-        .thread_keep_alive(Duration::MAX)
+        // An idle thread keeps megabytes of freed memory until it ends.
+        .thread_keep_alive(Duration::from_secs(10))
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
