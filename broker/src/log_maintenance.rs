@@ -41,7 +41,7 @@ pub async fn run(
     let ticks = async {
         let mut tick = every(TICK);
         while next(&mut tick, &stop).await {
-            for hosted in replicas.all().into_iter().filter(|it| !it.is_at_rest()) {
+            for hosted in replicas.not_at_rest() {
                 let now = clock.now();
                 // Who is at work on one keeps the others from nothing; the next tick comes soon.
                 hosted.try_with(|partition, effects| partition.tick(now, effects));

@@ -134,6 +134,11 @@ impl ReplicaManager {
         self.set.all()
     }
 
+    /// Those with a deadline or a lagging follower to watch.
+    pub fn not_at_rest(&self) -> Vec<Arc<Hosted>> {
+        self.set.all_that(|hosted| !hosted.is_at_rest())
+    }
+
     /// [`ReplicaSet::checkpoint`]. Blocks.
     pub fn checkpoint(&self) {
         self.set.checkpoint(&self.hosts);

@@ -132,10 +132,14 @@ impl<S: Shell> ReplicaSet<S> {
 
     /// Every replica.
     pub fn all(&self) -> Vec<Arc<S::Hosted>> {
+        self.all_that(|_| true)
+    }
+
+    /// Those that `is_wanted` chooses, which must not wait for anything.
+    pub fn all_that(&self, is_wanted: impl Fn(&S::Hosted) -> bool) -> Vec<Arc<S::Hosted>> {
         let held = self.held.read();
-        held.values()
-            .map(|(_, hosted)| Arc::clone(hosted))
-            .collect()
+        let all = held.values().map(|(_, hosted)| hosted);
+        all.filter(|hosted| is_wanted(hosted)).cloned().collect()
     }
 
     /// How many there are.
