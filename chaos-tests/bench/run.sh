@@ -32,6 +32,7 @@ make -s build
 "$target/release/bench" "$work"
 missed=0
 CLUSTER_DIR="$work/partitions" "$target/release/bench-partitions" || missed=1
+CLUSTER_DIR="$work/node" "$target/release/bench-node" || missed=1
 CLUSTER_DIR="$work/compaction" "$target/release/bench-compaction" || missed=1
 CLUSTER_DIR="$work/groups" "$target/release/bench-groups" || missed=1
 CLUSTER_DIR="$work/transactions" "$target/release/bench-transactions" || missed=1

@@ -50,7 +50,9 @@ async fn main() -> Result<ExitCode> {
     cluster.clean()?;
     let set = format!("log.cleaner.backoff.ms=500 {}", arguments.place.set);
     cluster.up(set.trim())?;
-    let disk = reading_speed(cluster.directory())?;
+    let sample = cluster.directory().join("read-me");
+    let disk_writes = write_sample(&sample)?;
+    let disk = read_sample(&sample, f64::INFINITY)?;
     let admin = Admin::new(cluster.admin()?)?;
     let bootstrap = cluster.bootstrap()?;
     let configs = [
@@ -73,6 +75,11 @@ async fn main() -> Result<ExitCode> {
     // The disk is to be done with the updates before anything is measured.
     rustix::fs::sync();
     let quiet = latencies(&bootstrap, async |for_now| Ok(for_now > QUIET)).await?;
+    // What no compaction of that speed can do without.
+    let reads = move || (0..8).try_for_each(|_| read_sample(&sample, 0.6 * disk).map(drop));
+    let reading = tokio::task::spawn_blocking(reads);
+    let beside_reading = latencies(&bootstrap, async |_| Ok(reading.is_finished())).await?;
+    reading.await??;
     let leader = admin.partition(UPDATES, 0).await?.leader;
     let leader = leader.context("the log is led")?;
     let home = cluster.directory().join(format!("broker-{leader}"));
@@ -103,7 +110,9 @@ async fn main() -> Result<ExitCode> {
             arguments.updates, arguments.keys
         ),
         &format!("{speed:.0} MiB/s"),
-        &format!("at least 60 % of what the disk reads: {disk:.0} MiB/s"),
+        &format!(
+            "at least 60 % of what the disk reads: {disk:.0} MiB/s (it writes {disk_writes:.0})"
+        ),
         speed >= 0.6 * disk,
     );
     table.row(
@@ -125,6 +134,8 @@ async fn main() -> Result<ExitCode> {
         &format!("at most 1.5 times {quiet:.1} ms, without compaction"),
         busy <= 1.5 * quiet,
     );
+    let what = "… beside bare reading at 60 % of the disk's rate";
+    table.row(what, &format!("{beside_reading:.1} ms"), "", true);
     Ok(table.verdict("bench-compaction"))
 }
 
@@ -175,22 +186,30 @@ async fn latencies(
     }
 }
 
-/// MiB a second of a file that has to come from the disk.
-fn reading_speed(folder: &Path) -> Result<f64> {
-    let path = folder.join("read-me");
-    let mut chunk = vec![7; 1 << 20];
-    let mut file = File::create(&path)?;
+/// Writes a file to the disk; returns MiB a second.
+fn write_sample(path: &Path) -> Result<f64> {
+    let chunk = vec![7; 1 << 20];
+    let mut file = File::create(path)?;
+    let begin = Instant::now();
     for _ in 0..CHUNKS {
         file.write_all(&chunk)?;
     }
     file.sync_all()?;
-    let mut file = File::open(&path)?;
+    Ok(f64::from(CHUNKS) / begin.elapsed().as_secs_f64())
+}
+
+/// Reads it from the disk at no more than `most` MiB a second; returns at how many.
+fn read_sample(path: &Path, most: f64) -> Result<f64> {
+    let mut chunk = vec![0; 1 << 20];
+    let mut file = File::open(path)?;
     fadvise(&file, 0, None, Advice::DontNeed)?;
     let begin = Instant::now();
-    while file.read(&mut chunk)? > 0 {}
-    let took = begin.elapsed().as_secs_f64();
-    std::fs::remove_file(path)?;
-    Ok(f64::from(CHUNKS) / took)
+    for done in 1..=CHUNKS {
+        file.read_exact(&mut chunk)?;
+        let due = Duration::from_secs_f64(f64::from(done) / most);
+        std::thread::sleep(due.saturating_sub(begin.elapsed()));
+    }
+    Ok(f64::from(CHUNKS) / begin.elapsed().as_secs_f64())
 }
 
 /// The bytes of the large log on a broker.
