@@ -392,7 +392,7 @@ impl Hosted {
             let leader_epoch = self.state.lock().leader_hint().leader_epoch.0;
             let broker_epoch = self.hands.membership.epoch().map(|epoch| epoch.0);
             warn!(topic = %self.topic, partition = self.index, leader_epoch, broker_epoch, %cause,
-                  "what a leader sent does not fit this log; comparing histories again. If this does not end, a disk has changed something here: stop this \
+                  "what a leader sent does not fit this log; comparing histories again. That is normal after a change of leader. If it does not end, a disk has changed something here: stop this \
                     broker, move the partition's directory away and start it again, and all of it is fetched anew");
         }
         if let Some(failure) = storage_failed {

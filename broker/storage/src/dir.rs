@@ -10,6 +10,7 @@ use std::os::fd::BorrowedFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::UNIX_EPOCH;
 
 use kuorum_protocol::Timestamp;
@@ -265,14 +266,14 @@ impl Dir for RealDir {
         let mut options = OpenOptions::new();
         options.read(true).write(true);
         let file = self.files.open(self.path.join(name), &options)?;
-        Ok(RealFile { file })
+        Ok(RealFile::new(file))
     }
 
     fn create_file(&self, name: &str) -> io::Result<RealFile> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(true);
         let file = self.files.open(self.path.join(name), &options)?;
-        Ok(RealFile { file })
+        Ok(RealFile::new(file))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -327,6 +328,17 @@ impl Dir for RealDir {
 #[derive(Debug)]
 pub struct RealFile {
     file: CachedFile,
+    /// Sending failed because of the file. It is read from then on, which reports a bad disk.
+    is_unsendable: AtomicBool,
+}
+
+impl RealFile {
+    fn new(file: CachedFile) -> Self {
+        Self {
+            file,
+            is_unsendable: AtomicBool::new(false),
+        }
+    }
 }
 
 /// An exclusive lock (`flock`), released by the kernel when the process ends, however it ends.
@@ -337,12 +349,17 @@ pub struct RealLock {
 
 impl DirFile for RealFile {
     fn can_send(&self) -> bool {
-        true
+        !self.is_unsendable.load(Ordering::Relaxed)
     }
 
     fn send_at(&self, to: BorrowedFd<'_>, len: usize, mut at: u64) -> io::Result<usize> {
-        self.file
-            .with(|file| Ok(sendfile(to, file, Some(&mut at), len)?))
+        self.file.with(|file| {
+            let sent = sendfile(to, file, Some(&mut at), len);
+            if matches!(sent, Err(Errno::IO | Errno::INVAL | Errno::NOSYS)) {
+                self.is_unsendable.store(true, Ordering::Relaxed);
+            }
+            Ok(sent?)
+        })
     }
 
     fn retire(&self) {

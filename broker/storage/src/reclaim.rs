@@ -1,6 +1,7 @@
 //! Gives the space of deleted segments back a little at a time. Freeing a gigabyte at once holds up
 //! every sync on that disk, and the thread that closes the file.
-//! Law: a file is shortened only after its last name is durably gone and its last reader is done.
+//! Law: a file is shortened only after its last name is durably gone and this process is done with
+//! it. Another process that has it open sees it shrink.
 
 use std::fs::File;
 use std::io;

@@ -372,9 +372,16 @@ impl<D: Dir> Segment<D> {
             }
             copy.sync_data()
         });
-        if copied.is_err() {
+        if let Err(cause) = copied {
             let _ = dir.remove(&temporary);
-            return copied;
+            if cause.kind() != io::ErrorKind::StorageFull {
+                return Err(cause);
+            }
+            tracing::warn!(
+                dir = dir.path(),
+                "no room to copy a segment before a cut: a response in flight may fail its CRC"
+            );
+            return Ok(());
         }
         dir.rename(&temporary, &name)?;
         dir.sync()?;
