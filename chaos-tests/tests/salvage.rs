@@ -120,7 +120,9 @@ async fn what_an_unclean_election_cut_off_comes_back_once() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let binaries = LocalCluster::built_binaries().expect("this test is a program");
     let cluster = LocalCluster::at(folder.path().join("cluster"), 26_092, binaries).for_test();
-    cluster.up("").expect("the cluster comes up");
+    cluster
+        .up("broker.session.timeout.ms=9000")
+        .expect("the cluster comes up");
     let admin = Admin::new(cluster.admin().expect("controllers")).expect("a client");
     let bootstrap = cluster.bootstrap().expect("brokers");
     let api = Api {

@@ -11,7 +11,7 @@ use super::value::items;
 use super::{
     ConfigError, ConfigKey, KeyDefault, RawConfig, Scope, did_you_mean, file_key, unknown_key,
 };
-use crate::control::heartbeats::{Timings, default_session};
+use crate::control::heartbeats::{Timings, UNTOLD_SESSION, default_session};
 use crate::record::Listener;
 
 /// The listener clients use.
@@ -263,6 +263,7 @@ pub struct BrokerConfig {
     /// `replica.selector.class` is set: consumers may read from followers.
     pub follower_reads: bool,
     pub log_format: LogFormat,
+    /// The longest session to expect. The controllers decide.
     pub session_timeout: Duration,
     pub heartbeat_interval: Duration,
     pub auto_create_topics_enable: bool,
@@ -331,7 +332,7 @@ impl BrokerConfig {
         let heartbeat_interval = values.millis("broker.heartbeat.interval.ms");
         let session_timeout = values
             .optional_millis("broker.session.timeout.ms")
-            .unwrap_or_else(|| default_session(heartbeat_interval));
+            .unwrap_or_else(|| default_session(heartbeat_interval).max(UNTOLD_SESSION));
         if heartbeat_interval >= session_timeout {
             return Err(ConfigError::new(
                 "broker.heartbeat.interval.ms",

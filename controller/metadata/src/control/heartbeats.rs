@@ -19,10 +19,10 @@ const SETTLE: Duration = Duration::from_millis(50);
 
 /// The session of a broker that has not told this controller its heartbeat interval. It is an older
 /// program, or it is still looking for the active controller.
-const UNTOLD_SESSION: Duration = Duration::from_secs(9);
+pub(crate) const UNTOLD_SESSION: Duration = Duration::from_secs(9);
 
 /// The session of a broker with this heartbeat interval, unless `broker.session.timeout.ms` is set.
-pub fn default_session(heartbeat_interval: Duration) -> Duration {
+pub(crate) fn default_session(heartbeat_interval: Duration) -> Duration {
     (3 * heartbeat_interval).max(Duration::from_secs(2))
 }
 
