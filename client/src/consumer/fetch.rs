@@ -1,0 +1,328 @@
+//! Fetch: the request, and what its answer means for each partition.
+
+use kuorum_protocol::messages::fetch::{
+    FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
+};
+use kuorum_protocol::{ErrorCode, LeaderEpoch, TopicId};
+use kuorum_transport::Instant;
+
+use super::assigned::ReadReplica;
+use super::batches::Fetched;
+use super::position::Place;
+use super::requests::{Asked, Event, isolation};
+use super::{Consumer, PositionReset, StartAt, TopicPartition};
+use crate::cluster::View;
+use crate::config::{IsolationLevel, OffsetReset};
+use crate::error::{ClientError, ConsumeError};
+
+impl Consumer {
+    pub(super) fn fetch(&mut self, leader: i32, view: &View, partitions: &[TopicPartition]) {
+        let request = self.fetch_request(view, partitions);
+        let asked = self.asked(partitions.iter().cloned());
+        let cluster = self.cluster.clone();
+        let link = self.links.remove(&leader).filter(|link| !link.is_closed());
+        let timeout = self.config.client.request_timeout + self.config.own.fetch_max_wait;
+        let deadline = Instant::now() + timeout;
+        self.busy.insert(leader);
+        self.waits.spawn(async move {
+            let link = match link {
+                Some(link) => Ok(link),
+                None => cluster.open_link(leader, deadline).await,
+            };
+            let (link, result) = match link {
+                Ok(link) => {
+                    let result = link.call(&request, deadline).await;
+                    (Some(link).filter(|_| result.is_ok()), result)
+                }
+                Err(error) => (None, Err(error)),
+            };
+            Event::Fetched {
+                broker: leader,
+                asked,
+                link,
+                result,
+            }
+        });
+    }
+
+    fn fetch_request(&self, view: &View, partitions: &[TopicPartition]) -> FetchRequest {
+        let own = &self.config.own;
+        let mut topics: Vec<FetchTopic> = Vec::new();
+        for partition in partitions {
+            let assigned = &self.assigned[partition];
+            let Place::At(fetch_offset) = assigned.place else {
+                continue;
+            };
+            let epoch = view
+                .leader(&partition.topic, partition.partition)
+                .map(|(_, epoch)| epoch);
+            let part = FetchPartition {
+                partition: partition.partition,
+                current_leader_epoch: epoch.unwrap_or(LeaderEpoch::UNKNOWN).0,
+                fetch_offset,
+                last_fetched_epoch: assigned.last_epoch.0,
+                partition_max_bytes: own.max_partition_fetch_bytes,
+                ..FetchPartition::default()
+            };
+            match topics
+                .iter_mut()
+                .find(|topic| *topic.topic == *partition.topic)
+            {
+                Some(topic) => topic.partitions.push(part),
+                None => topics.push(FetchTopic {
+                    topic: partition.topic.to_string(),
+                    topic_id: topic_id(view, partition).0,
+                    partitions: vec![part],
+                }),
+            }
+        }
+        FetchRequest {
+            max_wait_ms: i32::try_from(own.fetch_max_wait.as_millis()).unwrap_or(i32::MAX),
+            min_bytes: own.fetch_min_bytes,
+            max_bytes: own.fetch_max_bytes,
+            isolation_level: isolation(own.isolation_level),
+            rack_id: own.client_rack.clone().unwrap_or_default(),
+            topics,
+            ..FetchRequest::default()
+        }
+    }
+
+    pub(super) fn on_fetched(&mut self, asked: Asked, result: Result<FetchResponse, ClientError>) {
+        let view = self.cluster.view();
+        let retry_at = Instant::now() + self.config.client.retry_backoff;
+        let response = match result {
+            Ok(response) if response.error_code == 0 => Some(response),
+            Ok(response) => {
+                let code = ErrorCode::from(response.error_code).name();
+                tracing::debug!(code, "a fetch was refused as a whole");
+                None
+            }
+            Err(error) => {
+                tracing::debug!(%error, "a fetch failed");
+                None
+            }
+        };
+        let lease_ends = self.cluster.deadline(self.config.client.metadata_max_age);
+        let mut lost = response.is_none();
+        for (partition, generation) in asked {
+            let id = topic_id(&view, &partition);
+            let Some(assigned) = self.awaited(&partition, generation) else {
+                continue;
+            };
+            let data = response
+                .as_ref()
+                .and_then(|response| data_of(response, &partition, id));
+            assigned.answers = data.is_some_and(|data| data.error_code == 0);
+            // A follower may lag: only the leader is believed that a position is gone.
+            let is_plain =
+                assigned.answers && data.is_some_and(|it| it.diverging_epoch.end_offset < 0);
+            let back_to_leader = !is_plain && assigned.read_replica.take().is_some();
+            let Some(data) = data.filter(|_| !back_to_leader) else {
+                assigned.retry_at = retry_at;
+                lost = true;
+                continue;
+            };
+            if is_plain && data.preferred_read_replica >= 0 {
+                let leader = view.leader(&partition.topic, partition.partition);
+                assigned.read_replica = leader.map(|(_, leader_epoch)| ReadReplica {
+                    broker: data.preferred_read_replica,
+                    leader_epoch,
+                    until: lease_ends,
+                });
+            }
+            lost |= self.on_data(&partition, data, retry_at);
+        }
+        if lost {
+            self.want_metadata();
+        }
+    }
+
+    /// Takes one partition's share of a fetch. `true` if the leader must be looked for.
+    fn on_data(
+        &mut self,
+        partition: &TopicPartition,
+        data: &PartitionData,
+        retry_at: Instant,
+    ) -> bool {
+        let reset = self.config.own.auto_offset_reset;
+        let committed = self.config.own.isolation_level == IsolationLevel::ReadCommitted;
+        let Some(assigned) = self.assigned.get_mut(partition) else {
+            return false;
+        };
+        let Place::At(offset) = assigned.place else {
+            return false;
+        };
+        let (topic, index) = (partition.topic.to_string(), partition.partition);
+        match ErrorCode::from(data.error_code) {
+            ErrorCode::None if data.diverging_epoch.end_offset >= 0 => {
+                let end_offset = data.diverging_epoch.end_offset;
+                tracing::warn!(%partition, offset, end_offset, "the log was cut below the position");
+                if reset == OffsetReset::None {
+                    assigned.retry_at = retry_at;
+                    let error = ConsumeError::LogTruncation {
+                        topic,
+                        partition: index,
+                        offset,
+                        end_offset,
+                    };
+                    self.failed = Some(error);
+                } else {
+                    assigned.place = Place::At(end_offset.min(offset));
+                    assigned.last_epoch = LeaderEpoch::UNKNOWN;
+                    let cut_at = Some(end_offset.min(offset));
+                    let reset = PositionReset { offset, cut_at };
+                    self.resets.insert(partition.clone(), reset);
+                }
+                false
+            }
+            ErrorCode::None => {
+                let end = if committed {
+                    data.last_stable_offset
+                } else {
+                    data.high_watermark
+                };
+                assigned.readable_end = Some(end);
+                let check = self.config.own.check_crcs;
+                assigned.fetched = Fetched::new(offset, data, committed, check);
+                if assigned.paused
+                    && let Some(fetched) = &mut assigned.fetched
+                {
+                    fetched.shrink();
+                }
+                false
+            }
+            ErrorCode::OffsetOutOfRange => {
+                tracing::warn!(%partition, offset, "the position is not in the log");
+                match reset {
+                    OffsetReset::Earliest => assigned.place = Place::Unknown(StartAt::Beginning),
+                    OffsetReset::Latest => assigned.place = Place::Unknown(StartAt::End),
+                    OffsetReset::None => {
+                        assigned.retry_at = retry_at;
+                        let error = ConsumeError::OffsetOutOfRange {
+                            topic,
+                            partition: index,
+                            offset,
+                        };
+                        self.failed = Some(error);
+                    }
+                }
+                assigned.last_epoch = LeaderEpoch::UNKNOWN;
+                if reset != OffsetReset::None {
+                    let reset = PositionReset {
+                        offset,
+                        cut_at: None,
+                    };
+                    self.resets.insert(partition.clone(), reset);
+                }
+                false
+            }
+            // The broker is behind what this client knows; it will catch up.
+            ErrorCode::UnknownLeaderEpoch | ErrorCode::OffsetNotAvailable => {
+                assigned.retry_at = retry_at;
+                false
+            }
+            code if code != ErrorCode::CorruptMessage
+                && (code.is_retriable() || code == ErrorCode::UnknownServerError) =>
+            {
+                tracing::debug!(%partition, code = code.name(), "a fetch was refused");
+                assigned.retry_at = retry_at;
+                let leader = &data.current_leader;
+                let epoch = LeaderEpoch(leader.leader_epoch);
+                let name = &partition.topic;
+                !self
+                    .cluster
+                    .learn_leader(name, index, leader.leader_id, epoch)
+            }
+            code => {
+                assigned.retry_at = retry_at;
+                let doing = format!("fetch of {partition} at offset {offset}");
+                let message = match code {
+                    // Nothing changes that until somebody looks after it.
+                    ErrorCode::CorruptMessage => "its leader's log is damaged there",
+                    _ => "",
+                };
+                let message = message.to_owned();
+                self.failed = Some(
+                    ClientError::Refused {
+                        doing,
+                        code,
+                        message,
+                    }
+                    .into(),
+                );
+                false
+            }
+        }
+    }
+}
+
+fn topic_id(view: &View, partition: &TopicPartition) -> TopicId {
+    view.topics
+        .get(&*partition.topic)
+        .map_or(TopicId::ZERO, |topic| topic.id)
+}
+
+/// A partition's share of an answer, in which topics stand by name or by id, as the version has it.
+fn data_of<'a>(
+    response: &'a FetchResponse,
+    partition: &TopicPartition,
+    id: TopicId,
+) -> Option<&'a PartitionData> {
+    response
+        .responses
+        .iter()
+        .filter(|topic| {
+            *topic.topic == *partition.topic || (topic.topic.is_empty() && topic.topic_id == id.0)
+        })
+        .flat_map(|topic| &topic.partitions)
+        .find(|data| data.partition_index == partition.partition)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use kuorum_protocol::messages::fetch::EpochEndOffset;
+
+    use super::*;
+    use crate::config::ConsumerConfig;
+
+    /// Whoever reads on by a policy is told that the log is not the one it read before.
+    #[test]
+    fn a_reset_is_told_once() {
+        let cut = PartitionData {
+            diverging_epoch: EpochEndOffset {
+                epoch: 3,
+                end_offset: 100,
+            },
+            ..PartitionData::default()
+        };
+        let beyond = PartitionData {
+            error_code: i16::from(ErrorCode::OffsetOutOfRange),
+            ..PartitionData::default()
+        };
+        for (policy, data, cut_at) in [
+            ("earliest", &cut, Some(Some(100))),
+            ("latest", &beyond, Some(None)),
+            ("none", &cut, None),
+            ("none", &beyond, None),
+        ] {
+            let mut config = ConsumerConfig::new("localhost:1").expect("an address");
+            config
+                .set("auto.offset.reset", policy)
+                .expect("one of its values");
+            let mut consumer = Consumer::new(config);
+            let partition = TopicPartition::new("telemetry-logs", 0);
+            consumer.assign([(partition.clone(), StartAt::Offset(150))]);
+            consumer.on_data(&partition, data, Instant::now());
+            assert_eq!(consumer.failed.is_some(), cut_at.is_none(), "{policy}");
+            let told = consumer.take_resets();
+            let expected = cut_at.map(|cut_at| PositionReset {
+                offset: 150,
+                cut_at,
+            });
+            assert_eq!(told.get(&partition).copied(), expected, "{policy}");
+            assert_eq!(consumer.take_resets(), BTreeMap::new());
+        }
+    }
+}

@@ -1,0 +1,312 @@
+//! ListOffsets: finds the offset of a beginning, an end or a time.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kuorum_protocol::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+};
+use kuorum_protocol::{ErrorCode, LeaderEpoch};
+use kuorum_transport::Instant;
+
+use super::position::Place;
+use super::requests::{Asked, Event, isolation};
+use super::{Consumer, StartAt, TopicPartition};
+use crate::cluster::View;
+use crate::config::IsolationLevel;
+use crate::error::ClientError;
+
+/// So long a leader may take to find a place the first time that it is asked, and twice as long
+/// each further time.
+const FIRST_ANSWER: Duration = Duration::from_secs(2);
+
+impl Consumer {
+    /// Finds the same place in many partitions, asking until every leader has answered.
+    /// A timestamp later than every record finds −1.
+    ///
+    /// # Errors
+    /// If one has not before `timeout`, or refuses.
+    pub async fn offsets(
+        &self,
+        partitions: &[TopicPartition],
+        place: StartAt,
+        timeout: Duration,
+    ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
+        match self.offsets_found(partitions, place, timeout).await {
+            (found, None) => Ok(found),
+            (_, Some(error)) => Err(error),
+        }
+    }
+
+    /// As [`offsets`](Self::offsets), but returns what was found also where others are missing, and
+    /// why they are.
+    pub async fn offsets_found(
+        &self,
+        partitions: &[TopicPartition],
+        place: StartAt,
+        timeout: Duration,
+    ) -> (BTreeMap<TopicPartition, i64>, Option<ClientError>) {
+        let begin = Instant::now();
+        let mut found = BTreeMap::new();
+        let places = partitions.iter().map(|at| (at, place)).collect();
+        let asked = self.find_offsets(places, begin, timeout, &mut found);
+        let error = asked.await.err();
+        (found, error.map(|error| error.after(begin)))
+    }
+
+    /// For each partition the first offset whose timestamp is the given one or later, in
+    /// milliseconds since 1970; `None` if there is no such record. They need not be assigned.
+    ///
+    /// # Errors
+    /// As [`offsets`](Self::offsets).
+    pub async fn offsets_for_times(
+        &self,
+        times: &BTreeMap<TopicPartition, i64>,
+        timeout: Duration,
+    ) -> Result<BTreeMap<TopicPartition, Option<i64>>, ClientError> {
+        let begin = Instant::now();
+        let mut found = BTreeMap::new();
+        let places = times
+            .iter()
+            .map(|(at, time)| (at, StartAt::Timestamp(*time)));
+        let asked = self.find_offsets(places.collect(), begin, timeout, &mut found);
+        asked.await.map_err(|error| error.after(begin))?;
+        Ok(found
+            .into_iter()
+            .map(|(at, offset)| (at, (offset >= 0).then_some(offset)))
+            .collect())
+    }
+
+    async fn find_offsets(
+        &self,
+        places: BTreeMap<&TopicPartition, StartAt>,
+        begin: Instant,
+        timeout: Duration,
+        found: &mut BTreeMap<TopicPartition, i64>,
+    ) -> Result<(), ClientError> {
+        let deadline = self.cluster.deadline(timeout);
+        let mut last = String::new();
+        let mut before = None;
+        let mut seen = 0;
+        let mut patience = FIRST_ANSWER;
+        loop {
+            let missing: Vec<_> = places
+                .keys()
+                .copied()
+                .filter(|partition| !found.contains_key(*partition))
+                .collect();
+            if missing.is_empty() {
+                return Ok(());
+            }
+            missing
+                .iter()
+                .for_each(|partition| self.cluster.want(&partition.topic));
+            let refreshed = self.cluster.refresh(seen, deadline).await;
+            let view = refreshed.map_err(|error| error.or_before(before.take()))?;
+            seen = view.version;
+            let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, StartAt)>> = BTreeMap::new();
+            let (mut leaderless, mut refused) = (None, None);
+            for partition in missing {
+                match view.leader(&partition.topic, partition.partition) {
+                    Some((leader, _)) => by_leader
+                        .entry(leader)
+                        .or_default()
+                        .push((partition.clone(), places[partition])),
+                    None => leaderless = Some(partition),
+                }
+            }
+            // One that does not answer costs the others nothing, and another may lead by the next
+            // time.
+            let answer_by = deadline.min(Instant::now() + patience);
+            patience = (patience * 2).min(self.config.client.request_timeout);
+            let questions = by_leader.into_iter().map(|(leader, asked)| {
+                let request = locate(&view, &asked, self.config.own.isolation_level);
+                async move {
+                    let response = async {
+                        let link = self.cluster.link(leader, answer_by).await?;
+                        link.call(&request, answer_by).await
+                    };
+                    (leader, asked, response.await)
+                }
+            });
+            for (leader, asked, response) in join_all(questions).await {
+                let response = match response {
+                    Ok(response) => response,
+                    Err(error) => {
+                        let (partition, _) = &asked[0];
+                        last = format!("broker {leader}, which leads {partition}: {error}");
+                        continue;
+                    }
+                };
+                for (partition, _) in asked {
+                    let Some((offset, code)) = located(&response, &partition) else {
+                        continue;
+                    };
+                    match code {
+                        ErrorCode::None => {
+                            found.insert(partition, offset);
+                        }
+                        code if code.is_retriable() => refused = Some((partition, code)),
+                        code => {
+                            return Err(ClientError::Refused {
+                                doing: format!("offsets of {partition}"),
+                                code,
+                                message: String::new(),
+                            });
+                        }
+                    }
+                }
+            }
+            if found.len() < places.len() {
+                let error = match (leaderless, refused) {
+                    (Some(partition), _) => why_not_found(&view, partition),
+                    (None, Some((partition, code))) => ClientError::Refused {
+                        doing: format!("offsets of {partition}"),
+                        code,
+                        message: match code {
+                            ErrorCode::OffsetNotAvailable => {
+                                "its leader was elected and does not know yet how far the others are"
+                            }
+                            _ => "for as long as it was asked",
+                        }
+                        .to_owned(),
+                    },
+                    (None, None) => ClientError::Unreachable {
+                        waited: begin.elapsed(),
+                        last: last.clone(),
+                    },
+                };
+                let wait = self.config.client.retry_backoff;
+                if Instant::now() + wait >= deadline {
+                    return Err(error);
+                }
+                before = Some(error);
+                self.cluster.clock().sleep(wait).await;
+            }
+        }
+    }
+
+    pub(super) fn find(
+        &mut self,
+        leader: i32,
+        view: &View,
+        partitions: Vec<(TopicPartition, StartAt)>,
+    ) {
+        let request = locate(view, &partitions, self.config.own.isolation_level);
+        let asked = self.asked(partitions.into_iter().map(|(partition, _)| partition));
+        let cluster = self.cluster.clone();
+        let deadline = Instant::now() + self.config.client.request_timeout;
+        self.waits.spawn(async move {
+            let result = async {
+                cluster
+                    .link(leader, deadline)
+                    .await?
+                    .call(&request, deadline)
+                    .await
+            };
+            Event::Located {
+                asked,
+                result: result.await,
+            }
+        });
+    }
+
+    pub(super) fn on_located(
+        &mut self,
+        asked: Asked,
+        result: &Result<ListOffsetsResponse, ClientError>,
+    ) {
+        let retry_at = Instant::now() + self.config.client.retry_backoff;
+        let mut lost = false;
+        for (partition, generation) in asked {
+            let Some(assigned) = self.awaited(&partition, generation) else {
+                continue;
+            };
+            assigned.retry_at = retry_at;
+            let answer = result
+                .as_ref()
+                .ok()
+                .and_then(|response| located(response, &partition));
+            match answer {
+                // No record is so young: the end it is.
+                Some((-1, ErrorCode::None)) => assigned.place = Place::Unknown(StartAt::End),
+                Some((offset, ErrorCode::None)) => {
+                    assigned.place = Place::At(offset);
+                    assigned.retry_at = Instant::now();
+                }
+                Some((_, code)) if !code.is_retriable() => {
+                    let doing = format!("offsets of {partition}");
+                    let message = String::new();
+                    self.failed = Some(
+                        ClientError::Refused {
+                            doing,
+                            code,
+                            message,
+                        }
+                        .into(),
+                    );
+                }
+                _ => lost = true,
+            }
+        }
+        if lost {
+            self.want_metadata();
+        }
+    }
+}
+
+fn why_not_found(view: &View, at: &TopicPartition) -> ClientError {
+    match view.why_no_leader(&at.topic, at.partition) {
+        // It may have been added just now: callers can try again.
+        ClientError::UnknownPartition { topic, partition } => {
+            ClientError::NoLeader { topic, partition }
+        }
+        why => why,
+    }
+}
+
+/// The request that finds places.
+fn locate(
+    view: &View,
+    partitions: &[(TopicPartition, StartAt)],
+    level: IsolationLevel,
+) -> ListOffsetsRequest {
+    let mut topics: Vec<ListOffsetsTopic> = Vec::new();
+    for (partition, start) in partitions {
+        let epoch = view
+            .leader(&partition.topic, partition.partition)
+            .map(|(_, epoch)| epoch);
+        let part = ListOffsetsPartition {
+            partition_index: partition.partition,
+            current_leader_epoch: epoch.unwrap_or(LeaderEpoch::UNKNOWN).0,
+            timestamp: start.wire(),
+        };
+        match topics
+            .iter_mut()
+            .find(|topic| *topic.name == *partition.topic)
+        {
+            Some(topic) => topic.partitions.push(part),
+            None => topics.push(ListOffsetsTopic {
+                name: partition.topic.to_string(),
+                partitions: vec![part],
+            }),
+        }
+    }
+    ListOffsetsRequest {
+        isolation_level: isolation(level),
+        topics,
+        ..ListOffsetsRequest::default()
+    }
+}
+
+/// What the answer says of a partition.
+fn located(response: &ListOffsetsResponse, partition: &TopicPartition) -> Option<(i64, ErrorCode)> {
+    response
+        .topics
+        .iter()
+        .filter(|topic| *topic.name == *partition.topic)
+        .flat_map(|topic| &topic.partitions)
+        .find(|part| part.partition_index == partition.partition)
+        .map(|part| (part.offset, ErrorCode::from(part.error_code)))
+}

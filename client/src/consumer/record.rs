@@ -1,0 +1,97 @@
+//! A record as the application gets it, and the name of its partition.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kuorum_protocol::LeaderEpoch;
+use kuorum_protocol::record::Header;
+
+/// A partition by its topic's name.
+///
+/// ```
+/// use kuorum_client::TopicPartition;
+///
+/// assert_eq!(TopicPartition::new("payments", 3).to_string(), "payments-3");
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TopicPartition {
+    /// The topic.
+    pub topic: Arc<str>,
+    /// The partition.
+    pub partition: i32,
+}
+
+impl TopicPartition {
+    /// Names a partition.
+    pub fn new(topic: impl Into<Arc<str>>, partition: i32) -> Self {
+        Self {
+            topic: topic.into(),
+            partition,
+        }
+    }
+}
+
+impl fmt::Display for TopicPartition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.topic, self.partition)
+    }
+}
+
+/// A record on its way out.
+///
+/// ```
+/// use kuorum_client::ConsumerRecord;
+///
+/// let record = ConsumerRecord::new("payments", 0, 17, "500000").with_key("budi");
+/// assert_eq!(record.key.unwrap(), "budi");
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumerRecord {
+    /// The topic.
+    pub topic: Arc<str>,
+    /// The partition.
+    pub partition: i32,
+    /// Its place in the partition.
+    pub offset: i64,
+    /// Milliseconds since 1970.
+    pub timestamp: i64,
+    /// The epoch of the leader that appended it.
+    pub leader_epoch: LeaderEpoch,
+    /// The key.
+    pub key: Option<Bytes>,
+    /// The content; `None` is a tombstone.
+    pub value: Option<Bytes>,
+    /// Notes beside the content.
+    pub headers: Vec<Header>,
+}
+
+impl ConsumerRecord {
+    /// A record without a key that no broker has sent, to try out what handles records.
+    pub fn new(
+        topic: impl Into<Arc<str>>,
+        partition: i32,
+        offset: i64,
+        value: impl Into<Bytes>,
+    ) -> Self {
+        Self {
+            topic: topic.into(),
+            partition,
+            offset,
+            timestamp: 0,
+            leader_epoch: LeaderEpoch::UNKNOWN,
+            key: None,
+            value: Some(value.into()),
+            headers: Vec::new(),
+        }
+    }
+
+    /// The same with a key.
+    #[must_use]
+    pub fn with_key(self, key: impl Into<Bytes>) -> Self {
+        Self {
+            key: Some(key.into()),
+            ..self
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Which broker is asked what and when, and where its answer goes.
+//! Law: one Fetch per broker is under way. An answer counts only for the generation that asked.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kuorum_protocol::messages::fetch::FetchResponse;
+use kuorum_protocol::messages::list_offsets::ListOffsetsResponse;
+use kuorum_transport::{CallError, Instant};
+use tokio::task::JoinError;
+
+use super::assigned::Assigned;
+use super::position::Place;
+use super::{Consumer, STALLED, StartAt, TopicPartition};
+use crate::cluster::Link;
+use crate::config::IsolationLevel;
+use crate::error::ClientError;
+
+/// One question under way: to whom, about what, as of which generation.
+pub(super) type Asked = Vec<(TopicPartition, u64)>;
+
+pub(super) enum Event {
+    Fetched {
+        broker: i32,
+        asked: Asked,
+        link: Option<Link>,
+        result: Result<FetchResponse, ClientError>,
+    },
+    Located {
+        asked: Asked,
+        result: Result<ListOffsetsResponse, ClientError>,
+    },
+    Metadata(Result<(), ClientError>),
+}
+
+impl Consumer {
+    /// Asks for all that is worth asking now; returns when to look again.
+    pub(crate) fn ask(&mut self) -> Instant {
+        let now = Instant::now();
+        let view = self.cluster.view();
+        let mut wake_at = now + STALLED;
+        let mut wants_metadata = self.cluster.is_stale();
+        let mut fetch: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
+        let mut find: BTreeMap<i32, Vec<(TopicPartition, StartAt)>> = BTreeMap::new();
+        let patience = self.config.own.fetch_max_wait + STALLED;
+        // A fetch for a broker's idle partitions alone would wait there, and hold up the others.
+        let unread: BTreeSet<i32> = self
+            .assigned
+            .iter()
+            .filter(|(_, assigned)| assigned.has_records())
+            .filter_map(|(at, assigned)| assigned.source(at, &view, now))
+            .collect();
+        for (partition, assigned) in &mut self.assigned {
+            if assigned
+                .asking
+                .is_some_and(|(_, since)| now >= since + patience)
+            {
+                wants_metadata = true;
+                assigned.read_replica = None;
+            }
+            let source = assigned.source(partition, &view, now);
+            if let Some((broker, _)) = assigned.asking {
+                if source.is_none_or(|source| source == broker) {
+                    continue;
+                }
+                // Another broker is asked now: what the old one may still say does not count.
+                self.generation += 1;
+                assigned.generation = self.generation;
+                assigned.asking = None;
+            }
+            if assigned.paused || assigned.fetched.is_some() {
+                continue;
+            }
+            if assigned.retry_at > now {
+                wake_at = wake_at.min(assigned.retry_at);
+                continue;
+            }
+            let Some(source) = source else {
+                wants_metadata = true;
+                assigned.answers = false;
+                assigned.retry_at = now + self.config.client.retry_backoff;
+                wake_at = wake_at.min(assigned.retry_at);
+                let why = view.why_no_leader(&partition.topic, partition.partition);
+                if assigned.stays_missing(&why, now, self.config.client.request_timeout) {
+                    self.failed = Some(why.into());
+                }
+                continue;
+            };
+            assigned.missing_since = None;
+            match assigned.place {
+                Place::Unknown(start) => {
+                    find.entry(source)
+                        .or_default()
+                        .push((partition.clone(), start));
+                    assigned.asking = Some((source, now));
+                }
+                Place::At(_) if !self.busy.contains(&source) && !unread.contains(&source) => {
+                    fetch.entry(source).or_default().push(partition.clone());
+                    assigned.asking = Some((source, now));
+                }
+                Place::At(_) => {}
+            }
+        }
+        for (leader, partitions) in find {
+            self.find(leader, &view, partitions);
+        }
+        for (leader, mut partitions) in fetch {
+            // An answer has an end, and those that are asked for last may always be beyond it.
+            self.cluster.shuffle(&mut partitions);
+            self.fetch(leader, &view, &partitions);
+        }
+        if wants_metadata && !self.metadata_asked {
+            if self.next_metadata <= now {
+                self.ask_metadata(now);
+            } else {
+                wake_at = wake_at.min(self.next_metadata);
+            }
+        }
+        wake_at
+    }
+
+    pub(super) fn asked(&self, partitions: impl IntoIterator<Item = TopicPartition>) -> Asked {
+        partitions
+            .into_iter()
+            .map(|partition| {
+                let generation = self.assigned[&partition].generation;
+                (partition, generation)
+            })
+            .collect()
+    }
+
+    /// Asks for metadata at the next opportunity, whether or not a leader is known.
+    pub(super) fn want_metadata(&mut self) {
+        let now = Instant::now();
+        if !self.metadata_asked && self.next_metadata <= now {
+            self.ask_metadata(now);
+        }
+    }
+
+    fn ask_metadata(&mut self, now: Instant) {
+        self.metadata_asked = true;
+        self.next_metadata = now + self.config.client.retry_backoff;
+        let cluster = self.cluster.clone();
+        let seen = cluster.view().version;
+        let deadline = now + self.config.client.request_timeout;
+        self.waits.spawn(async move {
+            Event::Metadata(cluster.refresh(seen, deadline).await.map(|_| ()))
+        });
+    }
+
+    pub(super) fn on_joined(&mut self, joined: Result<Event, JoinError>) {
+        match joined.map_err(JoinError::try_into_panic) {
+            Ok(event) => self.on_event(event),
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down.
+            Err(Err(_)) => {}
+        }
+    }
+
+    fn on_event(&mut self, event: Event) {
+        if let Event::Fetched {
+            result: Err(error), ..
+        }
+        | Event::Located {
+            result: Err(error), ..
+        }
+        | Event::Metadata(Err(error)) = &event
+            && is_misunderstanding(error)
+        {
+            self.failed = Some(error.clone().into());
+        }
+        match event {
+            Event::Metadata(result) => {
+                self.metadata_asked = false;
+                if let Err(error) = result {
+                    tracing::warn!(%error, "metadata could not be refreshed");
+                }
+            }
+            Event::Located { asked, result } => self.on_located(asked, &result),
+            Event::Fetched {
+                broker,
+                asked,
+                link,
+                result,
+            } => {
+                self.busy.remove(&broker);
+                if let Some(link) = link {
+                    self.links.insert(broker, link);
+                }
+                self.on_fetched(asked, result);
+            }
+        }
+    }
+
+    /// The partition, if the answer is still waited for.
+    pub(super) fn awaited(
+        &mut self,
+        partition: &TopicPartition,
+        generation: u64,
+    ) -> Option<&mut Assigned> {
+        let assigned = self.assigned.get_mut(partition)?;
+        (assigned.generation == generation).then(|| {
+            assigned.asking = None;
+            assigned
+        })
+    }
+}
+
+/// The broker is there, and the two sides do not understand each other.
+fn is_misunderstanding(error: &ClientError) -> bool {
+    matches!(
+        error,
+        ClientError::UnsupportedApi { .. }
+            | ClientError::Call(CallError::Decode(_) | CallError::Encode(_))
+    )
+}
+
+pub(super) fn isolation(level: IsolationLevel) -> i8 {
+    match level {
+        IsolationLevel::ReadUncommitted => 0,
+        IsolationLevel::ReadCommitted => 1,
+    }
+}
