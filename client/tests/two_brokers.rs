@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use kuorum_client::{
     Consumer, ConsumerConfig, ProduceError, Producer, ProducerConfig, ProducerRecord, SledStore,
     StartAt, TopicPartition,
@@ -527,6 +528,23 @@ async fn a_full_buffer_makes_send_wait_and_then_fail() {
     assert!(matches!(third, ProduceError::BufferFull(_)), "{third}");
     drop(producer);
     assert_eq!(first.await.unwrap_err(), ProduceError::Closed);
+}
+
+#[tokio::test]
+async fn a_record_gives_back_its_share_of_the_buffer_however_it_ends() {
+    let stage = Stage::new(&[Turn::Refuse(ErrorCode::InvalidRecord)]).await;
+    let producer = stage.producer(&[("buffer.memory", "20000")]);
+    let record = || ProducerRecord::new(TOPIC, vec![0; 9000]);
+    producer
+        .send(record().with_partition(-1))
+        .await
+        .unwrap_err();
+    producer.send(record()).await.unwrap().await.unwrap_err();
+    producer.send(record()).await.unwrap().await.unwrap();
+    drop(producer.send(record()).await.unwrap());
+    producer.flush().await;
+    let is_taken = [(); 3].map(|()| matches!(producer.send(record()).now_or_never(), Some(Ok(_))));
+    assert_eq!(is_taken, [true, true, false]);
 }
 
 #[tokio::test]

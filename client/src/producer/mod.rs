@@ -6,12 +6,12 @@ mod core;
 mod sender;
 mod transaction;
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,10 +19,10 @@ use kuorum_protocol::Timestamp;
 use kuorum_protocol::record::{BatchBuilder, HEADER_SIZE, Header};
 use kuorum_transport::{Clock, Dialing, SystemNetwork};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::task::JoinHandle;
 
-use self::core::{Core, Done, Key, Settings};
+use self::core::{Core, Done, Key, Settings, Written};
 use self::transaction::Transactions;
 pub use self::transaction::{Transaction, TransactionalProducer};
 use crate::cluster::{Cluster, TopicView};
@@ -119,26 +119,38 @@ pub struct RecordMetadata {
 /// # Ok(()) }
 /// ```
 #[derive(Debug)]
-pub struct Delivery(oneshot::Receiver<Result<RecordMetadata, ProduceError>>);
+pub struct Delivery {
+    place: Key,
+    outcome: oneshot::Receiver<Outcome>,
+}
+
+/// The error is boxed because every record that waits has room for one.
+type Outcome = Result<Written, Box<ProduceError>>;
 
 impl Future for Delivery {
     type Output = Result<RecordMetadata, ProduceError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0)
-            .poll(context)
-            .map(|answer| answer.unwrap_or(Err(ProduceError::Closed)))
+        let outcome = ready!(Pin::new(&mut self.outcome).poll(context));
+        Poll::Ready(match outcome {
+            Ok(Ok(Written { offset, timestamp })) => Ok(RecordMetadata {
+                topic: Arc::clone(&self.place.topic),
+                partition: self.place.partition,
+                offset,
+                timestamp,
+            }),
+            Ok(Err(error)) => Err(*error),
+            Err(_) => Err(ProduceError::Closed),
+        })
     }
 }
 
 /// What the core hands back for each record.
 #[derive(Debug)]
 struct Token {
-    topic: Arc<str>,
-    partition: i32,
-    reply: oneshot::Sender<Result<RecordMetadata, ProduceError>>,
-    /// Its share of `buffer.memory`.
-    _memory: OwnedSemaphorePermit,
+    reply: oneshot::Sender<Outcome>,
+    /// Its share of `buffer.memory`, which [`Shared::complete`] gives back.
+    memory: usize,
 }
 
 /// The partition that keyless records of a topic go to for now (KIP-794).
@@ -151,7 +163,7 @@ struct Sticky {
 #[derive(Debug)]
 struct State {
     core: Core<Token>,
-    topics: HashMap<Arc<str>, Option<Sticky>>,
+    topics: BTreeMap<Arc<str>, Option<Sticky>>,
     /// Only of a transactional producer.
     transactions: Option<Transactions>,
 }
@@ -164,7 +176,7 @@ struct Shared {
     clock: Clock,
     partitioner: Box<dyn Partitioner>,
     state: Mutex<State>,
-    memory: Arc<Semaphore>,
+    memory: Semaphore,
     /// Wakes the sender.
     wake: Notify,
     /// Tells those who wait that something has its outcome.
@@ -275,10 +287,10 @@ impl Producer {
             partitioner,
             state: Mutex::new(State {
                 core,
-                topics: HashMap::new(),
+                topics: BTreeMap::new(),
                 transactions,
             }),
-            memory: Arc::new(Semaphore::new(memory)),
+            memory: Semaphore::new(memory),
             wake: Notify::new(),
             progress: Notify::new(),
             flush: AtomicU64::new(0),
@@ -345,12 +357,12 @@ impl Producer {
         };
         let held = (size + RECORD_BOOKKEEPING).min(own.buffer_memory);
         let permits = u32::try_from(held).unwrap_or(u32::MAX);
-        let memory = match Arc::clone(&shared.memory).try_acquire_many_owned(permits) {
+        let memory = match shared.memory.try_acquire_many(permits) {
             Ok(memory) => memory,
             Err(_) => {
                 // What lingers holds the memory that is waited for.
                 self.hurry();
-                let memory = Arc::clone(&shared.memory).acquire_many_owned(permits);
+                let memory = shared.memory.acquire_many(permits);
                 tokio::time::timeout_at(deadline(), memory)
                     .await
                     .inspect(|_| now = shared.clock.now())
@@ -361,7 +373,7 @@ impl Producer {
 
         let (reply, outcome) = oneshot::channel();
         let timestamp = record.timestamp.map_or(now.wall, Timestamp);
-        let news = {
+        let (place, news) = {
             let mut state = shared.state.lock();
             if shared.closing.load(Ordering::Acquire) {
                 return Err(ProduceError::Closed);
@@ -372,16 +384,14 @@ impl Producer {
                 transactions.take_record()?;
             }
             let token = Token {
-                topic: Arc::clone(&name),
-                partition,
                 reply,
-                _memory: memory,
+                memory: memory.num_permits(),
             };
             let place = Key {
                 topic: name,
                 partition,
             };
-            state
+            let news = state
                 .core
                 .append(
                     &place,
@@ -392,12 +402,14 @@ impl Producer {
                     token,
                     now.monotonic,
                 )
-                .map_err(|(_, error)| error)?
+                .map_err(|(_, error)| error)?;
+            (place, news)
         };
+        memory.forget();
         if news {
             shared.wake.notify_one();
         }
-        Ok(Delivery(outcome))
+        Ok(Delivery { place, outcome })
     }
 
     /// The topic, if what is known of it is enough for this record.
@@ -522,21 +534,12 @@ impl Shared {
         if done.is_empty() {
             return;
         }
+        // All at once, or a `send` that waits would be woken for every record.
+        let freed = done.iter().map(|(token, _)| token.memory).sum();
+        self.memory.add_permits(freed);
         for (token, result) in done {
-            let Token {
-                topic,
-                partition,
-                reply,
-                _memory,
-            } = token;
-            let result = result.map(|written| RecordMetadata {
-                topic,
-                partition,
-                offset: written.offset,
-                timestamp: written.timestamp,
-            });
             // Nobody may be waiting any more.
-            let _ = reply.send(result);
+            let _ = token.reply.send(result.map_err(Box::new));
         }
         self.progress.notify_waiters();
     }
