@@ -440,7 +440,7 @@ async fn read_frames(from: impl AsyncRead + Unpin, waiting: &Mutex<Waiting>) -> 
         pending: 0,
         waiting,
     };
-    let mut reader = FrameReader::new(LEAST_RESPONSE, MAX_RESPONSE);
+    let mut reader = FrameReader::new(LEAST_RESPONSE, MAX_RESPONSE).reusing();
     loop {
         match reader.next(&mut from).await {
             Ok(Some(frame)) => {

@@ -1,6 +1,6 @@
 //! Frames: four bytes that say how long, then that many bytes.
 //! Law: memory follows the bytes that came, never the length that was announced; a reader at rest
-//! holds no buffer.
+//! holds no buffer, unless it is [reusing](FrameReader::reusing) that of its last frame.
 
 use std::io;
 
@@ -42,6 +42,9 @@ fn spoken(looks_like: Option<&'static str>) -> String {
 #[derive(Debug)]
 pub struct FrameReader {
     buffer: BytesMut,
+    /// Empty, but shares the last frame's memory.
+    spare: Option<BytesMut>,
+    reuses: bool,
     least: usize,
     most: usize,
 }
@@ -51,8 +54,20 @@ impl FrameReader {
     pub fn new(least: usize, most: usize) -> Self {
         Self {
             buffer: BytesMut::new(),
+            spare: None,
+            reuses: false,
             least,
             most,
+        }
+    }
+
+    /// Reads a large frame into the memory of the one before, if that has been dropped. Fresh
+    /// memory costs page faults, and copies while it grows. A small frame frees what was kept.
+    #[must_use]
+    pub fn reusing(self) -> Self {
+        Self {
+            reuses: true,
+            ..self
         }
     }
 
@@ -78,13 +93,12 @@ impl FrameReader {
                 continue;
             }
             if self.buffer.len() == self.buffer.capacity() {
-                self.buffer.reserve(self.room_wanted());
+                self.make_room();
             }
             if from.read_buf(&mut self.buffer).await? == 0 {
-                let expected = self.announced().unwrap_or(0).max(0) as usize + LENGTH_SIZE;
                 return Err(FrameError::Truncated {
                     received: self.buffer.len(),
-                    expected,
+                    expected: self.expected(),
                 });
             }
         }
@@ -104,6 +118,11 @@ impl FrameReader {
         self.buffer
             .first_chunk::<LENGTH_SIZE>()
             .map(|length| i32::from_be_bytes(*length))
+    }
+
+    /// The size of the next frame with its length field, as far as it is known.
+    fn expected(&self) -> usize {
+        self.announced().unwrap_or(0).max(0) as usize + LENGTH_SIZE
     }
 
     fn cut(&mut self) -> Result<Option<Bytes>, FrameError> {
@@ -126,10 +145,23 @@ impl FrameReader {
         self.buffer.advance(LENGTH_SIZE);
         let frame = self.buffer.split_to(size).freeze();
         if self.buffer.is_empty() {
-            // The frame keeps the memory for as long as it lives; the reader keeps none.
-            self.buffer = BytesMut::new();
+            // The frame keeps the memory for as long as it lives.
+            let rest = std::mem::take(&mut self.buffer);
+            self.spare = (self.reuses && size > FIRST_READ).then_some(rest);
         }
         Ok(Some(frame))
+    }
+
+    fn make_room(&mut self) {
+        if let Some(mut spare) = self.spare.take()
+            && self.expected() > FIRST_READ
+            && spare.try_reclaim(self.expected())
+        {
+            spare.extend_from_slice(&self.buffer);
+            self.buffer = spare;
+        } else {
+            self.buffer.reserve(self.room_wanted());
+        }
     }
 
     /// Room grows with what has come, so a lie about the length costs the liar: what is reserved
@@ -277,6 +309,33 @@ mod tests {
             assert!(matches!(reader.next(&mut receiver).await, Ok(None)));
             assert_eq!(reader.capacity(), 0, "at rest it holds nothing");
             task.await.expect("sender").expect("written");
+        }
+    }
+
+    #[tokio::test]
+    async fn memory_is_reused_only_when_its_frame_is_gone() {
+        async fn pass(reader: &mut FrameReader, byte: u8, size: usize) -> Bytes {
+            let body = vec![byte; size];
+            let wire = [&(size as i32).to_be_bytes()[..], &body].concat();
+            let frame = reader
+                .next(&mut &wire[..])
+                .await
+                .expect("read")
+                .expect("a frame");
+            assert_eq!(frame, body);
+            frame
+        }
+        let mut reader = FrameReader::new(8, 1 << 20).reusing();
+        let first = pass(&mut reader, 1, 300_000).await.as_ptr();
+        let held = pass(&mut reader, 2, 200_000).await;
+        assert_eq!(held.as_ptr(), first);
+        pass(&mut reader, 3, 200_000).await;
+        assert!(held.is_unique() && held.iter().all(|byte| *byte == 2));
+        for small in [8, 1_000] {
+            let large = pass(&mut reader, 4, 900_000).await;
+            assert!(!large.is_unique());
+            assert!(pass(&mut reader, 5, small).await.is_unique());
+            assert!(large.is_unique(), "the reader has let go of it");
         }
     }
 
