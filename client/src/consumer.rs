@@ -33,6 +33,10 @@ use crate::error::{ClientError, ConsumeError};
 /// After so long beyond `fetch.max.wait.ms` without an answer somebody else is asked who leads.
 const STALLED: Duration = Duration::from_secs(1);
 
+/// A poll with so many bytes ends where a response ends, so that this broker prepares its next one
+/// while the responses of the others are read.
+const LARGE_POLL: usize = 512 * 1024;
+
 /// Reads records. [`poll`](Self::poll) may be dropped half-way without losing any.
 ///
 /// It holds one response per broker (`fetch.max.bytes`), the unread share of each paused partition
@@ -64,8 +68,8 @@ pub struct Consumer {
     generation: u64,
     metadata_asked: bool,
     next_metadata: Instant,
-    /// Whose records come first this time.
-    turn: usize,
+    /// The last [`Assigned::turn`] that was given out.
+    last_turn: u64,
     failed: Option<ConsumeError>,
     /// The last of each partition that nobody has taken.
     resets: BTreeMap<TopicPartition, PositionReset>,
@@ -103,7 +107,7 @@ impl Consumer {
             generation: 0,
             metadata_asked: false,
             next_metadata: Instant::now(),
-            turn: 0,
+            last_turn: 0,
             failed: None,
             resets: BTreeMap::new(),
         }
@@ -179,6 +183,7 @@ impl Consumer {
             last_epoch: epoch,
             readable_end: None,
             fetched: None,
+            turn: 0,
             read_replica: None,
         };
         self.assigned.insert(partition, assigned);
@@ -217,6 +222,11 @@ impl Consumer {
     pub fn pause(&mut self, partition: &TopicPartition, paused: bool) -> Result<(), ConsumeError> {
         self.get(partition)?;
         if let Some(assigned) = self.assigned.get_mut(partition) {
+            if assigned.paused && !paused {
+                // To the back, so that it does not interrupt an open batch.
+                self.last_turn += 1;
+                assigned.turn = self.last_turn;
+            }
             assigned.paused = paused;
             if paused && let Some(fetched) = &mut assigned.fetched {
                 fetched.shrink();
@@ -331,21 +341,23 @@ impl Consumer {
         }
     }
 
-    /// Hands out what is fetched, one partition after the other, so that one batch is open.
+    /// Hands out what is fetched, one partition after the other, so that one batch is open. The
+    /// oldest response goes first: its broker is asked again only when all of it is handed out.
     pub(crate) fn take(&mut self) -> Vec<ConsumerRecord> {
         let max_bytes = usize::try_from(self.config.own.fetch_max_bytes).unwrap_or(0);
         let mut out = Handout::new(self.config.own.max_poll_records, max_bytes);
-        let all = self.assigned.iter_mut().enumerate();
-        let ready = all.filter(|(_, (_, assigned))| assigned.has_records());
-        let (before, after): (Vec<_>, Vec<_>) = ready.partition(|(index, _)| *index < self.turn);
-        for (index, (partition, assigned)) in after.into_iter().chain(before) {
+        let all = self.assigned.iter_mut();
+        let mut ready: Vec<_> = all.filter(|(_, assigned)| assigned.has_records()).collect();
+        ready.sort_by_key(|(_, assigned)| assigned.turn);
+        let mut turn = 0;
+        for (partition, assigned) in ready {
+            if out.is_full() || (assigned.turn != turn && out.bytes >= LARGE_POLL) {
+                break;
+            }
+            turn = assigned.turn;
             if let Err(error) = assigned.hand_out(partition, &mut out) {
                 assigned.retry_at = Instant::now() + self.config.client.retry_backoff;
                 self.failed = Some(error);
-            }
-            if out.is_full() {
-                self.turn = index + usize::from(!assigned.has_records());
-                break;
             }
         }
         out.records

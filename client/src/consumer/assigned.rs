@@ -31,6 +31,8 @@ pub(super) struct Assigned {
     pub(super) readable_end: Option<i64>,
     /// Nothing more is fetched until this is handed out.
     pub(super) fetched: Option<Fetched>,
+    /// The lowest is handed out first. The partitions of one response have the same.
+    pub(super) turn: u64,
     pub(super) read_replica: Option<ReadReplica>,
 }
 

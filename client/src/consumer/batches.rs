@@ -20,29 +20,38 @@ use crate::error::{ConsumeError, corrupt};
 /// The records of one poll, up to a number and a size. The record that crosses the size is in.
 pub(super) struct Handout {
     pub(super) records: Vec<ConsumerRecord>,
+    pub(super) bytes: usize,
     max_records: usize,
-    bytes_left: usize,
+    max_bytes: usize,
 }
 
 impl Handout {
     pub(super) fn new(max_records: usize, max_bytes: usize) -> Self {
         Self {
             records: Vec::new(),
+            bytes: 0,
             max_records: max_records.max(1),
-            bytes_left: max_bytes.max(1),
+            max_bytes: max_bytes.max(1),
         }
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.records.len() >= self.max_records || self.bytes_left == 0
+        self.records.len() >= self.max_records || self.bytes >= self.max_bytes
+    }
+
+    /// Makes room for the records of a batch. Its count is only a claim, so its size limits it.
+    fn reserve(&mut self, batch: &BatchView<'_>) {
+        let claimed = usize::try_from(batch.record_count()).unwrap_or(0);
+        let count = claimed.min(batch.size() / size_of::<ConsumerRecord>());
+        self.records
+            .reserve(count.min(self.max_records - self.records.len()));
     }
 
     fn push(&mut self, record: ConsumerRecord) {
         let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let headers = record.headers.iter();
         let headers = headers.map(|header| size_of_val(header) + header.0.len() + len(&header.1));
-        let size = len(&record.key) + len(&record.value) + headers.sum::<usize>();
-        self.bytes_left = self.bytes_left.saturating_sub(size);
+        self.bytes += len(&record.key) + len(&record.value) + headers.sum::<usize>();
         self.records.push(record);
     }
 }
@@ -166,6 +175,7 @@ impl Fetched {
             None if out.is_full() => return Ok(false),
             None => self.reader.insert(open()?.peekable()),
         };
+        out.reserve(batch);
         let leader_epoch = batch.leader_epoch();
         while !out.is_full()
             && let Some(record) = reader.next().transpose()?

@@ -104,6 +104,7 @@ impl Consumer {
         };
         let lease_ends = self.cluster.deadline(self.config.client.metadata_max_age);
         let mut lost = response.is_none();
+        self.last_turn += 1;
         for (partition, generation) in asked {
             let id = topic_id(&view, &partition);
             let Some(assigned) = self.awaited(&partition, generation) else {
@@ -184,6 +185,7 @@ impl Consumer {
                 assigned.readable_end = Some(end);
                 let check = self.config.own.check_crcs;
                 assigned.fetched = Fetched::new(offset, data, committed, check);
+                assigned.turn = self.last_turn;
                 if assigned.paused
                     && let Some(fetched) = &mut assigned.fetched
                 {
@@ -282,10 +284,73 @@ fn data_of<'a>(
 mod tests {
     use std::collections::BTreeMap;
 
-    use kuorum_protocol::messages::fetch::EpochEndOffset;
+    use kuorum_protocol::Timestamp;
+    use kuorum_protocol::messages::fetch::{EpochEndOffset, FetchableTopicResponse};
+    use kuorum_protocol::record::{BatchBuilder, Codec};
 
     use super::*;
     use crate::config::ConsumerConfig;
+
+    fn at(partition: i32) -> TopicPartition {
+        TopicPartition::new("t", partition)
+    }
+
+    /// Has got one record of `size` for partitions 1 and 3, and then for 0 and 2.
+    fn with_two_responses(size: usize, max_poll_records: usize) -> Consumer {
+        let mut config = ConsumerConfig::new("localhost:1").expect("an address");
+        config.own.max_poll_records = max_poll_records;
+        let mut consumer = Consumer::new(config);
+        consumer.assign((0..4).map(|partition| (at(partition), StartAt::Offset(0))));
+        let batch = BatchBuilder::new(Codec::None)
+            .push(Timestamp(0), None, Some(&vec![0; size]), &[])
+            .build();
+        for partitions in [[1, 3], [0, 2]] {
+            let data = partitions.map(|partition_index| PartitionData {
+                partition_index,
+                records: Some(batch.clone()),
+                ..PartitionData::default()
+            });
+            let response = FetchResponse {
+                responses: vec![FetchableTopicResponse {
+                    topic: "t".to_owned(),
+                    partitions: data.into(),
+                    ..FetchableTopicResponse::default()
+                }],
+                ..FetchResponse::default()
+            };
+            consumer.on_fetched(consumer.asked(partitions.map(at)), Ok(response));
+        }
+        consumer
+    }
+
+    fn polled(consumer: &mut Consumer) -> Vec<i32> {
+        consumer.take().iter().map(|it| it.partition).collect()
+    }
+
+    #[test]
+    fn the_oldest_response_goes_first_and_a_large_one_ends_the_poll() {
+        // (record size, max.poll.records, the partitions of two polls)
+        let rows: [(usize, usize, [&[i32]; 2]); 3] = [
+            (10, 500, [&[1, 3, 0, 2], &[]]),
+            (10, 3, [&[1, 3, 0], &[2]]),
+            (1 << 20, 500, [&[1, 3], &[0, 2]]),
+        ];
+        for (size, max_poll_records, polls) in rows {
+            let mut consumer = with_two_responses(size, max_poll_records);
+            for expected in polls {
+                assert_eq!(polled(&mut consumer), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn a_resumed_partition_goes_last() {
+        let mut consumer = with_two_responses(10, 500);
+        for (partition, paused) in [(1, true), (1, false), (3, false)] {
+            consumer.pause(&at(partition), paused).expect("assigned");
+        }
+        assert_eq!(polled(&mut consumer), [3, 0, 2, 1]);
+    }
 
     /// Whoever reads on by a policy is told that the log is not the one it read before.
     #[test]
