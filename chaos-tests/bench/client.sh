@@ -19,6 +19,14 @@ fi
 clean() { deploy/cluster.sh clean >/dev/null; rm -rf "$work/store"; }
 trap clean EXIT
 clean
+# The logs are kept in memory if 2 GiB are free there, so that the disk decides nothing.
+free_kib=$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 { print $4 }') || true
+if [ -z "${BENCH_DIR:-}" ] && [ "${free_kib:-0}" -ge $((2 << 20)) ]; then
+    memory=$(mktemp -d /dev/shm/kuorum-bench.XXXXXX)
+    CLUSTER_DIR=$memory/cluster
+    trap 'clean; rmdir "$memory"' EXIT
+fi
+echo "the brokers' logs are in $CLUSTER_DIR"
 SET="group.initial.rebalance.delay.ms=0 ${SET:-}" deploy/cluster.sh up >/dev/null
 eval "$(deploy/cluster.sh env)"
 export KUORUM_BOOTSTRAP KUORUM_ADMIN

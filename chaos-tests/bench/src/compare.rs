@@ -31,7 +31,7 @@ pub struct Compare {
     /// A new folder for the dedup stores.
     #[arg(long)]
     store: PathBuf,
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 5, value_parser = value_parser!(u32).range(1..))]
     rounds: u32,
     /// What each run writes or reads; a quarter of it with records of 100 B.
     #[arg(long, default_value_t = 500, value_parser = value_parser!(u32).range(1..))]
