@@ -522,6 +522,11 @@ impl Cluster {
         Arc::clone(&self.inner.view.lock())
     }
 
+    /// What is known now of one topic.
+    pub(crate) fn known_topic(&self, name: &str) -> Option<Arc<TopicView>> {
+        self.inner.view.lock().topics.get(name).cloned()
+    }
+
     /// Whether what is known is older than `metadata.max.age.ms`.
     pub fn is_stale(&self) -> bool {
         let now = self.inner.clock.now().monotonic;

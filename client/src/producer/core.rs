@@ -195,6 +195,7 @@ impl<T> Batch<T> {
     }
 
     fn acknowledge(self, ack: Ack, done: &mut Done<T>) {
+        done.reserve(self.records.len());
         for (index, (token, timestamp)) in (0..).zip(self.records) {
             let offset = if ack.base_offset < 0 {
                 -1
@@ -317,6 +318,21 @@ impl<T> Queue<T> {
                 .waiting
                 .iter()
                 .any(|batch| batch.place > place && batch.sequence.is_some())
+    }
+
+    /// Bytes and records to make room for: a little more than in the batch before, if that is
+    /// still here. So a quiet partition reserves nothing.
+    fn likely_batch(&self) -> (usize, usize) {
+        let sent = self.in_flight.back().map(|flight| &flight.batch);
+        let Some(batch) = self.waiting.back().or(sent) else {
+            return (0, 0);
+        };
+        let size = match &batch.content {
+            Content::Open(builder) => builder.size(),
+            Content::Sealed(bytes) => bytes.len(),
+        };
+        let count = batch.records.len();
+        (size + size / 4, count + count / 4)
     }
 
     fn is_warm(&self, now: Monotonic) -> bool {
@@ -482,11 +498,12 @@ impl<T> Core<T> {
                 Content::Sealed(_) => false,
             });
         if !fits {
+            let (size, count) = queue.likely_batch();
             queue.waiting.push_back(Batch {
                 place: self.next_place,
                 span: SPAN,
-                content: Content::Open(self.settings.builder()),
-                records: Vec::new(),
+                content: Content::Open(self.settings.builder().with_capacity(size.min(limit))),
+                records: Vec::with_capacity(count),
                 created: now,
                 expires: now + self.settings.delivery_timeout,
                 sequence: None,

@@ -58,6 +58,7 @@ pub struct ProducerRecord {
 
 impl ProducerRecord {
     /// A record without a key.
+    #[inline]
     pub fn new(topic: impl Into<String>, value: impl Into<Bytes>) -> Self {
         Self {
             topic: topic.into(),
@@ -68,6 +69,7 @@ impl ProducerRecord {
 
     /// The same with a key.
     #[must_use]
+    #[inline]
     pub fn with_key(self, key: impl Into<Bytes>) -> Self {
         Self {
             key: Some(key.into()),
@@ -77,6 +79,7 @@ impl ProducerRecord {
 
     /// The same for a certain partition.
     #[must_use]
+    #[inline]
     pub fn with_partition(self, partition: i32) -> Self {
         Self {
             partition: Some(partition),
@@ -332,9 +335,8 @@ impl Producer {
         }
         let topic = match self.known_topic(&record) {
             Some(topic) => topic,
-            None => shared
-                .cluster
-                .topic(&record.topic, deadline())
+            // Boxed, or this rare wait would make the future of every record large.
+            None => Box::pin(shared.cluster.topic(&record.topic, deadline()))
                 .await
                 .inspect(|_| now = shared.clock.now())
                 .map_err(|error| match error {
@@ -414,10 +416,9 @@ impl Producer {
 
     /// The topic, if what is known of it is enough for this record.
     fn known_topic(&self, record: &ProducerRecord) -> Option<Arc<TopicView>> {
-        let view = self.shared.cluster.view();
-        let topic = view.topics.get(&record.topic)?;
+        let topic = self.shared.cluster.known_topic(&record.topic)?;
         let enough = i64::from(record.partition.unwrap_or(0)) < topic.partitions.len() as i64;
-        enough.then(|| Arc::clone(topic))
+        enough.then_some(topic)
     }
 
     /// Ends the lingering of everything taken so far; returns the place of the last of it.

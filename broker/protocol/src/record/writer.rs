@@ -71,6 +71,13 @@ impl BatchBuilder {
         self
     }
 
+    /// Makes room for a [`size`](Self::size), so that records are not moved while it fills.
+    #[must_use]
+    pub fn with_capacity(mut self, size: usize) -> Self {
+        self.bytes.reserve_exact(size.saturating_sub(self.size()));
+        self
+    }
+
     /// Adds a record.
     #[must_use]
     pub fn push(
