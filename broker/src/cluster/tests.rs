@@ -166,6 +166,20 @@ async fn the_active_controller_is_found_by_hints_and_past_the_dead() {
 }
 
 #[tokio::test]
+async fn a_frozen_controller_is_not_asked_first_again() {
+    let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = socket.local_addr().expect("bound").to_string();
+    let (second, _second) = controller(2, vec![epoch(9)], vec![beat(false, false)]).await;
+    let client = client(vec![ControllerPeer { id: 1, address }, second]);
+    // Neither call has the time to get past the frozen one.
+    for (millis, is_answered) in [(20, false), (2_000, true)] {
+        let patience = Duration::from_millis(millis);
+        let reply = client.register(&request(), patience).await;
+        assert_eq!(reply.is_ok(), is_answered, "{reply:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_refusal_of_the_active_controller_is_final() {
     let no = refused(ErrorCode::DuplicateBrokerRegistration, None);
     let (first, _hears) = controller(1, vec![no], vec![beat(false, false)]).await;
