@@ -304,7 +304,7 @@ impl Hosted {
     }
 
     /// Flushes what is dirty. Blocks.
-    fn flush_now(self: &Arc<Self>) {
+    pub(super) fn flush_now(self: &Arc<Self>) {
         let _running = self.flushing.lock();
         if self.removed.load(Ordering::Acquire) {
             return;

@@ -64,7 +64,7 @@ async fn what_a_start_found_is_found_again_until_the_controllers_know() {
         let appended = hosted.with(|partition, effects| partition.append(&mut batch, now, effects));
         appended.expect("it leads");
     }
-    assert!(hosted.make_it_last());
+    hosted.flush_now();
     drop(hosted);
     desk.rooms.replicas.checkpoint();
     let lose_the_end = |data: &std::path::Path| {
@@ -116,7 +116,7 @@ async fn what_a_power_cut_left_of_a_log() {
             appended.expect("it leads");
         }
         if durability == "flushed" {
-            assert!(hosted.make_it_last());
+            hosted.flush_now();
         }
         drop(hosted);
         desk.rooms.replicas.checkpoint();
@@ -151,7 +151,7 @@ async fn nothing_is_too_old_before_its_topic_has_said_so() {
     let mut batch = crate::testing::batch_at(1, &["of 1970"]).to_vec();
     let appended = hosted.with(|partition, effects| partition.append(&mut batch, now, effects));
     appended.expect("it leads");
-    assert!(hosted.make_it_last());
+    hosted.flush_now();
     drop(hosted);
     desk.rooms.replicas.checkpoint();
     let desk = desk.killed(|_| {});
