@@ -342,16 +342,26 @@ impl<T> Shard<T> {
 
     /// When every partition knows the outcome the transaction is complete.
     fn finish(&mut self, id: &str, now: Now, fx: &mut Effects<T>) {
-        let Some(place) = self.places.get(id) else {
+        let Some(place) = self.places.get_mut(id) else {
             return;
         };
         let known = place.known.as_ref().filter(|known| {
             known.state.is_prepared() && place.unmarked.is_empty() && !place.is_being_written
         });
-        if let Some(known) = known {
-            let next = known.complete(now.wall);
-            self.write(vec![(id.to_owned(), Some(next))], Then::Nothing, fx);
+        let Some(complete) = known.map(|known| known.complete(now.wall)) else {
+            return;
+        };
+        // The next transaction often waits already. Opening it here saves a replicated write.
+        let first = place.waiting.first().map(|waiting| &waiting.ask);
+        let add = first.filter(|ask| matches!(ask, Ask::Add(_)));
+        let opening = add.map(|add| decide(Some(&complete), add, now.wall));
+        let mut changes = vec![(id.to_owned(), Some(complete))];
+        let mut then = Then::Nothing;
+        if let Some(Decision::Record(next, answer)) = opening {
+            changes.push((id.to_owned(), Some(next)));
+            then = Then::Answer(place.waiting.remove(0).tokens, answer);
         }
+        self.write(changes, then, fx);
     }
 
     /// Who has waited for long enough hears that there is another transaction.
@@ -486,7 +496,10 @@ impl<T> Machine for Shard<T> {
             Ok(()) => self.follow(&changes, then, now.wall, fx),
             Err(error) => refuse(then, error, fx),
         }
-        for (id, next) in changes {
+        // An id is settled once, with its last change.
+        let mut latest = BTreeMap::new();
+        latest.extend(changes);
+        for (id, next) in latest {
             if result.is_ok() {
                 self.places.entry(id.clone()).or_default().known = next;
             }

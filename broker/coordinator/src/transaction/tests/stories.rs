@@ -73,6 +73,29 @@ fn who_begins_again_at_once_waits_a_moment_for_the_transaction_before() {
 }
 
 #[test]
+fn one_write_completes_a_transaction_and_opens_the_next() {
+    let refused = Err(ErrorCode::CoordinatorNotAvailable);
+    for (written, state) in [(Ok(()), State::Ongoing), (refused, State::PrepareCommit)] {
+        let mut world = ongoing();
+        world.ask(end(producer(99, 0), true, 2));
+        let next = producer(99, 1);
+        let adds = world.ask_later(add(next, partitions(&[("c", &[0])])));
+        world.held = Some(Vec::new());
+        world.mark(next, "a", 0);
+        world.mark(next, "b", 1);
+        assert_eq!(world.answer(adds), None);
+        world.settle(written);
+        assert_eq!(world.answer(adds), Some(written.map(|()| Answer::Added)));
+        let known = world.known().clone();
+        assert_eq!(known.state, state);
+        assert_eq!(known.has("c", 0), written.is_ok());
+        assert_eq!(known.has("a", 0), written.is_err());
+        world.fail_over();
+        assert_eq!(world.known(), &known, "the log says the same");
+    }
+}
+
+#[test]
 fn partitions_that_are_added_at_the_same_moment_are_written_together() {
     let mut world = World::new();
     world.ask(init(None));
