@@ -32,7 +32,7 @@ pub enum ClientError {
         last: String,
     },
     /// The topic does not exist.
-    #[error("topic {0} does not exist")]
+    #[error("topic {0} does not exist; check its name, or create it")]
     UnknownTopic(String),
     /// The topic has fewer partitions.
     #[error("topic {topic} has no partition {partition}")]
@@ -305,7 +305,7 @@ pub enum ConsumeError {
         end_offset: i64,
     },
     /// The broker sent bytes that are not valid batches.
-    #[error("{topic}-{partition} at offset {offset}: {reason}")]
+    #[error("{topic}-{partition} at offset {offset}: {reason}; check the broker, or seek past it")]
     Corrupt {
         /// The topic.
         topic: String,
@@ -370,7 +370,7 @@ mod tests {
             (
                 unreachable(3),
                 Some(unknown()),
-                "topic payments does not exist",
+                "topic payments does not exist; check its name, or create it",
             ),
             (
                 unreachable(3),

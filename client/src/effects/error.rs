@@ -26,7 +26,7 @@ pub enum DedupError {
     #[error(transparent)]
     EventId(#[from] EventIdError),
     /// The effect panicked.
-    #[error("the effect panicked: {0}")]
+    #[error("the effect panicked: {0}; it was rolled back, so fix it and process the event again")]
     Panicked(String),
     /// The disk, or what the store may take of it, is full.
     #[error("the store is full: {0}; free some space, then handle the event again")]

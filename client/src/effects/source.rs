@@ -12,6 +12,7 @@ use crate::consumer::{ConsumerRecord, TopicPartition};
 /// assert!(matches!(Source::in_order(&record), Source::InOrder { offset: 7, .. }));
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Source {
     /// The store does, in the transaction of the effect, and
     /// [`positions`](super::DedupStore::positions) says where to begin after a restart. For records

@@ -348,12 +348,7 @@ impl Producer {
                     error => ProduceError::NoMetadata {
                         topic: record.topic.clone(),
                         waited: begin.elapsed(),
-                        reason: match error {
-                            ClientError::UnknownTopic(_) => {
-                                format!("{error}; check its name, or create it")
-                            }
-                            _ => error.to_string(),
-                        },
+                        reason: error.to_string(),
                     },
                 })?,
         };
