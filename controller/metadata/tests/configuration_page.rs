@@ -11,8 +11,9 @@ const INTRODUCTION: &str = "\
 # Configuration
 
 Every key there is, made from the table in `controller/metadata/src/config_def/keys.rs`; a test compares the two. Names, types and defaults are
-Kafka's where the concept is; keys of our own say so. One table serves both roles: a file may name any key of either, a process ignores those of
-the other, and one that is in no table is refused with a suggestion. [deploy/config](../deploy/config) has a commented file for each role.
+Kafka's where the concept is; keys of our own say so. Brokers and controllers ignore each other's
+keys. An unknown key is refused with a suggestion.
+[deploy/config](../deploy/config) has a commented file for each role.
 
 **Which value holds** for a topic, the strongest first: the topic's own; the cluster's, changed live; what the active controller's file says, which
 it records when it takes office; the default. Brokers and the other controllers take these values from the metadata log: a file of theirs that

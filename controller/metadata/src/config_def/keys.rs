@@ -246,7 +246,7 @@ pub static KEYS: &[ConfigKey] = &[
     // Both roles.
     key("node.id", Process, int(0), Required, "This process's number in its role."),
     key("controller.quorum.voters", Process, List, Required, "The controllers, as id@host:port of their controller.listener."),
-    key("broker.session.timeout.ms", Process, int(1), Null, "A broker that has not been heard from for so long is fenced. If not set: three of that broker's heartbeat intervals, and at least 2000."),
+    key("broker.session.timeout.ms", Process, int(1), Null, "A broker that has not been heard from for so long is fenced. If not set: three of that broker's heartbeat intervals, and at least 2000. The active controller's file decides."),
     key("broker.heartbeat.interval.ms", Process, int(1), Is("500"), "How often a broker tells the active controller that it lives."),
     key("log.format", Process, Choice(&["text", "json"]), Is("text"), "The form of log lines (ours)."),
 
