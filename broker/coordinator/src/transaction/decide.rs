@@ -118,6 +118,7 @@ pub(super) fn decide(known: Option<&Transaction>, ask: &Ask, now: Timestamp) -> 
         },
         (None, Ask::Abort) => Decision::refuse(ErrorCode::TransactionalIdNotFound),
         (None, _) => Decision::refuse(ErrorCode::InvalidProducerIdMapping),
+        (Some(known), _) if ask.producer().is_some_and(|it| known.is_next(it)) => Decision::Wait,
         (Some(known), Ask::Init(init)) => known.init(init, now),
         (Some(known), Ask::Add(add)) => known.add(add, now),
         (Some(known), Ask::End(end)) if end.version < RAISES_EPOCHS => known.end(end, now),
@@ -161,6 +162,12 @@ impl Transaction {
             // The epochs of that id are used up, and the answer that named the next may be lost.
             false => is_last && expected.id == self.previous_id && expected.epoch >= LAST_EPOCH,
         }
+    }
+
+    /// Whether `producer` has the id that follows the last epoch. It learns that id when its
+    /// transaction is prepared, but can use it only once that is complete.
+    fn is_next(&self, producer: Producer) -> bool {
+        self.next_id != ProducerId::NONE && producer.id == self.next_id
     }
 
     fn init(&self, init: &Init, now: Timestamp) -> Decision {

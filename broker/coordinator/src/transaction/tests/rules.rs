@@ -257,6 +257,29 @@ fn when_its_epochs_are_used_up_a_producer_gets_another_id_and_may_ask_twice() {
 }
 
 #[test]
+fn a_producer_that_uses_its_next_id_at_once_waits_for_the_markers() {
+    let (last, next) = (producer(7, LAST_EPOCH.0), producer(99, 0));
+    for (ask, expected) in [
+        (
+            add(next, partitions(&[("t", &[1])])),
+            Some(Ok(Answer::Added)),
+        ),
+        (end(next, false, 2), goes_on(99, 1)),
+        (init(Some(next)), goes_on(99, 1)),
+    ] {
+        let mut world = World::with(&Transaction {
+            producer: last,
+            ..in_state(Ongoing)
+        });
+        assert_eq!(world.ask(end(last, true, 2)), goes_on(99, 0));
+        let asked = world.ask_later(ask.clone());
+        assert_eq!(world.answer(asked), None, "{ask:?}");
+        world.mark(producer(7, i16::MAX), "t", 0);
+        assert_eq!(world.answer(asked), expected, "{ask:?}");
+    }
+}
+
+#[test]
 fn what_is_not_known_or_makes_no_sense_is_refused() {
     let mut world = World::new();
     let me = producer(7, 0);
