@@ -93,6 +93,10 @@ pub enum Answer {
     NeedsId,
 }
 
+/// For so long after a transaction, an empty commit gets the answer that Kafka gives while it is
+/// still writing the markers.
+const JUST_ENDED_MS: std::ops::Range<i64> = 0..1000;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
     Answer(Result<Answer, ErrorCode>),
@@ -298,6 +302,13 @@ impl Transaction {
             _ if asks != current => Decision::refuse(ErrorCode::ProducerFenced),
             // It ends a transaction that never got here, while the one before is still ending.
             _ if self.state.is_prepared() => Decision::Wait,
+            // Right after a transaction, Java's producer can send the next commit ahead of its
+            // records. Told to retry, it sends the records first.
+            Some(_)
+                if end.is_commit && JUST_ENDED_MS.contains(&now.millis_since(self.updated_at)) =>
+            {
+                Decision::refuse(ErrorCode::ConcurrentTransactions)
+            }
             // Without a partition there is nothing to commit, but a client that lost count may
             // begin anew.
             _ if self.state != State::Ongoing && end.is_commit => {

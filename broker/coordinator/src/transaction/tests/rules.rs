@@ -118,6 +118,7 @@ fn an_end_is_answered_by_the_state_and_by_the_epoch() {
     const ABORT: bool = false;
     let (current, before) = (5, 4);
     let invalid = Some(Err(InvalidTxnState));
+    let retry = Some(Err(ErrorCode::ConcurrentTransactions));
     let fenced = Some(Err(ProducerFenced));
     for (version, state, epoch, verdict, outcome_is) in [
         (1, Ongoing, current, COMMIT, (goes_on(7, 5), PrepareCommit)),
@@ -159,13 +160,7 @@ fn an_end_is_answered_by_the_state_and_by_the_epoch() {
             (goes_on(7, 5), CompleteCommit),
         ),
         (2, CompleteCommit, before, ABORT, (invalid, CompleteCommit)),
-        (
-            2,
-            CompleteCommit,
-            current,
-            COMMIT,
-            (invalid, CompleteCommit),
-        ),
+        (2, CompleteCommit, current, COMMIT, (retry, CompleteCommit)),
         (
             2,
             CompleteCommit,

@@ -96,6 +96,28 @@ fn one_write_completes_a_transaction_and_opens_the_next() {
 }
 
 #[test]
+fn a_commit_that_overtakes_its_records_may_retry_for_a_second() {
+    for has_records in [true, false] {
+        let mut world = ongoing();
+        world.ask(end(producer(99, 0), true, 2));
+        let next = producer(99, 1);
+        let early = world.ask_later(end(next, true, 2));
+        world.mark(next, "a", 0);
+        world.mark(next, "b", 1);
+        let retry = Some(Err(ErrorCode::ConcurrentTransactions));
+        assert_eq!(world.answer(early), retry);
+        assert_eq!(world.ask(end(next, true, 2)), retry);
+        world.pass(Duration::from_secs(1));
+        let mut expected = Err(ErrorCode::InvalidTxnState);
+        if has_records {
+            world.ask(add(next, partitions(&[("a", &[0])])));
+            expected = Ok(Answer::Producer(producer(99, 2)));
+        }
+        assert_eq!(world.ask(end(next, true, 2)), Some(expected));
+    }
+}
+
+#[test]
 fn partitions_that_are_added_at_the_same_moment_are_written_together() {
     let mut world = World::new();
     world.ask(init(None));
