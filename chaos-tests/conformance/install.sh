@@ -42,7 +42,8 @@ for client in "$@"; do
         java | tools) jars jars pom.xml ;;
         older-java) jars older-jars older.xml ;;
         admin-api) venv admin admin/requirements.txt ;;
-        truncation | compaction | mixed-group | consumer-group) venv python python/requirements.txt; jars jars pom.xml ;;
+        truncation | compaction | mixed-group | sticky-group | consumer-group)
+            venv python python/requirements.txt; jars jars pom.xml ;;
         connect | streams) venv python python/requirements.txt; jars programs-jars programs.xml ;;
         mirror) venv python python/requirements.txt; jars mirror-jars mirror.xml ;;
         rust) ;; # `make build` makes it

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Other people's Kafka clients against a real local cluster: the newest version of each, and one that many applications still have. Each comes from
 # its own registry, into a folder that is not kept. CLIENTS="librdkafka older-java" chooses some; KUORUM_BOOTSTRAP set beforehand uses that cluster
-# instead. `truncation`, `mixed-group` and `consumer-group` (KIP-848) are stories that several clients share; `admin-api` holds the admin API against its own description.
+# instead. `truncation`, `mixed-group`, `sticky-group` and `consumer-group` (KIP-848) are stories
+# that several clients share; `admin-api` holds the admin API against its own description.
 # `compaction` reads a topic that is written, compacted and moved meanwhile.
-# `rust` is Kuorum's own client library; it and the two group stories run against Apache Kafka too.
+# `rust` is Kuorum's own client library; it and the three group stories run against Apache Kafka too.
 # `mirror` has MirrorMaker 2 copy a topic to a second cluster; it runs only when it is chosen.
 # What kills a broker, adds one or changes settings is done to a cluster of this script's own only.
 set -uo pipefail
@@ -11,7 +12,8 @@ here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
 work=$(realpath -m "${CONFORMANCE_DIR:-$root/.conformance}")
 clients=${CLIENTS:-librdkafka kafka-python java tools franz-go kafkajs rust
-    older-librdkafka older-kafka-python older-java older-franz-go older-kafkajs mixed-group consumer-group connect streams compaction truncation admin-api}
+    older-librdkafka older-kafka-python older-java older-franz-go older-kafkajs
+    mixed-group sticky-group consumer-group connect streams compaction truncation admin-api}
 mkdir -p "$work"
 export CLUSTER_DIR="$work/cluster" PORT_BASE=${CONFORMANCE_PORT_BASE:-19092} BIN_DIR
 # Some clients run in folders of their own.
@@ -48,6 +50,8 @@ for client in $clients; do
         rust) "$BIN_DIR/client-conformance" ;;
         mixed-group) (cd "$here/python" && JAVA_MEMBER="$here/java/GroupMember.java" \
             "$work/python/bin/python" -B mixed_group.py) ;;
+        sticky-group) (cd "$here/python" && JAVA_MEMBER="$here/java/GroupMember.java" \
+            ASSIGNOR=cooperative-sticky "$work/python/bin/python" -B mixed_group.py) ;;
         consumer-group) (cd "$here/python" && JAVA_MEMBER="$here/java/GroupMember.java" GROUP_PROTOCOL=consumer \
             "$work/python/bin/python" -B mixed_group.py) ;;
         connect) (cd "$here/connect" && JARS="$work/programs-jars" CONNECT_PORT=$((PORT_BASE + 90)) WORK=$work PYTHONPATH="$here/python" \

@@ -3,6 +3,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.stream.Collectors;
+import org.apache.kafka.clients.consumer.CooperativeStickyAssignor;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.RangeAssignor;
 import org.apache.kafka.clients.consumer.SubscriptionPattern;
@@ -20,8 +21,10 @@ public class GroupMember {
         var isClassic = protocol.equals("classic");
         var config = new HashMap<String, Object>(Map.of("bootstrap.servers", System.getenv("KUORUM_BOOTSTRAP"),
             "group.id", arguments[1], "group.protocol", protocol, "auto.offset.reset", "earliest", "enable.auto.commit", false));
+        var assignor = "cooperative-sticky".equals(System.getenv("ASSIGNOR"))
+            ? CooperativeStickyAssignor.class : RangeAssignor.class;
         if (isClassic) config.putAll(Map.of("heartbeat.interval.ms", 200,
-            "partition.assignment.strategy", RangeAssignor.class.getName()));
+            "partition.assignment.strategy", assignor.getName()));
         var inputEnded = new Thread(() -> {
             try {
                 while (System.in.read() >= 0) { }

@@ -1,5 +1,6 @@
-"""Members of several clients in one group share a topic's partitions: by the assignor that all of them
-know, or with GROUP_PROTOCOL=consumer as the coordinator says. Java's and Kuorum's are processes of their own."""
+"""Members of several clients in one group share a topic's partitions: by ASSIGNOR (range or
+cooperative-sticky), or with GROUP_PROTOCOL=consumer as the coordinator says. Java's and Kuorum's
+are processes of their own."""
 
 import os
 import queue
@@ -21,6 +22,8 @@ PARTITIONS = 12
 PATIENCE = 30
 PROTOCOL = os.environ.get("GROUP_PROTOCOL", "classic")
 IS_CLASSIC = PROTOCOL == "classic"
+ASSIGNOR = os.environ.get("ASSIGNOR", "range")
+IS_EAGER = IS_CLASSIC and ASSIGNOR == "range"
 
 
 class Librdkafka:
@@ -34,7 +37,7 @@ class Librdkafka:
                 "group.protocol": PROTOCOL,
                 # With the other protocol this is the coordinator's to say.
                 **(
-                    {"partition.assignment.strategy": "range", "heartbeat.interval.ms": 200}
+                    {"partition.assignment.strategy": ASSIGNOR, "heartbeat.interval.ms": 200}
                     if IS_CLASSIC
                     else {}
                 ),
@@ -113,7 +116,8 @@ class Kuorum:
         self.holds, self.read = set(), queue.SimpleQueue()
         self.process = subprocess.Popen(
             [os.environ["KUORUM"], "consume", "-G", GROUP, TOPIC, "-f", "%p:%o\\n"]
-            + ["-X", "heartbeat.interval.ms=200" if IS_CLASSIC else "group.protocol=consumer"],
+            + ["-X", "heartbeat.interval.ms=200" if IS_CLASSIC else "group.protocol=consumer"]
+            + (["-X", f"partition.assignment.strategy={ASSIGNOR}"] if IS_CLASSIC else []),
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
@@ -229,7 +233,7 @@ def read_once(count):
 
 admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
 admin.create_topics([NewTopic(TOPIC, PARTITIONS, RF)])[TOPIC].result(PATIENCE)
-clients = (Librdkafka, KafkaPython, Java, Kuorum) if IS_CLASSIC else (Librdkafka, Java, Kuorum)
+clients = (Librdkafka, KafkaPython, Java, Kuorum) if IS_EAGER else (Librdkafka, Java, Kuorum)
 members = [Member(client) for client in clients]
 
 
@@ -245,7 +249,7 @@ def _():
     read_once(100)
 
 
-for goes in ("Java", "Kuorum", "Librdkafka") if IS_CLASSIC else ("Java", "Kuorum"):
+for goes in ("Java", "Kuorum", "Librdkafka") if IS_EAGER else ("Java", "Kuorum"):
 
     @check(f"{goes} leaves, and the others go on where it stopped")
     def _():
