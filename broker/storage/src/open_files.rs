@@ -8,7 +8,7 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -63,8 +63,8 @@ struct Shared {
     /// The error of a sync that failed, 0 if none has: the kernel says it once, and what it could
     /// not write stays lost.
     lost: AtomicI32,
-    /// It is large and being deleted.
-    retired: AtomicBool,
+    /// Its device, once it is being deleted and is large.
+    retired: OnceLock<u64>,
 }
 
 #[derive(Debug)]
@@ -146,7 +146,7 @@ impl OpenFiles {
             written: AtomicU64::new(0),
             synced: AtomicU64::new(0),
             lost: AtomicI32::new(0),
-            retired: AtomicBool::new(false),
+            retired: OnceLock::new(),
         });
         let place = self.ring.lock().enter(&shared);
         *shared.state.write() = State::Open { file, place };
@@ -378,9 +378,12 @@ impl CachedFile {
 
     /// The file is about to be deleted. Opening it keeps its space until [`reclaim`] frees it.
     pub(crate) fn retire(&self) {
-        let metadata = self.with(File::metadata);
-        let is_large = metadata.is_ok_and(|it| it.nlink() == 1 && it.len() > reclaim::STEP);
-        self.shared.retired.store(is_large, Ordering::Relaxed);
+        if let Ok(metadata) = self.with(File::metadata)
+            && metadata.nlink() == 1
+            && metadata.len() > reclaim::STEP
+        {
+            self.shared.retired.get_or_init(|| metadata.dev());
+        }
     }
 
     fn reopen(&self) -> io::Result<RwLockReadGuard<'_, State>> {
@@ -409,10 +412,10 @@ impl Drop for CachedFile {
         let state = std::mem::replace(&mut *self.shared.state.write(), State::Closed(None));
         if let State::Open { place, file } = state {
             self.files.ring.lock().leave(place);
-            if self.shared.retired.load(Ordering::Relaxed)
+            if let Some(device) = self.shared.retired.get()
                 && let Some(directory) = self.shared.path.parent()
             {
-                reclaim::later(file, directory.to_owned());
+                reclaim::later(file, directory.to_owned(), *device);
             }
         }
     }

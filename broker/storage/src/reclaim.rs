@@ -3,14 +3,16 @@
 //! Law: a file is shortened only after its last name is durably gone and this process is done with
 //! it. Another process that has it open sees it shrink.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// Files shrink to multiples of this. Such a cut drops whole huge pages and zeroes none that a
 /// socket may still hold.
@@ -19,18 +21,23 @@ const REST: Duration = Duration::from_millis(5);
 /// When so many files wait, the next is freed at once.
 const WAITING_MOST: usize = 64;
 
-/// Takes over the last descriptor of a file that was deleted from `directory`.
-pub(crate) fn later(file: File, directory: PathBuf) {
-    static QUEUE: LazyLock<SyncSender<(File, PathBuf)>> = LazyLock::new(|| {
+type Queue = SyncSender<(File, PathBuf)>;
+
+/// Takes over the last descriptor of a file that was deleted from `directory`, on `device`.
+pub(crate) fn later(file: File, directory: PathBuf, device: u64) {
+    // One for each device: a disk that hangs must not keep the others full.
+    static QUEUES: Mutex<BTreeMap<u64, Queue>> = Mutex::new(BTreeMap::new());
+    let start = || {
         let (sender, files) = sync_channel(WAITING_MOST);
         // Without the thread the queue is closed.
         let _ = thread::Builder::new()
             .name("reclaim".to_owned())
             .spawn(|| work(files));
         sender
-    });
+    };
+    let queue = QUEUES.lock().entry(device).or_insert_with(start).clone();
     // A file that finds no place is closed, which frees it too.
-    let _ = QUEUE.try_send((file, directory));
+    let _ = queue.try_send((file, directory));
 }
 
 fn work(files: Receiver<(File, PathBuf)>) {
