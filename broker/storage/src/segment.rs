@@ -22,6 +22,8 @@ use extent::header_at;
 
 /// So much is copied at once.
 const COPY_CHUNK: usize = 1024 * 1024;
+/// A copy is synced after so many bytes.
+const COPY_SYNC: u64 = 8 * COPY_CHUNK as u64;
 /// The first step of preallocation; each next one is twice as big.
 const FIRST_STEP: u64 = 64 * 1024;
 /// The largest step of preallocation.
@@ -369,6 +371,10 @@ impl<D: Dir> Segment<D> {
             for at in (0..self.size).step_by(COPY_CHUNK) {
                 let wanted = COPY_CHUNK.min((self.size - at) as usize);
                 copy.write_at(&self.log.read_up_to(wanted, at)?, at)?;
+                // One sync of a whole segment could take so long that the disk counts as hung.
+                if (at + wanted as u64).is_multiple_of(COPY_SYNC) {
+                    copy.sync_data()?;
+                }
             }
             copy.sync_data()
         });
