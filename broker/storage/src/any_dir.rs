@@ -262,6 +262,14 @@ impl DirFile for AnyFile {
         self.inner.read_at_once(buf, at)
     }
 
+    fn read_uncached_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        self.pulse.during(|| self.inner.read_uncached_at(buf, at))
+    }
+
+    fn evict(&self) {
+        self.pulse.during(|| self.inner.evict());
+    }
+
     fn write_at(&self, buf: &[u8], at: u64) -> io::Result<()> {
         self.pulse.during(|| self.inner.write_at(buf, at))
     }

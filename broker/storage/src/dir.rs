@@ -15,7 +15,7 @@ use std::time::UNIX_EPOCH;
 
 use kuorum_protocol::Timestamp;
 use rustix::buffer::spare_capacity;
-use rustix::fs::{FallocateFlags, FsWord, fallocate, fstatfs, fstatvfs, sendfile};
+use rustix::fs::{Advice, FallocateFlags, FsWord, fadvise, fallocate, fstatfs, fstatvfs, sendfile};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use crate::open_files::{CachedFile, OpenFiles};
@@ -26,6 +26,9 @@ const LEFT_TO_DATA: u64 = 16;
 
 /// So much is read at once of what is in memory.
 const AT_ONCE: usize = 128 * 1024;
+
+/// `RWF_DONTCACHE`, from Linux 6.14 on.
+const DONTCACHE: ReadWriteFlags = ReadWriteFlags::from_bits_retain(0x80);
 
 /// The type of a file system that is all memory.
 const TMPFS: FsWord = 0x0102_1994;
@@ -107,6 +110,13 @@ pub trait DirFile: Send + Sync + Debug + 'static {
     fn read_at_once(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         self.read_at(buf, at)
     }
+    /// As `read_full_at`, for bytes that will not be read again: those that were not in memory do
+    /// not stay there, where they would push out what consumers read.
+    fn read_uncached_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        self.read_full_at(buf, at)
+    }
+    /// Lets go of the memory that holds what is synced of the file.
+    fn evict(&self) {}
     /// Writes all of `buf` at a position, growing the file if need be.
     fn write_at(&self, buf: &[u8], at: u64) -> io::Result<()>;
     /// As `write_at`, for bytes that are checked by whoever reads them and can be made again:
@@ -368,6 +378,25 @@ impl DirFile for RealFile {
 
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         self.file.with(|file| file.read_at(buf, at))
+    }
+
+    fn read_uncached_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        let into = &mut [io::IoSliceMut::new(buf)];
+        let read = self
+            .file
+            .with(|file| match preadv2(file, into, at, DONTCACHE) {
+                // The kernel or the file system does not know the flag.
+                Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::INTR) => Ok(0),
+                read => Ok(read?),
+            })?;
+        Ok(read + self.read_full_at(&mut buf[read..], at + read as u64)?)
+    }
+
+    fn evict(&self) {
+        // It is only advice.
+        let _ = self
+            .file
+            .with(|file| Ok(fadvise(file, 0, None, Advice::DontNeed)?));
     }
 
     fn write_at(&self, buf: &[u8], at: u64) -> io::Result<()> {

@@ -13,6 +13,8 @@ use crate::dir::DirFile;
 const HEADER_CHUNK: usize = 8 * 1024;
 /// Bytes read at once when every byte matters.
 const BATCH_CHUNK: usize = 256 * 1024;
+/// The same past the page cache, where only large reads keep a disk busy.
+const UNCACHED_CHUNK: usize = 2 * 1024 * 1024;
 
 /// The header of a batch somewhere in a file.
 #[derive(Clone, Debug)]
@@ -41,6 +43,7 @@ pub(crate) struct Scan<'a, F> {
     read_bytes: u64,
     /// How much is read for the next header: a whole chunk pays only among small batches.
     header_chunk: usize,
+    is_uncached: bool,
 }
 
 /// One step of a walk.
@@ -62,6 +65,15 @@ impl<'a, F: DirFile> Scan<'a, F> {
             buffer_at: 0,
             read_bytes: 0,
             header_chunk: HEADER_SIZE,
+            is_uncached: false,
+        }
+    }
+
+    /// A walk over the first `size` bytes of a file that nobody is about to read again.
+    pub(crate) fn uncached(file: &'a F, size: u64) -> Self {
+        Self {
+            is_uncached: true,
+            ..Self::new(file, 0, size)
         }
     }
 
@@ -82,9 +94,19 @@ impl<'a, F: DirFile> Scan<'a, F> {
         let buffered =
             self.buffer_at <= at && at + wanted as u64 <= self.buffer_at + self.buffer.len() as u64;
         if !buffered {
+            // What is here already is not read again: it may have left the page cache.
+            let before = at.checked_sub(self.buffer_at).unwrap_or(u64::MAX);
+            let kept = (self.buffer.len() as u64).saturating_sub(before) as usize;
+            let stale = self.buffer.len() - kept;
+            self.buffer.copy_within(stale.., 0);
             self.buffer.resize(wanted.max(chunk.min(left)), 0);
-            let read = self.file.read_full_at(&mut self.buffer, at)?;
-            self.buffer.truncate(read);
+            let (rest, from) = (&mut self.buffer[kept..], at + kept as u64);
+            let read = match self.is_uncached {
+                true => self.file.read_uncached_at(rest, from),
+                false => self.file.read_full_at(rest, from),
+            };
+            let read = read.inspect_err(|_| self.buffer.clear())?;
+            self.buffer.truncate(kept + read);
             self.buffer_at = at;
             self.read_bytes += read as u64;
         }
@@ -151,7 +173,11 @@ impl<'a, F: DirFile> Scan<'a, F> {
             Step::End => return Ok(Step::End),
         };
         let position = self.position;
-        let bytes = self.bytes(position, size, BATCH_CHUNK)?;
+        let chunk = match self.is_uncached {
+            true => UNCACHED_CHUNK,
+            false => BATCH_CHUNK,
+        };
+        let bytes = self.bytes(position, size, chunk)?;
         let valid = BatchView::parse(bytes).is_ok_and(|batch| batch.crc_is_valid());
         if !valid {
             return Ok(Step::Bad("the batch's CRC does not match its bytes"));

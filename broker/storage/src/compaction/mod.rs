@@ -7,7 +7,7 @@ pub(crate) mod fates;
 mod keys;
 pub(crate) mod plan;
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
@@ -83,6 +83,9 @@ pub struct Rewriting<D: Dir> {
     round: Compaction<D>,
     keys: Keys,
     survivors: Survivors,
+    /// By the base of their source: the gap that is left if none of its records stays. Only for
+    /// sources of one epoch, without a marker or a producer's last batch.
+    plain: HashMap<Offset, Gap>,
     /// Of what lies from here on nothing goes.
     until: Offset,
 }
@@ -137,9 +140,10 @@ impl<D: Dir> Compaction<D> {
         let mut keys = Keys::new(memory, records);
         let mut until = self.cleaned;
         let dirty = self.sources.iter().filter(|it| it.next > self.cleaned);
-        let mut found = Vec::new();
+        let (mut found, mut plain) = (Vec::new(), HashMap::new());
         'all: for source in dirty {
-            let mut scan = Scan::new(&*source.log, 0, source.size);
+            let (mut whole, mut is_plain) = (None::<Gap>, true);
+            let mut scan = Scan::uncached(&*source.log, source.size);
             loop {
                 let batch = match scan.next_batch()? {
                     Step::End => break,
@@ -159,7 +163,12 @@ impl<D: Dir> Compaction<D> {
                     break 'all;
                 }
                 until = batch.next_offset();
+                let this = self.gap_of(&batch);
+                let whole = whole.get_or_insert(this);
+                whole.next = this.next;
+                is_plain &= whole.epoch == this.epoch && self.may_go_unread(&batch);
             }
+            plain.extend(whole.filter(|_| is_plain).map(|gap| (source.base, gap)));
         }
         if until <= self.cleaned {
             let size = self.sources.iter().map(|source| source.size).sum();
@@ -169,12 +178,25 @@ impl<D: Dir> Compaction<D> {
             survivors: keys.survivors(self.cleaned..until),
             round: self,
             keys,
+            plain,
             until,
         })
     }
-}
 
-impl<D: Dir> Compaction<D> {
+    /// The offsets of a batch, and its epoch.
+    fn gap_of(&self, batch: &BatchView<'_>) -> Gap {
+        Gap {
+            base: batch.base_offset(),
+            next: batch.next_offset(),
+            epoch: self.epochs.epoch_of(batch).unwrap_or(batch.leader_epoch()),
+        }
+    }
+
+    /// Whether nothing of a batch is needed once all its records are overwritten.
+    fn may_go_unread(&self, header: &BatchView<'_>) -> bool {
+        !header.is_control() && !self.fates.is_last_of_its_producer(header)
+    }
+
     fn learn_fates(&mut self) -> Result<(), CompactionError> {
         let (first, last) = (self.sources.front(), self.sources.back());
         let Some((first, last)) = first.zip(last) else {
@@ -282,16 +304,21 @@ impl<D: Dir> Rewriting<D> {
         output: &mut Output<D>,
         pace: &mut impl FnMut(u64) -> io::Result<()>,
     ) -> Result<(), CompactionError> {
-        let mut scan = Scan::new(&*source.log, 0, source.size);
+        // Of a log with many updates most segments and batches go whole, and are not read again.
+        let is_overwritten = |gap: &Gap| self.survivors.none_within(gap.base, gap.next.plus(-1));
+        if let Some(gap) = self.plain.remove(&source.base).filter(is_overwritten) {
+            output.skip(gap);
+            return Ok(pace(0)?);
+        }
+        let mut scan = Scan::uncached(&*source.log, source.size);
         let mut reached = source.base;
         loop {
-            // Most batches of a log with many updates go whole, and need not be read a second time.
             if let Step::Batch(header) = scan.next_header()? {
                 let batch = header.view();
                 if self.is_overwritten(&batch) {
                     reached = batch.next_offset();
                     pace(batch.size() as u64)?;
-                    output.skip(&batch, self.epoch_of(&batch))?;
+                    output.skip(self.round.gap_of(&batch));
                     continue;
                 }
                 scan.step_back(header.position);
@@ -303,7 +330,7 @@ impl<D: Dir> Rewriting<D> {
             };
             reached = batch.next_offset();
             pace(batch.size() as u64)?;
-            let epoch = self.epoch_of(&batch);
+            let gap @ Gap { epoch, .. } = self.round.gap_of(&batch);
             let stays = match batch.is_control() {
                 true => self.what_stays_of_marker(&batch)?,
                 false => self.what_stays(&batch)?,
@@ -315,7 +342,10 @@ impl<D: Dir> Rewriting<D> {
                     output.push(&without_records(&batch), epoch)?;
                 }
                 Retained::Nothing => {
-                    output.skip(&batch, epoch)?;
+                    if batch.is_control() {
+                        output.gone_markers.push(gap.base);
+                    }
+                    output.skip(gap);
                     continue;
                 }
             }
@@ -323,17 +353,10 @@ impl<D: Dir> Rewriting<D> {
         }
     }
 
-    fn epoch_of(&self, batch: &BatchView<'_>) -> LeaderEpoch {
-        let epoch = self.round.epochs.epoch_of(batch);
-        epoch.unwrap_or(batch.leader_epoch())
-    }
-
     /// Whether its header is enough to tell that nothing of a batch stays.
     fn is_overwritten(&self, header: &BatchView<'_>) -> bool {
         let (first, last) = (header.base_offset(), header.last_offset());
-        self.survivors.none_within(first, last)
-            && !header.is_control()
-            && !self.round.fates.is_last_of_its_producer(header)
+        self.survivors.none_within(first, last) && self.round.may_go_unread(header)
     }
 
     /// A marker goes like a tombstone when nothing of its transaction is left.
@@ -414,15 +437,12 @@ impl<D: Dir> Output<D> {
             self.write_run()?;
             // One sync of a whole segment would make the producers of this disk wait for it.
             self.segment.log.sync_data()?;
+            self.segment.log.evict();
         }
         Ok(())
     }
 
-    fn skip(&mut self, batch: &BatchView<'_>, epoch: LeaderEpoch) -> io::Result<()> {
-        let (base, next) = (batch.base_offset(), batch.next_offset());
-        if batch.is_control() {
-            self.gone_markers.push(base);
-        }
+    fn skip(&mut self, Gap { base, next, epoch }: Gap) {
         match &mut self.gap {
             Some(gap) if gap.epoch == epoch && next.0 - gap.base.0 <= i64::from(i32::MAX) => {
                 gap.next = next;
@@ -432,7 +452,6 @@ impl<D: Dir> Output<D> {
                 self.gap = Some(Gap { base, next, epoch });
             }
         }
-        Ok(())
     }
 
     fn fill_gap(&mut self) {

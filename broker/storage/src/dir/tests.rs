@@ -32,6 +32,10 @@ fn conformance<D: Dir>(root: &D) {
         (0, 3, b""),
     ] {
         assert_eq!(file.read_up_to(wanted, at).unwrap(), there, "from {at}");
+        file.evict();
+        let mut bytes = vec![1; wanted];
+        let read = file.read_uncached_at(&mut bytes, at).unwrap();
+        assert_eq!(&bytes[..read], there, "uncached, from {at}");
     }
     file.set_len(4).unwrap();
     file.allocate(6).unwrap();
