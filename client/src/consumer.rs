@@ -222,11 +222,6 @@ impl Consumer {
     pub fn pause(&mut self, partition: &TopicPartition, paused: bool) -> Result<(), ConsumeError> {
         self.get(partition)?;
         if let Some(assigned) = self.assigned.get_mut(partition) {
-            if assigned.paused && !paused {
-                // To the back, so that it does not interrupt an open batch.
-                self.last_turn += 1;
-                assigned.turn = self.last_turn;
-            }
             assigned.paused = paused;
             if paused && let Some(fetched) = &mut assigned.fetched {
                 fetched.shrink();
@@ -296,6 +291,7 @@ impl Consumer {
     /// # Errors
     /// What the consumer cannot mend by itself. Other partitions are not affected: the next call
     /// goes on. A topic or partition that does not exist is reported after `request.timeout.ms`.
+    /// An outage is no error: [`unreadable`](Self::unreadable) names the partitions that wait.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>, ConsumeError> {
         if self.assigned.is_empty() {
             return Err(ConsumeError::NothingAssigned);
@@ -341,14 +337,14 @@ impl Consumer {
         }
     }
 
-    /// Hands out what is fetched, one partition after the other, so that one batch is open. The
-    /// oldest response goes first: its broker is asked again only when all of it is handed out.
+    /// Hands out what is fetched. An open batch goes first, so that only one is open. The oldest
+    /// response is next: its broker is asked again only when all of it is handed out.
     pub(crate) fn take(&mut self) -> Vec<ConsumerRecord> {
         let max_bytes = usize::try_from(self.config.own.fetch_max_bytes).unwrap_or(0);
         let mut out = Handout::new(self.config.own.max_poll_records, max_bytes);
         let all = self.assigned.iter_mut();
         let mut ready: Vec<_> = all.filter(|(_, assigned)| assigned.has_records()).collect();
-        ready.sort_by_key(|(_, assigned)| assigned.turn);
+        ready.sort_by_key(|(_, assigned)| (!assigned.has_open_batch(), assigned.turn));
         let mut turn = 0;
         for (partition, assigned) in ready {
             if out.is_full() || (assigned.turn != turn && out.bytes >= LARGE_POLL) {

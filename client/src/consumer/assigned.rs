@@ -85,6 +85,10 @@ impl Assigned {
         self.fetched.is_some() && !self.paused
     }
 
+    pub(super) fn has_open_batch(&self) -> bool {
+        self.fetched.as_ref().is_some_and(Fetched::is_open)
+    }
+
     /// After an error the rest is dropped, to be fetched again.
     pub(super) fn hand_out(
         &mut self,

@@ -104,6 +104,11 @@ impl Fetched {
         self.bytes.is_empty()
     }
 
+    /// Whether a batch is partly handed out, and may be held decompressed.
+    pub(super) fn is_open(&self) -> bool {
+        self.reader.is_some()
+    }
+
     /// For a pause: keeps only this partition's bytes, compressed as they came.
     pub(super) fn shrink(&mut self) {
         self.reader = None;

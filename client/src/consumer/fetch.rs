@@ -295,15 +295,17 @@ mod tests {
         TopicPartition::new("t", partition)
     }
 
-    /// Has got one record of `size` for partitions 1 and 3, and then for 0 and 2.
-    fn with_two_responses(size: usize, max_poll_records: usize) -> Consumer {
+    /// Has got a batch of records of these sizes for partitions 1 and 3, and then for 0 and 2.
+    fn with_two_responses(sizes: &[usize], max_poll_records: usize) -> Consumer {
         let mut config = ConsumerConfig::new("localhost:1").expect("an address");
         config.own.max_poll_records = max_poll_records;
         let mut consumer = Consumer::new(config);
         consumer.assign((0..4).map(|partition| (at(partition), StartAt::Offset(0))));
-        let batch = BatchBuilder::new(Codec::None)
-            .push(Timestamp(0), None, Some(&vec![0; size]), &[])
-            .build();
+        let mut batch = BatchBuilder::new(Codec::None);
+        for size in sizes {
+            batch.append(Timestamp(0), None, Some(&vec![0; *size]), &[]);
+        }
+        let batch = batch.build();
         for partitions in [[1, 3], [0, 2]] {
             let data = partitions.map(|partition_index| PartitionData {
                 partition_index,
@@ -336,7 +338,7 @@ mod tests {
             (1 << 20, 500, [&[1, 3], &[0, 2]]),
         ];
         for (size, max_poll_records, polls) in rows {
-            let mut consumer = with_two_responses(size, max_poll_records);
+            let mut consumer = with_two_responses(&[size], max_poll_records);
             for expected in polls {
                 assert_eq!(polled(&mut consumer), expected);
             }
@@ -344,12 +346,25 @@ mod tests {
     }
 
     #[test]
-    fn a_resumed_partition_goes_last() {
-        let mut consumer = with_two_responses(10, 500);
-        for (partition, paused) in [(1, true), (1, false), (3, false)] {
-            consumer.pause(&at(partition), paused).expect("assigned");
+    fn pausing_and_resuming_everything_starves_no_partition() {
+        let mut consumer = with_two_responses(&[10], 500);
+        for paused in [true, false] {
+            for partition in 0..4 {
+                consumer.pause(&at(partition), paused).expect("assigned");
+            }
         }
-        assert_eq!(polled(&mut consumer), [3, 0, 2, 1]);
+        assert_eq!(polled(&mut consumer), [1, 3, 0, 2]);
+    }
+
+    #[test]
+    fn a_resumed_partition_waits_for_the_open_batch() {
+        let mut consumer = with_two_responses(&[10, 10], 1);
+        consumer.pause(&at(1), true).expect("assigned");
+        assert_eq!(polled(&mut consumer), [3]);
+        consumer.pause(&at(1), false).expect("assigned");
+        for expected in [3, 1, 1, 0] {
+            assert_eq!(polled(&mut consumer), [expected]);
+        }
     }
 
     /// Whoever reads on by a policy is told that the log is not the one it read before.
