@@ -1,8 +1,11 @@
 //! How often an event may count: what a producer and a consumer must be set to, by the name of the
 //! promise.
-//! Law: a setting that breaks the promise is refused with the reason, never overruled.
+//! Law: a producer's setting that breaks the promise is refused with the reason. A consumer's are
+//! set, because Kafka's defaults for them break it.
 
-use crate::config::{Acks, ConfigError, ConsumerConfig, IsolationLevel, ProducerConfig};
+use crate::config::{
+    Acks, ConfigError, ConsumerConfig, IsolationLevel, OffsetReset, ProducerConfig,
+};
 
 /// How often an event may count when something fails on the way.
 ///
@@ -120,9 +123,16 @@ impl DeliverySemantics {
     }
 
     /// Sets a consumer whose producers are elsewhere.
+    ///
+    /// Unless loss is allowed, `auto.offset.reset=latest` becomes `earliest`: a member that dies
+    /// before its first commit would skip what came meanwhile. To skip a topic's past on purpose,
+    /// set `latest` afterwards.
     #[must_use]
     pub fn consumer(self, mut config: ConsumerConfig) -> ConsumerConfig {
         config.own.enable_auto_commit = false;
+        if self != Self::AtMostOnce && config.own.auto_offset_reset == OffsetReset::Latest {
+            config.own.auto_offset_reset = OffsetReset::Earliest;
+        }
         if self == Self::ExactlyOnce {
             config.own.isolation_level = IsolationLevel::ReadCommitted;
         }
@@ -242,6 +252,21 @@ mod tests {
                 }
                 (found, _) => panic!("{semantics:?} with {settings:?}: {found:?}"),
             }
+        }
+    }
+
+    #[test]
+    fn a_consumer_that_may_lose_nothing_does_not_jump_to_the_end() {
+        use DeliverySemantics::{AtLeastOnce, AtMostOnce, ExactlyOnce};
+        for (semantics, given, expected) in [
+            (AtMostOnce, "latest", OffsetReset::Latest),
+            (AtLeastOnce, "latest", OffsetReset::Earliest),
+            (ExactlyOnce, "latest", OffsetReset::Earliest),
+            (ExactlyOnce, "none", OffsetReset::None),
+        ] {
+            let config = ConsumerConfig::default().with("auto.offset.reset", given);
+            let reset = semantics.consumer(config.unwrap()).own.auto_offset_reset;
+            assert_eq!(reset, expected, "{semantics:?} with {given}");
         }
     }
 
