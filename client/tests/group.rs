@@ -191,6 +191,10 @@ fn fetch(request: &FetchRequest) -> FetchResponse {
                 high_watermark: RECORDS,
                 last_stable_offset: RECORDS,
                 records: (asked.fetch_offset < RECORDS).then(log),
+                error_code: match asked.fetch_offset > RECORDS {
+                    true => ErrorCode::OffsetOutOfRange.code(),
+                    false => 0,
+                },
                 ..Default::default()
             })
             .collect(),
@@ -693,4 +697,25 @@ async fn an_ordered_processor_commits_what_is_under_way_before_partitions_go() {
     let each_once = [0, 1].into_iter();
     let each_once = each_once.flat_map(|at| (0..RECORDS).map(move |offset| (at, offset)));
     assert_eq!(handled, each_once.collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn an_ordered_processor_reports_a_reset() {
+    let stage = Stage::new(&[&[0]]).await;
+    stage.story.lock().committed.insert(0, RECORDS + 5);
+    let (sender, mut handled) = tokio::sync::mpsc::channel(RECORDS as usize);
+    let handle = move |record: ConsumerRecord| {
+        let sender = sender.clone();
+        async move { sender.send(record.offset).await }
+    };
+    let mut processor = OrderedProcessor::builder().process(handle).unwrap();
+    let handle = processor.handle();
+    let consumer = stage.consumer(&[("auto.offset.reset", "earliest")]);
+    let run = tokio::spawn(async move { processor.run(consumer).await });
+    let first = tokio::time::timeout(PATIENCE, handled.recv()).await;
+    assert_eq!(first, Ok(Some(0)));
+    let reset = handle.status()[&at(0)].reset.unwrap();
+    assert_eq!((reset.offset, reset.cut_at), (RECORDS + 5, None));
+    handle.stop();
+    run.await.unwrap().unwrap();
 }

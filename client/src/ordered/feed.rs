@@ -100,6 +100,7 @@ impl Feed {
             if let Some(ending) = self.shared.take_ending() {
                 return ending;
             }
+            self.note_resets();
             self.look_after_partitions();
             self.commit();
             self.ask_what_was_replayed();
@@ -115,6 +116,12 @@ impl Feed {
             }
             self.follow().await;
         }
+    }
+
+    fn note_resets(&mut self) {
+        let mut resets = self.shared.resets.lock();
+        resets.extend(self.consumer.take_resets());
+        resets.retain(|at, _| self.consumer.position(at).is_ok());
     }
 
     /// Holds back the partitions that are full, and lets the others go on.

@@ -90,7 +90,10 @@ pub enum ProcessError {
     #[error(transparent)]
     Consume(#[from] ConsumeError),
     /// A record has failed as often as it may. Nothing from it on is committed.
-    #[error("offset {offset} of {at} has failed {tries} times: {error}")]
+    #[error(
+        "offset {offset} of {at} has failed {tries} times: {error}; mend the cause and run again, \
+         or set such records aside with FailurePolicy::DeadLetter"
+    )]
     GaveUp {
         /// Its partition.
         at: TopicPartition,

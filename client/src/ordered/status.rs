@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::workers::Shared;
-use crate::consumer::TopicPartition;
+use crate::consumer::{PositionReset, TopicPartition};
 
 /// How a partition stands.
 ///
@@ -33,6 +33,9 @@ pub struct PartitionStatus {
     /// The record that has been under way for longest, and for how long. A handler that hangs is
     /// seen here.
     pub longest: Option<(i64, Duration)>,
+    /// The last time that `auto.offset.reset` moved the position: handled records were truncated,
+    /// or unread ones deleted. With `none`, the processor ends with an error instead.
+    pub reset: Option<PositionReset>,
 }
 
 /// A record that is tried again and again.
@@ -60,6 +63,7 @@ pub struct FailingRecord {
 
 pub(super) fn of(shared: &Shared) -> BTreeMap<TopicPartition, PartitionStatus> {
     let now = shared.clock.now().monotonic;
+    let resets = shared.resets.lock().clone();
     let plan = shared.plan.lock();
     let partitions = plan.partitions().map(|(at, partition)| {
         let failing = partition.first_failure();
@@ -76,6 +80,7 @@ pub(super) fn of(shared: &Shared) -> BTreeMap<TopicPartition, PartitionStatus> {
                 last_error: failure.error.clone(),
             }),
             longest: longest.map(|(offset, since)| (offset, now.since(since))),
+            reset: resets.get(at).copied(),
         };
         (at.clone(), status)
     });

@@ -3,6 +3,7 @@
 //! without end, is that record's failure and nobody else's.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use tokio::task::JoinSet;
 
 use super::plan::{Job, Outcome, Plan, Rules, Task, Ticket, Verdict};
 use super::{BoxError, FailurePolicy, ProcessError, RetryStore, Times, retries};
-use crate::consumer::ConsumerRecord;
+use crate::consumer::{ConsumerRecord, PositionReset, TopicPartition};
 
 pub(super) type Handled = BoxFuture<'static, Result<(), BoxError>>;
 pub(super) type Handler = Box<dyn Fn(ConsumerRecord) -> Handled + Send + Sync>;
@@ -24,6 +25,8 @@ pub(super) type Handler = Box<dyn Fn(ConsumerRecord) -> Handled + Send + Sync>;
 /// What the workers, the feed and the handles share.
 pub(super) struct Shared {
     pub(super) plan: Mutex<Plan<ConsumerRecord>>,
+    /// The last reset of each assigned partition that had one.
+    pub(super) resets: Mutex<BTreeMap<TopicPartition, PositionReset>>,
     pub(super) policy: FailurePolicy,
     pub(super) times: Times,
     pub(super) clock: Clock,
@@ -41,6 +44,7 @@ impl Shared {
     pub(super) fn new(rules: Rules, policy: FailurePolicy, times: Times, handler: Handler) -> Self {
         Self {
             plan: Mutex::new(Plan::new(rules)),
+            resets: Mutex::default(),
             policy,
             times,
             clock: Clock::system(),
