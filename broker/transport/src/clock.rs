@@ -62,19 +62,24 @@ impl Clock {
 
     /// What time it is.
     pub fn now(&self) -> Now {
-        let elapsed = self.inner.start.elapsed();
+        Now {
+            monotonic: Monotonic(self.inner.start.elapsed()),
+            wall: self.wall(),
+        }
+    }
+
+    /// The wall time alone, which costs half as much.
+    pub fn wall(&self) -> Timestamp {
+        let elapsed = || self.inner.start.elapsed();
         let wall = match &self.inner.wall {
             Wall::System => SystemTime::now()
                 .duration_since(UNIX_EPOCH)
                 .map_or(0, |since| since.as_millis() as i64),
-            Wall::Fixed(start) => start.load(Ordering::Relaxed) + elapsed.as_millis() as i64,
+            Wall::Fixed(start) => start.load(Ordering::Relaxed) + elapsed().as_millis() as i64,
         };
         #[cfg(feature = "chaos")]
-        let wall = wall + self.inner.jump.millis(elapsed);
-        Now {
-            monotonic: Monotonic(elapsed),
-            wall: Timestamp(wall),
-        }
+        let wall = wall + self.inner.jump.millis(elapsed());
+        Timestamp(wall)
     }
 
     /// Moves a seeded clock's wall time, as a step of the machine's clock would. Deadlines must not

@@ -21,6 +21,7 @@
 //!   transaction with it. So there the numbering goes on in one epoch, and where that could not be
 //!   proven to be right, the batch fails.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,10 +73,36 @@ impl Settings {
 }
 
 /// A partition by its topic's name.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Key {
     pub(crate) topic: Arc<str>,
     pub(crate) partition: i32,
+}
+
+impl Ord for Key {
+    /// Names are interned, so a look-up for each record need not compare their bytes.
+    fn cmp(&self, other: &Self) -> Ordering {
+        let topics = match Arc::ptr_eq(&self.topic, &other.topic) {
+            true => Ordering::Equal,
+            false => self.topic.cmp(&other.topic),
+        };
+        topics.then(self.partition.cmp(&other.partition))
+    }
+}
+
+impl PartialOrd for Key {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// A record on its way into a batch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NewRecord<'a> {
+    pub(crate) timestamp: Timestamp,
+    pub(crate) key: Option<&'a [u8]>,
+    pub(crate) value: Option<&'a [u8]>,
+    pub(crate) headers: &'a [Header],
 }
 
 /// Who leads a partition.
@@ -466,29 +493,23 @@ impl<T> Core<T> {
     }
 
     /// Adds a record. Returns whether there is something new for [`drain`](Self::drain) to look at;
-    /// a record that joins a batch with room left is not.
-    #[allow(
-        clippy::too_many_arguments,
-        reason = "the parts of one record, taken apart by the caller"
-    )]
-    pub(crate) fn append(
+    /// a record that joins a batch with room left is not. `token` makes the record's token from the
+    /// one before it in its batch, and something to return. Only a new batch calls `now`.
+    pub(crate) fn append<R>(
         &mut self,
         key: &Key,
-        timestamp: Timestamp,
-        record_key: Option<&[u8]>,
-        value: Option<&[u8]>,
-        headers: &[Header],
-        token: T,
-        now: Monotonic,
-    ) -> Result<bool, (T, ProduceError)> {
+        record: NewRecord<'_>,
+        token: impl FnOnce(Option<&T>) -> (T, R),
+        now: impl FnOnce() -> Monotonic,
+    ) -> Result<(bool, R), ProduceError> {
         if let Some(error) = &self.fenced {
-            return Err((token, error.clone()));
+            return Err(error.clone());
         }
         let queue = match self.queues.get_mut(key) {
             Some(queue) => queue,
             None => self.queues.entry(key.clone()).or_insert_with(Queue::new),
         };
-        let room = BatchBuilder::record_size_bound(record_key, value, headers);
+        let room = BatchBuilder::record_size_bound(record.key, record.value, record.headers);
         let limit = self.settings.batch_size;
         let fits = queue
             .waiting
@@ -499,6 +520,7 @@ impl<T> Core<T> {
             });
         if !fits {
             let (size, count) = queue.likely_batch();
+            let now = now();
             queue.waiting.push_back(Batch {
                 place: self.next_place,
                 span: SPAN,
@@ -519,9 +541,10 @@ impl<T> Core<T> {
         let Content::Open(builder) = &mut batch.content else {
             unreachable!("a sealed batch does not fit");
         };
-        builder.append(timestamp, record_key, value, headers);
-        batch.records.push((token, timestamp));
-        Ok(!fits || builder.size() >= limit)
+        builder.append(record.timestamp, record.key, record.value, record.headers);
+        let (token, returned) = token(batch.records.last().map(|(previous, _)| previous));
+        batch.records.push((token, record.timestamp));
+        Ok((!fits || builder.size() >= limit, returned))
     }
 
     /// The identity under which partitions are numbered from now on. A transactional producer gets

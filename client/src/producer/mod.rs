@@ -3,26 +3,26 @@
 //! idempotence, which is the default, each of them once.
 
 mod core;
+mod delivery;
 mod sender;
 mod transaction;
 
 use std::collections::BTreeMap;
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::task::{Context, Poll, ready};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kuorum_protocol::Timestamp;
 use kuorum_protocol::record::{BatchBuilder, HEADER_SIZE, Header};
-use kuorum_transport::{Clock, Dialing, SystemNetwork};
+use kuorum_transport::{Clock, Dialing, Instant, SystemNetwork};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinHandle;
 
-use self::core::{Core, Done, Key, Settings, Written};
+use self::core::{Core, Done, Key, NewRecord, Settings};
+pub use self::delivery::Delivery;
+use self::delivery::Token;
 use self::transaction::Transactions;
 pub use self::transaction::{Transaction, TransactionalProducer};
 use crate::cluster::{Cluster, TopicView};
@@ -107,53 +107,6 @@ pub struct RecordMetadata {
     pub offset: i64,
     /// The timestamp it has there, in milliseconds since 1970.
     pub timestamp: i64,
-}
-
-/// The outcome of one record, to be waited for. Dropping it changes nothing.
-///
-/// ```
-/// # use kuorum_client::*;
-/// # async fn example(producer: Producer) -> Result<(), ordered::BoxError> {
-/// // Send first and wait later, so that records share a batch.
-/// let deposit = producer.send(ProducerRecord::new("transactions", "1000000")).await?;
-/// let withdrawal = producer.send(ProducerRecord::new("transactions", "-500000")).await?;
-/// deposit.await?;
-/// withdrawal.await?;
-/// # Ok(()) }
-/// ```
-#[derive(Debug)]
-pub struct Delivery {
-    place: Key,
-    outcome: oneshot::Receiver<Outcome>,
-}
-
-/// The error is boxed because every record that waits has room for one.
-type Outcome = Result<Written, Box<ProduceError>>;
-
-impl Future for Delivery {
-    type Output = Result<RecordMetadata, ProduceError>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let outcome = ready!(Pin::new(&mut self.outcome).poll(context));
-        Poll::Ready(match outcome {
-            Ok(Ok(Written { offset, timestamp })) => Ok(RecordMetadata {
-                topic: Arc::clone(&self.place.topic),
-                partition: self.place.partition,
-                offset,
-                timestamp,
-            }),
-            Ok(Err(error)) => Err(*error),
-            Err(_) => Err(ProduceError::Closed),
-        })
-    }
-}
-
-/// What the core hands back for each record.
-#[derive(Debug)]
-struct Token {
-    reply: oneshot::Sender<Outcome>,
-    /// Its share of `buffer.memory`, which [`Shared::complete`] gives back.
-    memory: usize,
 }
 
 /// The partition that keyless records of a topic go to for now (KIP-794).
@@ -323,10 +276,9 @@ impl Producer {
     pub async fn send(&self, record: ProducerRecord) -> Result<Delivery, ProduceError> {
         let shared = &self.shared;
         let own = &shared.config.own;
-        // The clock is read again only after a wait: it costs a tenth of a small record.
-        let mut now = shared.clock.now();
-        let begin = shared.clock.instant(now.monotonic);
-        let deadline = || begin + own.max_block;
+        // Only a wait reads the clock: that costs a twentieth of a small record.
+        let begin = LazyLock::new(Instant::now);
+        let deadline = || *begin + own.max_block;
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
         let size = HEADER_SIZE + BatchBuilder::record_size_bound(key, value, &record.headers);
         let limit = own.max_request_size.min(own.buffer_memory);
@@ -338,7 +290,6 @@ impl Producer {
             // Boxed, or this rare wait would make the future of every record large.
             None => Box::pin(shared.cluster.topic(&record.topic, deadline()))
                 .await
-                .inspect(|_| now = shared.clock.now())
                 .map_err(|error| match error {
                     ClientError::Refused { code, message, .. } => ProduceError::Refused {
                         code,
@@ -362,15 +313,15 @@ impl Producer {
                 let memory = shared.memory.acquire_many(permits);
                 tokio::time::timeout_at(deadline(), memory)
                     .await
-                    .inspect(|_| now = shared.clock.now())
                     .map_err(|_| ProduceError::BufferFull(begin.elapsed()))?
                     .map_err(|_| ProduceError::Closed)?
             }
         };
 
-        let (reply, outcome) = oneshot::channel();
-        let timestamp = record.timestamp.map_or(now.wall, Timestamp);
-        let (place, news) = {
+        let timestamp = record
+            .timestamp
+            .map_or_else(|| shared.clock.wall(), Timestamp);
+        let (news, delivery) = {
             let mut state = shared.state.lock();
             if shared.closing.load(Ordering::Acquire) {
                 return Err(ProduceError::Closed);
@@ -380,33 +331,25 @@ impl Producer {
             if let Some(transactions) = &mut state.transactions {
                 transactions.take_record()?;
             }
-            let token = Token {
-                reply,
-                memory: memory.num_permits(),
-            };
             let place = Key {
                 topic: name,
                 partition,
             };
-            let news = state
-                .core
-                .append(
-                    &place,
-                    timestamp,
-                    key,
-                    value,
-                    &record.headers,
-                    token,
-                    now.monotonic,
-                )
-                .map_err(|(_, error)| error)?;
-            (place, news)
+            let record = NewRecord {
+                timestamp,
+                key,
+                value,
+                headers: &record.headers,
+            };
+            let token = |previous: Option<&_>| Token::new(&place, previous, memory.num_permits());
+            let now = || shared.clock.now().monotonic;
+            state.core.append(&place, record, token, now)?
         };
         memory.forget();
         if news {
             shared.wake.notify_one();
         }
-        Ok(Delivery { place, outcome })
+        Ok(delivery)
     }
 
     /// The topic, if what is known of it is enough for this record.
@@ -533,9 +476,8 @@ impl Shared {
         // All at once, or a `send` that waits would be woken for every record.
         let freed = done.iter().map(|(token, _)| token.memory).sum();
         self.memory.add_permits(freed);
-        for (token, result) in done {
-            // Nobody may be waiting any more.
-            let _ = token.reply.send(result.map_err(Box::new));
+        for (mut token, result) in done {
+            token.complete(result);
         }
         self.progress.notify_waiters();
     }

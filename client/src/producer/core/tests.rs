@@ -31,6 +31,23 @@ fn settings() -> Settings {
     }
 }
 
+fn append<T>(
+    core: &mut Core<T>,
+    token: T,
+    timestamp: Timestamp,
+    value: Option<&[u8]>,
+    now: Monotonic,
+) -> Result<bool, ProduceError> {
+    let record = NewRecord {
+        timestamp,
+        key: None,
+        value,
+        headers: &[],
+    };
+    let appended = core.append(&key(), record, |_| (token, ()), || now);
+    appended.map(|(is_news, ())| is_news)
+}
+
 fn key() -> Key {
     Key {
         topic: "payments".into(),
@@ -84,9 +101,7 @@ impl Desk {
             let value = record.to_string();
             let value = Some(value.as_bytes());
             let time = Timestamp(i64::from(*record));
-            self.core
-                .append(&key(), time, None, value, &[], *record, self.now)
-                .unwrap();
+            append(&mut self.core, *record, time, value, self.now).unwrap();
         }
         // What is appended next begins a new batch.
         let queue = self.core.queues.get_mut(&key()).unwrap();
@@ -150,10 +165,8 @@ fn a_batch_waits_for_company_until_it_is_full_or_lingered() {
         ..settings()
     });
     let leader = |_: &Key| Some(LEADER);
-    let append = |core: &mut Core<u32>, now| {
-        core.append(&key(), Timestamp(0), None, Some(&[1; 20]), &[], 1, now)
-            .unwrap()
-    };
+    let append =
+        |core: &mut Core<u32>, now| append(core, 1, Timestamp(0), Some(&[1; 20]), now).unwrap();
     assert!(append(&mut desk.core, at(0)), "a new batch");
     assert!(!append(&mut desk.core, at(1)), "joins it");
     let drained = desk.core.drain(at(4), 0, leader, |_| true);
@@ -550,10 +563,8 @@ fn a_fenced_producer_fails_everything() {
     let sent = desk.drain();
     desk.answer(&sent[0].0, refused(ErrorCode::InvalidProducerEpoch));
     assert_eq!(desk.done.len(), 2);
-    let again = desk
-        .core
-        .append(&key(), Timestamp(0), None, None, &[], 3, desk.now);
-    assert!(matches!(again, Err((3, ProduceError::Fenced(_)))));
+    let again = append(&mut desk.core, 3, Timestamp(0), None, desk.now);
+    assert!(matches!(again, Err(ProduceError::Fenced(_))));
 }
 
 fn transactional() -> Settings {

@@ -197,9 +197,7 @@ impl World {
             let value = self.next_record.to_string();
             let value = Some(value.as_bytes());
             let record = self.next_record;
-            self.core
-                .append(&key(), Timestamp(0), None, value, &[], record, self.now)
-                .unwrap();
+            append(&mut self.core, record, Timestamp(0), value, self.now).unwrap();
             self.next_record += 1;
         }
         if !calm && self.random.chance(2) {

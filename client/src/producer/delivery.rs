@@ -1,0 +1,153 @@
+//! How a record's outcome reaches its caller. The records of a batch share one allocation for it.
+//! Law: every record gets exactly one outcome. A token that is dropped says `Closed`.
+
+use std::future::Future;
+use std::mem::replace;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use parking_lot::Mutex;
+
+use super::RecordMetadata;
+use super::core::{Key, Written};
+use crate::error::ProduceError;
+
+/// The outcome of one record, to be waited for. Dropping it changes nothing.
+///
+/// ```
+/// # use kuorum_client::*;
+/// # async fn example(producer: Producer) -> Result<(), ordered::BoxError> {
+/// // Send first and wait later, so that records share a batch.
+/// let deposit = producer.send(ProducerRecord::new("transactions", "1000000")).await?;
+/// let withdrawal = producer.send(ProducerRecord::new("transactions", "-500000")).await?;
+/// deposit.await?;
+/// withdrawal.await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug)]
+pub struct Delivery {
+    receipt: Arc<Receipt>,
+    index: usize,
+}
+
+/// What the core hands back for each record.
+#[derive(Debug)]
+pub(super) struct Token {
+    /// `None` once the outcome is given.
+    delivery: Option<Delivery>,
+    /// The record's share of `buffer.memory`.
+    pub(super) memory: usize,
+}
+
+/// The outcomes of the records that began in one batch. A split batch gets them in parts.
+#[derive(Debug)]
+struct Receipt {
+    place: Key,
+    /// Grown by whoever needs a slot first, so that `send` never takes this lock.
+    slots: Mutex<Vec<Slot>>,
+}
+
+#[derive(Debug)]
+enum Slot {
+    Open(Option<Waker>),
+    Written(Written),
+    Failed(Box<ProduceError>),
+}
+
+impl Token {
+    /// Both ends for a record. `previous` is the record before it in the same batch.
+    pub(super) fn new(place: &Key, previous: Option<&Self>, memory: usize) -> (Self, Delivery) {
+        let (receipt, index) = match previous.and_then(|it| it.delivery.as_ref()) {
+            Some(previous) => (Arc::clone(&previous.receipt), previous.index + 1),
+            None => {
+                let (place, slots) = (place.clone(), Mutex::default());
+                (Arc::new(Receipt { place, slots }), 0)
+            }
+        };
+        let delivery = Some(Delivery {
+            receipt: Arc::clone(&receipt),
+            index,
+        });
+        (Self { delivery, memory }, Delivery { receipt, index })
+    }
+
+    /// Gives the record its outcome, unless it has one.
+    pub(super) fn complete(&mut self, outcome: Result<Written, ProduceError>) {
+        let Some(delivery) = self.delivery.take() else {
+            return;
+        };
+        let known = outcome.map_or_else(|error| Slot::Failed(Box::new(error)), Slot::Written);
+        if let Slot::Open(Some(waker)) = delivery.with_slot(|slot| replace(slot, known)) {
+            waker.wake();
+        }
+    }
+}
+
+impl Drop for Token {
+    fn drop(&mut self) {
+        self.complete(Err(ProduceError::Closed));
+    }
+}
+
+impl Delivery {
+    fn with_slot<R>(&self, act: impl FnOnce(&mut Slot) -> R) -> R {
+        let mut slots = self.receipt.slots.lock();
+        if slots.len() <= self.index {
+            slots.resize_with(self.index + 1, || Slot::Open(None));
+        }
+        act(&mut slots[self.index])
+    }
+}
+
+impl Future for Delivery {
+    type Output = Result<RecordMetadata, ProduceError>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let place = &self.receipt.place;
+        self.with_slot(|slot| match slot {
+            Slot::Open(waker) => {
+                *waker = Some(context.waker().clone());
+                Poll::Pending
+            }
+            Slot::Written(written) => Poll::Ready(Ok(RecordMetadata {
+                topic: Arc::clone(&place.topic),
+                partition: place.partition,
+                offset: written.offset,
+                timestamp: written.timestamp,
+            })),
+            Slot::Failed(error) => Poll::Ready(Err((**error).clone())),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn records_of_one_batch_get_their_own_outcomes_in_any_order() {
+        let place = Key {
+            topic: "payments".into(),
+            partition: 3,
+        };
+        let (mut first, written) = Token::new(&place, None, 1);
+        let (mut second, refused) = Token::new(&place, Some(&first), 1);
+        let (third, dropped) = Token::new(&place, Some(&second), 1);
+        let waiting = [written, refused, dropped].map(tokio::spawn);
+        tokio::task::yield_now().await;
+        drop(third);
+        second.complete(Err(ProduceError::InvalidNeighbour));
+        let (offset, timestamp) = (7, 9);
+        first.complete(Ok(Written { offset, timestamp }));
+        drop((first, second));
+        let mut outcomes = Vec::new();
+        for task in waiting {
+            let outcome = task.await.expect("it does not panic");
+            outcomes.push(outcome.map(|it| (it.partition, it.offset, it.timestamp)));
+        }
+        let errors = [ProduceError::InvalidNeighbour, ProduceError::Closed].map(Err);
+        assert_eq!(outcomes[0], Ok((3, 7, 9)));
+        assert_eq!(outcomes[1..], errors);
+    }
+}
