@@ -100,7 +100,7 @@ struct Waiting {
     next_correlation_id: i32,
     callers: HashMap<i32, oneshot::Sender<Bytes>>,
     /// Once set, nobody waits any more.
-    closed: Option<Arc<str>>,
+    closed: Option<CallError>,
     /// When the last bytes came.
     heard: Option<Instant>,
     /// The connection ends when more bytes than this have come without completing an answer.
@@ -302,7 +302,7 @@ impl Connection {
         let correlation_id = {
             let mut waiting = lock(&self.shared.waiting);
             if let Some(why) = &waiting.closed {
-                return Err(CallError::Closed(Arc::clone(why)));
+                return Err(why.clone());
             }
             if waiting.callers.len() >= MAX_IN_FLIGHT {
                 return Err(CallError::Busy);
@@ -359,7 +359,7 @@ impl Connection {
 
     fn closed_error(&self) -> CallError {
         let closed = lock(&self.shared.waiting).closed.clone();
-        CallError::Closed(closed.unwrap_or_else(|| "closing".into()))
+        closed.unwrap_or_else(|| CallError::Closed("closing".into()))
     }
 }
 
@@ -385,12 +385,12 @@ async fn carry(
     stop: CancellationToken,
 ) {
     let why = tokio::select! {
-        () = stop.cancelled() => "closed on this side".to_owned(),
-        why = write_frames(to, queue) => why,
+        () = stop.cancelled() => CallError::Closed("closed on this side".into()),
+        why = write_frames(to, queue) => CallError::Closed(why.into()),
         why = read_frames(from, &waiting) => why,
     };
     let mut waiting = lock(&waiting);
-    waiting.closed = Some(why.into());
+    waiting.closed = Some(why);
     // Dropping the senders tells every caller.
     waiting.callers.clear();
 }
@@ -421,8 +421,8 @@ impl<R: AsyncRead + Unpin> AsyncRead for Heard<'_, R> {
     ) -> Poll<io::Result<()>> {
         let limit = lock(self.waiting).answer_limit;
         if let Some(limit) = limit.filter(|limit| self.pending > *limit) {
-            let why = format!("an answer exceeds receive.message.max.bytes ({limit})");
-            return Poll::Ready(Err(io::Error::other(why)));
+            let why = format!("it exceeds receive.message.max.bytes ({limit}); raise that");
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::FileTooLarge, why)));
         }
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.from).poll_read(context, buffer);
@@ -434,7 +434,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for Heard<'_, R> {
     }
 }
 
-async fn read_frames(from: impl AsyncRead + Unpin, waiting: &Mutex<Waiting>) -> String {
+async fn read_frames(from: impl AsyncRead + Unpin, waiting: &Mutex<Waiting>) -> CallError {
     let mut from = Heard {
         from,
         pending: 0,
@@ -451,9 +451,15 @@ async fn read_frames(from: impl AsyncRead + Unpin, waiting: &Mutex<Waiting>) -> 
                     let _ = caller.send(frame);
                 }
             }
-            Ok(None) => return "closed by the other side".to_owned(),
-            Err(FrameError::Io(error)) => return error.to_string(),
-            Err(error) => return error.to_string(),
+            Ok(None) => return CallError::Closed("closed by the other side".into()),
+            Err(error @ FrameError::Length { .. }) => {
+                let why = format!("{error}; check that this address is a plaintext Kafka listener");
+                return CallError::Decode(why.into());
+            }
+            Err(FrameError::Io(error)) if error.kind() == io::ErrorKind::FileTooLarge => {
+                return CallError::Decode(error.to_string().into());
+            }
+            Err(error) => return CallError::Closed(error.to_string().into()),
         }
     }
 }

@@ -178,7 +178,11 @@ impl Sender {
                     self.connect(broker);
                     waiting_since = waiting_since.or(Some(Instant::now()));
                 }
-                Some(Line::Broken { until }) => wake_at = wake_at.min(*until),
+                Some(Line::Broken { until }) => {
+                    // A successor may be known long before the next try to connect.
+                    self.ask_again = true;
+                    wake_at = wake_at.min(*until);
+                }
                 // The kernel of a stopped process still takes connections: nobody answers on them.
                 Some(Line::Connecting { since }) => {
                     waiting_since = Some(waiting_since.map_or(*since, |other| other.min(*since)));

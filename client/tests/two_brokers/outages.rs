@@ -1,16 +1,17 @@
-//! A producer with its real timeouts against brokers that fail. The brokers are reached through
+//! Clients with their real timeouts against brokers that fail. The brokers are reached through
 //! memory, so the clock can be paused and minutes take no time.
 
 use kuorum_client::{DefaultPartitioner, Partitioner};
 use kuorum_transport::framed::write_all;
 use kuorum_transport::tcp::Dialed;
-use kuorum_transport::{Clock, Connection, Dialing, FrameReader, Instant};
+use kuorum_transport::{CallError, Clock, Connection, Dialing, FrameReader, Instant};
 use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::time::sleep;
 
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
+const DEAD_PORT: u16 = 2;
 
 /// What a broker sends in place of an answer, after it has carried out the request.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +21,7 @@ enum Nonsense {
     NegativeLength,
     GarbageBody,
     Endless,
+    Oversized,
 }
 
 #[derive(Clone, Debug)]
@@ -75,6 +77,9 @@ impl Memory {
                     client.write_i32(header.correlation_id).await?;
                     client.write_all(&[0xff; 60]).await?;
                 }
+                Some(Nonsense::Oversized) => loop {
+                    client.write_all(&vec![0x7f; 1 << 16]).await?;
+                },
                 Some(Nonsense::Endless) => loop {
                     client.write_all(&[1; 8]).await?;
                     sleep(SECOND).await;
@@ -86,7 +91,11 @@ impl Memory {
 }
 
 impl Dialing for Memory {
-    fn dial<'a>(&'a self, _: &'a str, client_id: Option<&'a str>, _: Instant) -> Dialed<'a> {
+    fn dial<'a>(&'a self, address: &'a str, client_id: Option<&'a str>, _: Instant) -> Dialed<'a> {
+        if address.ends_with(&format!(":{DEAD_PORT}")) {
+            let refused = Arc::new(std::io::ErrorKind::ConnectionRefused.into());
+            return Box::pin(async { Err(CallError::Connect(refused)) });
+        }
         let (near, far) = tokio::io::duplex(1 << 16);
         tokio::spawn(self.clone().serve(far));
         let (from, to) = tokio::io::split(near);
@@ -126,6 +135,29 @@ async fn records_outlast_an_outage_or_fail_in_order() {
             }
         }
         assert_eq!(memory.cluster.lock().unwrap().end(), 3 + 15 - expired);
+    }
+}
+
+/// Tries to connect become rarer, and the search for a successor must not.
+#[tokio::test(start_paused = true)]
+async fn a_dead_leaders_successor_is_found_within_one_retry_backoff() {
+    for millis in [800, 1_700, 5_000, 5_300, 5_600] {
+        let memory = Memory::new(None);
+        {
+            let mut cluster = memory.cluster.lock().unwrap();
+            cluster.ports.push(DEAD_PORT);
+            cluster.leader = 2;
+        }
+        let producer = memory.producer(&[], DefaultPartitioner);
+        let delivery = producer.send(ProducerRecord::new(TOPIC, "1")).await;
+        sleep(Duration::from_millis(millis)).await;
+        {
+            let mut cluster = memory.cluster.lock().unwrap();
+            cluster.leader = 1;
+            cluster.epoch += 1;
+        }
+        let outcome = tokio::time::timeout(Duration::from_millis(120), delivery.unwrap()).await;
+        assert!(matches!(outcome, Ok(Ok(_))), "{millis} ms: {outcome:?}");
     }
 }
 
@@ -179,5 +211,32 @@ async fn a_record_that_cannot_be_taken_is_refused_with_the_reason() {
     ] {
         let error = producer.send(record).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nonsense_for_a_fetch_is_an_error_and_silence_is_an_outage() {
+    use Nonsense::{Endless, GarbageBody, Http, NegativeLength, Oversized, Silence};
+    for (nonsense, expected) in [
+        (Http, Some("it speaks HTTP; check that this address")),
+        (NegativeLength, Some("announced a frame of -7 bytes")),
+        (GarbageBody, Some("cannot decode the answer")),
+        (Oversized, Some("receive.message.max.bytes (60000000)")),
+        (Endless, None),
+        (Silence, None),
+    ] {
+        let memory = Memory::new(Some((ApiKey::Fetch, nonsense)));
+        let config = ConsumerConfig::new("memory:1").unwrap();
+        let config = config.with("receive.message.max.bytes", "60000000");
+        let mut consumer = Consumer::over(Arc::new(memory), Clock::seeded(1), config.unwrap());
+        consumer.assign([(TopicPartition::new(TOPIC, 0), StartAt::Offset(0))]);
+        match (consumer.poll(120 * SECOND).await, expected) {
+            (Err(error), Some(words)) => assert!(error.to_string().contains(words), "{error}"),
+            (Ok(records), None) => {
+                assert!(records.is_empty(), "{nonsense:?}");
+                assert_eq!(consumer.unreadable().count(), 1, "{nonsense:?}");
+            }
+            (outcome, _) => panic!("{nonsense:?}: {outcome:?}"),
+        }
     }
 }
