@@ -128,7 +128,7 @@ pub static KEYS: &[ConfigKey] = &[
     topic("errors.deadletterqueue.group.enable", Boolean, "false", &[],
         "No effect yet: there are no share groups."),
     topic("file.delete.delay.ms", long(0), "60000", &[is("log.segment.delete.delay.ms")],
-        "No effect: a deleted segment's file goes at once."),
+        "No effect: a deleted segment's name goes at once, and its space within seconds."),
     topic("flush.messages", long(1), FOREVER, &[is("log.flush.interval.messages")],
         "After how many records a flush is forced, beyond those that acknowledgements need."),
     topic("flush.ms", long(0), FOREVER, &[is("log.flush.interval.ms")],
@@ -246,7 +246,7 @@ pub static KEYS: &[ConfigKey] = &[
     // Both roles.
     key("node.id", Process, int(0), Required, "This process's number in its role."),
     key("controller.quorum.voters", Process, List, Required, "The controllers, as id@host:port of their controller.listener."),
-    key("broker.session.timeout.ms", Process, int(1), Null, "A broker that has not been heard from for so long is fenced. If not set: three of that broker's heartbeat intervals, and at least 2000. The active controller's file decides."),
+    key("broker.session.timeout.ms", Process, int(1), Null, "A broker that has not been heard from for so long is fenced. If not set: three of that broker's heartbeat intervals, and at least 2000; just after a change of the active controller, 9000. The active controller's file decides."),
     key("broker.heartbeat.interval.ms", Process, int(1), Is("500"), "How often a broker tells the active controller that it lives."),
     key("log.format", Process, Choice(&["text", "json"]), Is("text"), "The form of log lines (ours)."),
 
