@@ -7,7 +7,10 @@ SEEDS ?= 200
 SEED ?=
 SECONDS ?= 60
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
-BIN_DIR ?= $(TARGET_DIR)/release
+# The target that makes the programs for `sim-smoke` and `conformance`. CI says chaos-build, and so
+# needs one optimised build instead of two.
+PROGRAMS := build
+BIN_DIR ?= $(TARGET_DIR)/$(if $(filter chaos-build,$(PROGRAMS)),chaos,release)
 
 # `SET=` on the command line, with nothing in it, takes stored settings away.
 SET_CLEARED := $(if $(SET),,$(findstring command line,$(origin SET)))
@@ -83,7 +86,7 @@ sim: build shells-build ## seeded simulation of replication and elections: SEEDS
 	$(if $(SEED),,$(BIN_DIR)/sim-shells --seeds $$(( ($(SEEDS) + 9) / 10 )))
 
 # With the sim-shells that `test` has built: an optimised one takes longer to build than these seeds to run.
-sim-smoke: build ## the seeds that CI runs, in two minutes; after `make test`
+sim-smoke: $(PROGRAMS) ## the seeds that CI runs, in two minutes; after `make test`
 	$(BIN_DIR)/sim --seeds 200
 	$(TARGET_DIR)/debug/sim-shells --seeds 20
 
@@ -100,7 +103,8 @@ shells-build:
 
 # The programs of `chaos` are others: their disks forget what was not synced, and fail by order. They lie in a folder of their own.
 CHAOS := $(TARGET_DIR)/chaos/chaos
-CHAOS_BUILD := cargo build --profile chaos --locked -p kuorum-controller -p kuorum-broker -p kuorum-cli -p kuorum-chaos-tests --bins --features kuorum-broker/chaos,kuorum-controller/chaos,kuorum-chaos-tests/chaos
+CHAOS_BINS := $(addprefix --bin ,kuorum-controller kuorum-broker kuorum chaos sim client-conformance)
+CHAOS_BUILD := cargo build --profile chaos --locked -p kuorum-controller -p kuorum-broker -p kuorum-cli -p kuorum-chaos-tests $(CHAOS_BINS) --features kuorum-broker/chaos,kuorum-controller/chaos,kuorum-chaos-tests/chaos
 chaos-build:
 	$(CHAOS_BUILD)
 
@@ -115,7 +119,7 @@ chaos-mutations: ## every scenario with each rule it guards removed from the pro
 chaos-smoke: chaos-build ## the scenarios that CI runs, in four minutes
 	$(CHAOS) --smoke --scale 10
 
-conformance: build ## other people's Kafka clients against a real local cluster
+conformance: $(PROGRAMS) ## other people's Kafka clients against a real local cluster
 	chaos-tests/conformance/run.sh
 
 bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; then partitions, compaction, groups, transactions and the client, where a missed limit is an error; PEER=kafka: beside Apache Kafka, and bench-peer too
