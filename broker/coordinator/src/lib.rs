@@ -25,7 +25,7 @@ pub use group::classic::{Join, Joined, Leaving, Protocol, State, Sync, Synced};
 pub use group::consumer::{Heartbeat, Standing};
 pub use group::members::Kind;
 pub use group::offsets::{Commit, CommittedOffset};
-pub use group::rebalance::Rebalance;
+pub use group::rebalance_history::Rebalance;
 pub use kuorum_protocol::group_partition::{self as partition, partition_of};
 pub use machine::{EffectsOf, Machine, TransactionalProducer, Write};
 pub use overview::{Overview, Stuck};

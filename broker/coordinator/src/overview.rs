@@ -10,14 +10,14 @@ use crate::group::Group;
 use crate::group::classic::State;
 use crate::group::members::Kind;
 use crate::group::offsets::Offsets;
-use crate::group::rebalance::Rebalances;
+use crate::group::rebalance_history::Rebalances;
 use crate::shard::{GroupDescription, MemberDescription, Shard};
 use crate::subscription::{self, CONSUMER};
 
 /// So long a group may read nothing, and so short is the time in which nobody needs [`REMEMBERED`]
 /// rebalances.
 ///
-/// [`REMEMBERED`]: crate::group::rebalance::REMEMBERED
+/// [`REMEMBERED`]: crate::group::rebalance_history::REMEMBERED
 const PATIENCE: Duration = Duration::from_secs(5 * 60);
 
 /// A group.

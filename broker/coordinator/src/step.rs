@@ -6,7 +6,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use crate::group::classic::{Joined, Synced};
 use crate::group::consumer::{Changes, Standing};
 use crate::group::offsets::CommittedOffset;
-use crate::group::rebalance::Rebalance;
+use crate::group::rebalance_history::Rebalance;
 use crate::machine;
 use crate::records::Entry;
 use crate::records::consumer::ConsumerRecord;

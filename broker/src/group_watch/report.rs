@@ -252,7 +252,7 @@ pub(super) fn name(member: &MemberDescription) -> String {
 mod tests {
     use bytes::Bytes;
     use kuorum_coordinator::group::offsets::Offsets;
-    use kuorum_coordinator::group::rebalance::Rebalances;
+    use kuorum_coordinator::group::rebalance_history::Rebalances;
     use kuorum_coordinator::subscription::CONSUMER;
     use kuorum_coordinator::{Kind, State};
     use kuorum_protocol::{LeaderEpoch, Offset};

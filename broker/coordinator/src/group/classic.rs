@@ -18,7 +18,7 @@ use kuorum_protocol::{Monotonic, Now, Timestamp};
 
 use super::Committer;
 use super::member::{Member, Waiting};
-use super::rebalance::{Change, Rebalances};
+use super::rebalance_history::{Change, Rebalances};
 use crate::records::{Entry, GroupValue};
 use crate::settings::Settings;
 use crate::step::{Answer, Step, Then};

@@ -9,7 +9,7 @@ use kuorum_protocol::{Monotonic, Now, Timestamp};
 use super::Committer;
 use super::classic::{Classic, State};
 use super::consumer::Consumer;
-use super::rebalance::Rebalances;
+use super::rebalance_history::Rebalances;
 use crate::records::Entry;
 use crate::settings::Settings;
 use crate::subscription::CONSUMER;

@@ -5,7 +5,7 @@ pub mod consumer;
 pub mod member;
 pub mod members;
 pub mod offsets;
-pub mod rebalance;
+pub mod rebalance_history;
 
 use std::time::Duration;
 

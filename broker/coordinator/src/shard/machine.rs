@@ -11,7 +11,7 @@ use kuorum_protocol::{Now, ProducerId};
 use super::{Pending, Shard, refuse, tell};
 use crate::group::classic::Classic;
 use crate::group::members::{Kind, Members};
-use crate::group::rebalance::Rebalance;
+use crate::group::rebalance_history::Rebalance;
 use crate::machine::Machine;
 use crate::records::Entry;
 use crate::step::{Answer, Effects, Then};

@@ -23,7 +23,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Monotonic, Now, Timestamp};
 
 use super::classic::State;
-use super::rebalance::{Change, Rebalances};
+use super::rebalance_history::{Change, Rebalances};
 use super::{Committer, ELSEWHERE};
 use crate::records::consumer::{ConsumerRecord, Current, MemberValue, Partitions};
 use crate::settings::ConsumerSettings;

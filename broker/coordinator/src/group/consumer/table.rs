@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
 
-use crate::group::rebalance::Rebalance;
+use crate::group::rebalance_history::Rebalance;
 use crate::records::consumer::{
     ConsumerRecord, Current, GroupEpoch, MemberValue, Partitions, TargetEpoch,
 };
