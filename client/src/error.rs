@@ -167,7 +167,8 @@ pub enum ProduceError {
         last: String,
     },
     /// The broker refused the batch for good.
-    #[error("{}: {message}", .code.name())]
+    #[error("{}: {message}{}{}", .code.name(), remedy(*.code),
+        if *.possibly_persisted { " (the record may be in the log)" } else { "" })]
     Refused {
         /// Why, as a code.
         code: ErrorCode,
@@ -185,6 +186,17 @@ pub enum ProduceError {
     /// The producer was closed or dropped before the record was acknowledged.
     #[error("the producer was closed")]
     Closed,
+}
+
+/// A batch that is too large is split, unless an earlier try may have written it whole.
+fn remedy(code: ErrorCode) -> &'static str {
+    match code {
+        ErrorCode::MessageTooLarge => {
+            "; keep records and batch.size below the topic's max.message.bytes, or raise that"
+        }
+        ErrorCode::RecordListTooLarge => "; lower batch.size, or raise the topic's segment.bytes",
+        _ => "",
+    }
 }
 
 impl ProduceError {
