@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::FuturesOrdered;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use kuorum_client::{
     Cluster, Delivery, ProduceError, Producer, ProducerConfig, ProducerRecord, RecordMetadata,
@@ -129,7 +129,7 @@ impl Produce {
         let mut lines = read_lines(source, self.cut());
         let progress = progress();
         let mut tally = Tally::default();
-        let mut open = FuturesUnordered::<Delivery>::new();
+        let mut open = FuturesOrdered::new();
         let mut unreadable = None;
         let mut refused = false;
         let mut number: u64 = 0;
@@ -161,10 +161,10 @@ impl Produce {
                             false => producer.send(record).await,
                         };
                         match sent {
-                            Ok(delivery) => open.push(delivery),
+                            Ok(delivery) => open.push_back(async move { (number, delivery.await) }),
                             Err(error) => {
                                 refused = !matches!(error, ProduceError::RecordTooLarge { .. });
-                                self.count(Err(error), &mut tally, &progress, global.output)?;
+                                self.count((number, Err(error)), &mut tally, &progress, global.output)?;
                                 if refused {
                                     // What refuses one record refuses all: there is no topic, no
                                     // memory, no producer.
@@ -320,7 +320,7 @@ impl Produce {
 
     fn count(
         &self,
-        outcome: Result<RecordMetadata, ProduceError>,
+        (line, outcome): (u64, Result<RecordMetadata, ProduceError>),
         tally: &mut Tally,
         progress: &ProgressBar,
         output: Output,
@@ -351,7 +351,9 @@ impl Produce {
                         true => why,
                         false => format!("not acknowledged: {why}"),
                     };
-                    progress.suspend(|| note(&why));
+                    progress.suspend(|| note(&format!("line {line}: {why}")));
+                } else if tally.failed == TOLD + 1 {
+                    progress.suspend(|| note("further failures are only counted"));
                 }
                 tally.first_failure.get_or_insert(error);
                 Ok(())

@@ -87,6 +87,29 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
         "{report}"
     );
 
+    // Outcomes come in the order of the input, and a failure names its line.
+    cluster.run("topics create small --partitions 1 --config max.message.bytes=2000");
+    let lines = cluster.0.path().join("lines");
+    let good = "1\n".repeat(2_000);
+    fs::write(&lines, format!("{good}{}\n{good}", "x".repeat(3_000))).unwrap();
+    let produce = cluster
+        .command("produce -t small")
+        .arg("--file")
+        .arg(lines)
+        .output();
+    let Output { stdout, stderr, .. } = produce.unwrap();
+    let offset = |line: std::io::Result<String>| {
+        serde_json::from_str::<Value>(&line.unwrap()).unwrap()["offset"].as_i64()
+    };
+    let stderr = String::from_utf8(stderr).unwrap();
+    assert!(
+        stdout.lines().map(offset).eq((0..4_000).map(Some)),
+        "{stderr}"
+    );
+    for words in ["line 2001: not acknowledged", "or raise that"] {
+        assert!(stderr.contains(words), "{stderr}");
+    }
+
     let (_, findings) = cluster.doctor();
     for (check, count) in [("listeners", 7), ("clocks", 6), ("limits", 9), ("disks", 3)] {
         // This machine's disk may really be full.
