@@ -113,6 +113,7 @@ impl Campaign {
     }
 
     /// Asks all others at once, and waits for no more of them than it takes.
+    #[cfg_attr(feature = "mutations", without(OneControllerDecides => true))]
     async fn would_win(&self, situation: &Situation) -> bool {
         let request = PreVoteRequest {
             last_log_id: situation.view.last_log_id,
