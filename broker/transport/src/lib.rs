@@ -2,6 +2,7 @@
 //! Law: knows no request's meaning. Everything that can grow has a bound, everything that waits has
 //! a deadline.
 
+mod answers;
 pub mod backoff;
 pub mod clock;
 pub mod connection;

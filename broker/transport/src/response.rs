@@ -43,6 +43,14 @@ impl From<Vec<Bytes>> for Response {
 }
 
 impl Response {
+    /// In bytes on the wire.
+    pub(crate) fn size(&self) -> usize {
+        let size = |parts: &[Bytes]| parts.iter().map(Bytes::len).sum::<usize>();
+        let files = self.files.iter();
+        let rest = files.map(|(file, after)| file.size() + size(after));
+        size(&self.parts) + rest.sum::<usize>()
+    }
+
     /// Adds the next answer, so that both leave together.
     pub(crate) fn append(&mut self, next: Self) {
         let last = self

@@ -6,10 +6,10 @@
 //! ```text
 //! socket → frame → handle (one at a time) ─┬─ Reply ──→ ┌───────────────────┐
 //!                                          ├─ Later ──→ │ answers, in order │ → socket
-//!                                          └─ Silent    └───────────────────┘  (≤ max_parked; full ⇒ no more reading)
+//!                                          └─ Silent    └───────────────────┘  (full ⇒ no more reading)
 //! ```
 
-use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -19,10 +19,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::answers::Answers;
 use crate::framed::{FrameError, FrameReader};
 use crate::quiet::Quiet;
 pub use crate::response::Response;
@@ -114,8 +115,11 @@ pub struct ServerConfig {
     pub max_request_bytes: usize,
     /// A connection on which nothing happens for this long is closed (`connections.max.idle.ms`).
     pub max_idle: Duration,
-    /// How many answers may be outstanding on one connection.
+    /// How many answers may be outstanding on one connection. The more small writes wait at once,
+    /// the more of them share a flush and a follower's fetch.
     pub max_parked: usize,
+    /// And of how many bytes: their own once they are made, their requests' until then.
+    pub max_parked_bytes: usize,
     /// How long connections may go on finishing what they began once the server shuts down.
     pub drain: Duration,
 }
@@ -128,7 +132,8 @@ impl ServerConfig {
             max_connections: 20_000,
             max_request_bytes: 100 * 1024 * 1024,
             max_idle: Duration::from_secs(600),
-            max_parked: 16,
+            max_parked: 256,
+            max_parked_bytes: 16 * 1024 * 1024,
             drain: Duration::from_secs(5),
         }
     }
@@ -183,7 +188,7 @@ impl<S: Service, L: Accepting> Server<S, L> {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     tracing::warn!(listener = %self.shared.config.listener, %error, "cannot accept a connection");
-                    tokio::time::sleep(ACCEPT_REST).await;
+                    sleep(ACCEPT_REST).await;
                     continue;
                 }
             };
@@ -242,7 +247,7 @@ async fn serve<S: Service, L: Accepting>(
 ) {
     let address = peer.address;
     let mut session = shared.service.connected(&peer);
-    let end = converse::<S, L>(shared, stream, &mut session, shutdown).await;
+    let Err(end) = converse::<S, L>(shared, stream, &mut session, shutdown).await;
     shared.service.disconnected(session);
     let why = match end {
         End::Left => return,
@@ -276,172 +281,76 @@ enum End {
     Refused(String),
 }
 
-/// A place in the order of answers.
-enum Slot {
-    Ready(Response),
-    Waiting(Pending),
-}
-
-/// What happened next on a connection.
-enum Event {
-    Shutdown,
-    Frame(Result<Option<Bytes>, FrameError>),
-    Handled(Outcome),
-    FrontDone(Outcome),
-    Idle,
-}
-
 async fn converse<S: Service, L: Accepting>(
     shared: &Shared<S>,
     mut stream: L::Stream,
     session: &mut S::Session,
     shutdown: &CancellationToken,
-) -> End {
+) -> Result<Infallible, End> {
     let config = &shared.config;
     // Nothing is read while something is written, so the socket need not be split.
     let stream = &mut stream;
     let mut reader = FrameReader::new(LEAST_REQUEST, config.max_request_bytes);
-    let mut answers: VecDeque<Slot> = VecDeque::new();
+    let mut answers = Answers::default();
     loop {
         // Phase one: nothing is being handled. Read the next frame while answers at the front
         // become ready.
         let patience = shared.service.patience(session);
         let patience = patience.unwrap_or(config.max_idle).min(config.max_idle);
         let frame = loop {
-            if let Err(end) = send_ready::<L>(&mut answers, stream, config.max_idle).await {
-                return end;
+            let (is_idle, is_ending) = (answers.len() == 0, shutdown.is_cancelled());
+            if is_idle && is_ending {
+                return Err(End::Left);
             }
-            if shutdown.is_cancelled() && answers.is_empty() {
-                return End::Left;
-            }
-            let may_read = answers.len() < config.max_parked && !shutdown.is_cancelled();
-            let is_idle = answers.is_empty();
-            let idle_at = Instant::now() + patience;
-            let event = tokio::select! {
+            let may_read = !is_ending
+                && answers.len() < config.max_parked
+                && answers.bytes() < config.max_parked_bytes;
+            tokio::select! {
                 biased;
-                outcome = front(&mut answers) => Event::FrontDone(outcome),
-                () = shutdown.cancelled(), if may_read => Event::Shutdown,
-                read = reader.next(stream), if may_read => Event::Frame(read),
-                () = tokio::time::sleep_until(idle_at), if is_idle => Event::Idle,
-            };
-            match event {
-                Event::Frame(Ok(Some(frame))) => break frame,
-                Event::Frame(Ok(None)) => return End::Left,
-                Event::Frame(Err(error)) => return End::Frame(error),
-                Event::FrontDone(outcome) => {
-                    answers.pop_front();
-                    match settle(outcome) {
-                        Ok(Some(slot)) => answers.push_front(slot),
-                        Ok(None) => {}
-                        Err(end) => return end,
-                    }
+                ready = answers.next() => send::<L>(ready, stream, config).await?,
+                () = shutdown.cancelled(), if may_read => {}
+                read = reader.next(stream), if may_read => {
+                    break read.map_err(End::Frame)?.ok_or(End::Left)?;
                 }
-                Event::Idle => return End::Idle,
-                Event::Shutdown | Event::Handled(_) => {}
+                () = sleep(patience), if is_idle => return Err(End::Idle),
             }
         };
         // Phase two: one request is being handled; answers before it leave as they become ready.
+        let request_bytes = frame.len();
         let mut handling = std::pin::pin!(shared.service.handle(session, frame));
-        loop {
-            let event = tokio::select! {
+        let outcome = loop {
+            tokio::select! {
                 biased;
-                outcome = front(&mut answers) => Event::FrontDone(outcome),
-                outcome = &mut handling => Event::Handled(outcome),
-            };
-            match event {
-                Event::FrontDone(outcome) => {
-                    answers.pop_front();
-                    match settle(outcome) {
-                        Ok(Some(slot)) => answers.push_front(slot),
-                        Ok(None) => {}
-                        Err(end) => return end,
-                    }
-                    if let Err(end) = send_ready::<L>(&mut answers, stream, config.max_idle).await {
-                        return end;
-                    }
-                }
-                Event::Handled(Outcome::Later(pending)) => {
-                    answers.push_back(Slot::Waiting(pending));
-                    break;
-                }
-                Event::Handled(outcome) => {
-                    match settle(outcome) {
-                        Ok(Some(slot)) => answers.push_back(slot),
-                        Ok(None) => {}
-                        Err(end) => {
-                            // What was answered before the offence is still owed.
-                            flush_before_close::<L>(&mut answers, stream, config.max_idle).await;
-                            return end;
-                        }
-                    }
-                    break;
-                }
-                Event::Shutdown | Event::Frame(_) | Event::Idle => {}
+                ready = answers.next() => send::<L>(ready, stream, config).await?,
+                outcome = &mut handling => break outcome,
             }
+        };
+        if let Outcome::Close(why) = outcome {
+            // What was asked before the offence is still owed.
+            let _ = timeout(config.max_idle, send_all::<L>(answers, stream, config)).await;
+            return Err(End::Refused(why));
         }
+        answers.push(outcome, request_bytes);
     }
 }
 
-/// Waits for the answer at the front of the order; for ever if it is there already or there is
-/// none.
-async fn front(answers: &mut VecDeque<Slot>) -> Outcome {
-    match answers.front_mut() {
-        Some(Slot::Waiting(pending)) => pending.await,
-        Some(Slot::Ready(_)) | None => std::future::pending().await,
-    }
-}
-
-fn settle(outcome: Outcome) -> Result<Option<Slot>, End> {
-    match outcome {
-        Outcome::Reply(response) => Ok(Some(Slot::Ready(response))),
-        Outcome::Later(pending) => Ok(Some(Slot::Waiting(pending))),
-        Outcome::Silent => Ok(None),
-        Outcome::Close(why) => Err(End::Refused(why)),
-    }
-}
-
-/// Sends every answer whose turn has come. Answers that are ready together leave together.
-async fn send_ready<L: Accepting>(
-    answers: &mut VecDeque<Slot>,
+async fn send<L: Accepting>(
+    ready: Result<Response, String>,
     to: &mut L::Stream,
-    max_stall: Duration,
+    config: &ServerConfig,
 ) -> Result<(), End> {
-    while let Some(Slot::Ready(_)) = answers.front() {
-        let mut ready = Response::default();
-        while let Some(Slot::Ready(_)) = answers.front() {
-            if let Some(Slot::Ready(response)) = answers.pop_front() {
-                ready.append(response);
-            }
-        }
-        match timeout(max_stall, ready.send::<L>(to)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => return Err(End::Socket(error)),
-            Err(_) => return Err(End::Idle),
-        }
+    let sending = ready.map_err(End::Refused)?.send::<L>(to);
+    let sent = timeout(config.max_idle, sending).await;
+    sent.map_err(|_| End::Idle)?.map_err(End::Socket)
+}
+
+async fn send_all<L: Accepting>(
+    mut answers: Answers,
+    to: &mut L::Stream,
+    config: &ServerConfig,
+) -> Result<(), End> {
+    while answers.len() > 0 {
+        send::<L>(answers.next().await, to, config).await?;
     }
     Ok(())
-}
-
-/// Gives outstanding answers the time a connection may be idle, at most, before the connection
-/// closes over an offence.
-async fn flush_before_close<L: Accepting>(
-    answers: &mut VecDeque<Slot>,
-    to: &mut L::Stream,
-    max_idle: Duration,
-) {
-    let until = Instant::now() + max_idle;
-    loop {
-        if send_ready::<L>(answers, to, max_idle).await.is_err() || answers.is_empty() {
-            return;
-        }
-        let Ok(outcome) = timeout_at(until, front(answers)).await else {
-            return;
-        };
-        answers.pop_front();
-        match settle(outcome) {
-            Ok(Some(slot)) => answers.push_front(slot),
-            Ok(None) => {}
-            Err(_) => return,
-        }
-    }
 }

@@ -207,7 +207,16 @@ async fn a_parked_answer_leaves_while_the_next_request_is_handled() {
 
 #[tokio::test]
 async fn no_more_than_the_limit_is_parked() {
-    let world = world(|config| config.max_parked = 4).await;
+    parks_four(world(|config| config.max_parked = 4).await).await;
+}
+
+#[tokio::test]
+async fn no_more_than_the_limit_of_bytes_is_parked() {
+    let without_length = request(b'p', 1).len() - 4;
+    parks_four(world(|config| config.max_parked_bytes = 4 * without_length).await).await;
+}
+
+async fn parks_four(world: World) {
     let mut stream = tcp::connect(&world.address).await.expect("connected");
     let requests: Vec<(u8, u8)> = (1..=10).map(|id| (b'p', id)).collect();
     send(&mut stream, &requests).await;
