@@ -361,7 +361,7 @@ fn a_page_cache_topic_flushes_sealed_segments_so_that_they_are_compacted() {
 }
 
 #[test]
-fn a_page_cache_topic_flushes_after_each_mebibyte() {
+fn a_page_cache_topic_flushes_after_four_mebibytes() {
     let mut leader = page_cache_leader();
     let mut flushed_after = Vec::new();
     for batches in 1..=10 {
@@ -372,7 +372,7 @@ fn a_page_cache_topic_flushes_after_each_mebibyte() {
             leader.flush();
         }
     }
-    assert_eq!(flushed_after, [2, 4, 6, 8, 10]);
+    assert_eq!(flushed_after, [5, 10]);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use crate::flush::FlushJob;
 
 /// A log is flushed after so many bytes even if nobody waits for it. Left to the kernel, they would
 /// pile up and go all at once, and every sync on the same disk would wait for them.
-const WRITE_BEHIND_BYTES: u64 = 1024 * 1024;
+const WRITE_BEHIND_BYTES: u64 = 4 * 1024 * 1024;
 
 /// A flushed end that may be written into the recovery-point checkpoint; see
 /// [`Log::prepare_checkpoint`].
