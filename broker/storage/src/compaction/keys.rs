@@ -8,8 +8,8 @@ use std::ops::Range;
 
 use kuorum_protocol::Offset;
 
-/// Bounds the memory of [`Survivors`], at a byte each.
-const STRETCHES_MOST: i64 = 1 << 20;
+/// Bounds the memory of [`Survivors`], at a bit each.
+const STRETCHES_MOST: i64 = 1 << 25;
 /// What an entry takes, with its place in the table.
 const ENTRY_BYTES: usize = size_of::<(Hashed, Offset)>() + 1;
 
@@ -86,9 +86,10 @@ impl Keys {
     pub(super) fn survivors(&self, noted: Range<Offset>) -> Survivors {
         let offsets = noted.end.0 - noted.start.0;
         let width = offsets / STRETCHES_MOST + 1;
-        let mut stretches = vec![false; (offsets / width + 1) as usize];
+        let mut stretches = vec![0; (offsets / width / 64 + 1) as usize];
         for offset in self.last.values().filter(|last| noted.contains(last)) {
-            stretches[((offset.0 - noted.start.0) / width) as usize] = true;
+            let stretch = (offset.0 - noted.start.0) / width;
+            stretches[(stretch / 64) as usize] |= 1 << (stretch % 64);
         }
         Survivors {
             noted,
@@ -103,15 +104,27 @@ impl Keys {
 pub(super) struct Survivors {
     noted: Range<Offset>,
     width: i64,
-    stretches: Vec<bool>,
+    /// A bit for each.
+    stretches: Vec<u64>,
 }
 
 impl Survivors {
     /// Whether it is certain that no key has its last record from `first` to `last`.
     pub(super) fn none_within(&self, first: Offset, last: Offset) -> bool {
-        let stretch = |offset: Offset| ((offset.0 - self.noted.start.0) / self.width) as usize;
+        let stretch = |offset: Offset| (offset.0 - self.noted.start.0) / self.width;
         let is_noted = self.noted.start <= first && first <= last && last < self.noted.end;
-        is_noted && !self.stretches[stretch(first)..=stretch(last)].contains(&true)
+        is_noted && !(stretch(first)..=stretch(last)).any(|stretch| self.holds(stretch))
+    }
+
+    /// Whether the record at `offset` is the last of its key, if that is known without the key. It
+    /// saves a look into the table, which is too large for the processor's caches.
+    pub(super) fn is_last(&self, offset: Offset) -> Option<bool> {
+        let is_known = self.width == 1 && self.noted.contains(&offset);
+        is_known.then(|| self.holds(offset.0 - self.noted.start.0))
+    }
+
+    fn holds(&self, stretch: i64) -> bool {
+        self.stretches[(stretch / 64) as usize] & (1 << (stretch % 64)) != 0
     }
 }
 
@@ -137,6 +150,26 @@ mod tests {
                 let said = survivors.none_within(Offset(first), Offset(last));
                 assert_eq!(said, none, "{first} to {last} of {end}");
             }
+        }
+    }
+
+    #[test]
+    fn a_record_is_judged_without_its_key_only_where_each_offset_has_a_bit() {
+        let mut keys = Keys::new(0, 2);
+        keys.note(keys.hashed(b"a"), Offset(110));
+        keys.note(keys.hashed(b"a"), Offset(164));
+        for (end, offset, is_last) in [
+            (200, 99, None),
+            (200, 110, Some(false)),
+            (200, 163, Some(false)),
+            (200, 164, Some(true)),
+            (200, 200, None),
+            (100 + STRETCHES_MOST, 164, None),
+            (100 + STRETCHES_MOST, 165, None),
+        ] {
+            let survivors = keys.survivors(Offset(100)..Offset(end));
+            let said = survivors.is_last(Offset(offset));
+            assert_eq!(said, is_last, "{offset} of {end}");
         }
     }
 

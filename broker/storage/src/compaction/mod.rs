@@ -396,7 +396,8 @@ impl<D: Dir> Rewriting<D> {
         let stays = |offset: Offset, record: &RawRecord<'_>| {
             // Kafka drops what has no key, too: nothing could ever replace it.
             record.key.is_some_and(|key| {
-                let is_last = self.keys.last(key).is_none_or(|last| offset >= last);
+                let by_key = || self.keys.last(key).is_none_or(|last| offset >= last);
+                let is_last = self.survivors.is_last(offset).unwrap_or_else(by_key);
                 is_last && !(is_over && record.value.is_none())
             })
         };
