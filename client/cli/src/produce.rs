@@ -28,7 +28,7 @@ use crate::{Bootstrap, Global, waiting};
 
 /// Lines read ahead of the producer.
 const READ_AHEAD: usize = 1024;
-/// Records whose outcome is open; the producer's memory bounds them too.
+/// Lines from the oldest one whose outcome is open; the producer's memory bounds them too.
 const MAX_OPEN: usize = 100_000;
 /// How many failures are told one by one.
 const TOLD: u64 = 10;
@@ -160,17 +160,10 @@ impl Produce {
                             true => self.send_first(producer, record, patience).await,
                             false => producer.send(record).await,
                         };
-                        match sent {
-                            Ok(delivery) => open.push_back(async move { (number, delivery.await) }),
-                            Err(error) => {
-                                refused = !matches!(error, ProduceError::RecordTooLarge { .. });
-                                self.count((number, Err(error)), &mut tally, &progress, global.output)?;
-                                if refused {
-                                    // What refuses one record refuses all: there is no topic, no
-                                    // memory, no producer.
-                                    break;
-                                }
-                            }
+                        refused = sent.as_ref().is_err_and(refuses_all);
+                        open.push_back(async move { (number, async { sent?.await }.await) });
+                        if refused {
+                            break;
                         }
                     }
                 },
@@ -396,6 +389,11 @@ impl Tally {
         let message = format!("{written}, {failed} not acknowledged{hint}");
         Err(Failure { exit, message })
     }
+}
+
+/// Whether the next record would be refused too: there is no topic, no memory, no producer.
+fn refuses_all(error: &ProduceError) -> bool {
+    !matches!(error, ProduceError::RecordTooLarge { .. })
 }
 
 /// How many lines are still to come, as far as they come at once.
