@@ -1,6 +1,6 @@
 //! What compaction takes: many updates of few keys, compacted while another topic is written to. It
-//! ends with an error if a limit is missed. The log lies on one broker; beside its speed stands how
-//! fast this machine reads a file that it has not read before.
+//! ends with an error if a limit is missed. The log lies on one broker; beside its speed stands that of
+//! a disk that only reads the log once and writes what is left, each at its sequential rate.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -48,7 +48,7 @@ async fn main() -> Result<ExitCode> {
     let cluster = arguments.place.cluster(".cluster-compaction", 28_092)?;
     let cluster = cluster.for_test();
     cluster.clean()?;
-    let set = format!("log.cleaner.backoff.ms=500 {}", arguments.place.set);
+    let set = format!("log.cleaner.backoff.ms=50 {}", arguments.place.set);
     cluster.up(set.trim())?;
     let sample = cluster.directory().join("read-me");
     let disk_writes = write_sample(&sample)?;
@@ -104,16 +104,18 @@ async fn main() -> Result<ExitCode> {
 
     let mut table = Table::default();
     let speed = before as f64 / MIB / took;
+    // The active segment is neither read nor written.
+    let active = segment_sizes(&home)?.pop().context("a log has a segment")?;
+    let (read, written) = ((before - active) as f64, (after - active) as f64);
+    let sequential = before as f64 / (read / disk + written / disk_writes);
     table.row(
         &format!(
             "{} updates of {} keys, compacted",
             arguments.updates, arguments.keys
         ),
         &format!("{speed:.0} MiB/s"),
-        &format!(
-            "at least 60 % of what the disk reads: {disk:.0} MiB/s (it writes {disk_writes:.0})"
-        ),
-        speed >= 0.6 * disk,
+        &format!("at least 60 % of {sequential:.0}: reading {disk:.0}, writing {disk_writes:.0}"),
+        speed >= 0.6 * sequential,
     );
     table.row(
         "… the log before and after",
@@ -214,12 +216,18 @@ fn read_sample(path: &Path, most: f64) -> Result<f64> {
 
 /// The bytes of the large log on a broker.
 fn log_bytes(home: &Path) -> Result<u64> {
-    let mut bytes = 0;
+    Ok(segment_sizes(home)?.iter().sum())
+}
+
+/// The sizes of its segments, the oldest first.
+fn segment_sizes(home: &Path) -> Result<Vec<u64>> {
+    let mut segments = Vec::new();
     for file in std::fs::read_dir(home.join("data").join(format!("{UPDATES}-0")))? {
         let file = file?;
         if file.path().extension().is_some_and(|name| name == "log") {
-            bytes += file.metadata()?.len();
+            segments.push((file.file_name(), file.metadata()?.len()));
         }
     }
-    Ok(bytes)
+    segments.sort();
+    Ok(segments.into_iter().map(|(_, size)| size).collect())
 }
