@@ -5,6 +5,7 @@ import contextlib
 import time
 from statistics import median
 
+import bare
 import load
 import machine
 import program
@@ -27,6 +28,7 @@ def parse():
     add("--percent", type=positive(float), default=60, help="of what the disk takes")
     add("--mb-s", type=positive(float), help="this rate, and the disk is not measured")
     add("--disk-gb", type=positive(float), default=15, help="what all replicas may hold")
+    add("--bare", action="store_true", help="no cluster: does the disk stall by itself?")
     return parser.parse_args()
 
 
@@ -93,10 +95,19 @@ def print_report(results, memory, probe):
         print("\nThe run was too short to judge memory.")
 
 
+def without_cluster(mb_s, seconds, options, scratch):
+    with SyncProbe(scratch) as probe:
+        held = bare.write(scratch, mb_s, seconds, PARTITIONS, retention(options.disk_gb))
+    print(f"{machine.description(scratch)}: {held:.0f} of {mb_s:.0f} MB/s. {probe.summary()}")
+    return ["the disk stalls without a cluster"] if probe.stalls else []
+
+
 def main(options, scratch):
     load.build()
     mb_s = options.mb_s or share_of_disk(options, scratch)
     seconds = options.minutes * 60
+    if options.bare:
+        return without_cluster(mb_s, seconds, options, scratch)
     settings = f"log.retention.check.interval.ms=2000 {options.set}"
     with Kuorum("kuorum", scratch, options.port, options.bin, settings) as cluster:
         busy = Topic(cluster, PARTITIONS, "page.cache", retention(options.disk_gb))

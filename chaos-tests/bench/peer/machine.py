@@ -61,9 +61,11 @@ def limit(programs, scratch, name):
     warm_memory(LIMITS_STREAM_MB)
     with tempfile.TemporaryDirectory(dir=scratch) as directory:
         before = children_cpu_seconds()
-        _, mib_s, _ = output(programs / "limits", directory, name).split()
+        _, mib, unit = output(programs / "limits", directory, name).split()
         cpu = children_cpu_seconds() - before
-    return {"mb_s": float(mib_s) * MB_PER_MIB, "mb_per_cpu": LIMITS_STREAM_MB / cpu}
+    if unit == "MiB/CPU-s":
+        return {"mb_per_cpu": float(mib) * MB_PER_MIB}
+    return {"mb_s": float(mib) * MB_PER_MIB, "mb_per_cpu": LIMITS_STREAM_MB / cpu}
 
 
 def flush(directory):

@@ -3,7 +3,8 @@
 import time
 from statistics import median
 
-LIMITS = {"append-hop": "bare copying", "flushed-append": "flushed append"}
+LIMITS = {"append-hop": "bare copying", "flushed-append": "flushed append",
+          "replication": "bare replication", "flushed-replication": "bare replication, flushed"}
 FIGURES = {
     "mb_s": "MB/s",
     "mb_per_cpu": "MB per CPU-second of the six servers",
@@ -54,7 +55,8 @@ def limit_of(rows, figure, cell, durability):
     if cell == "read":
         return []
     if figure != "mb_s":
-        return values(rows, "mb_per_cpu", cell="append-hop")
+        bare = "flushed-replication" if durability == "flushed" else "replication"
+        return values(rows, "mb_per_cpu", cell=bare)
     bounds = [values(rows, figure, cell="append-hop")]
     if durability == "flushed" and cell != "acks-1":
         bounds.append(values(rows, figure, cell="flushed-append"))
@@ -84,4 +86,4 @@ def print_comparison(rows, names):
         for figure, label in MEMORY.items()])
     print_table("The machine's limits", ["", "MB/s", "MB per CPU-second"], [
         [label, *(spread(values(rows, figure, cell=cell)) for figure in ("mb_s", "mb_per_cpu"))]
-        for cell, label in LIMITS.items() if values(rows, "mb_s", cell=cell)])
+        for cell, label in LIMITS.items() if values(rows, "mb_per_cpu", cell=cell)])

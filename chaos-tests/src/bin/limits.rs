@@ -7,12 +7,16 @@
 //! - `append-hop`: a stream sent over three loopback connections and appended to three files, all
 //!   at once: what replicating it three times costs at the very least.
 //! - `flushed-append`: a stream appended to three files with an fdatasync after each chunk.
+//! - `replication` and `flushed-replication`: the least that three brokers must do. A leader
+//!   receives, checksums and appends a stream, and sends it from its file to two followers that do
+//!   the same. All sync every 4 MiB, or every chunk. The figure is per CPU-second of these three.
 //! - `fdatasync` and `round-trip`: the median of one small append made durable, and of one byte
 //!   there and back, at 50 a second like the load they stand beside: a processor or disk that has
 //!   gone to sleep in between takes its time to wake.
 #![allow(clippy::print_stdout)] // the table is this program's purpose
 
 use std::fs::{File, OpenOptions};
+use std::hint::black_box;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
@@ -21,6 +25,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use kuorum_protocol::crc::crc32c;
+use rustix::time::{ClockId, clock_gettime};
 
 const CHUNK: usize = 1 << 20;
 const STREAM: u64 = 256 << 20;
@@ -40,6 +46,10 @@ fn main() -> Result<()> {
         match &*name {
             "append-hop" => println!("{name} {:.0} MiB/s", rate(append_hop(directory)?)),
             "flushed-append" => println!("{name} {:.0} MiB/s", rate(flushed_append(directory)?)),
+            "replication" => println!("{name} {:.0} MiB/CPU-s", rate(replicate(directory, 4)?)),
+            "flushed-replication" => {
+                println!("{name} {:.0} MiB/CPU-s", rate(replicate(directory, 1)?));
+            }
             "fdatasync" => println!("{name} {:.3} ms", millis(fdatasync(directory)?)),
             "round-trip" => println!("{name} {:.3} ms", millis(round_trip()?)),
             _ => bail!("there is no limit called {name:?}"),
@@ -52,6 +62,7 @@ fn main() -> Result<()> {
 fn scratch(directory: &Path, name: &str, size: u64) -> Result<File> {
     let file = OpenOptions::new()
         .create_new(true)
+        .read(true)
         .write(true)
         .open(directory.join(name))?;
     rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, size)?;
@@ -94,6 +105,60 @@ fn append(mut stream: TcpStream, file: &File) -> Result<()> {
         file.write_all_at(&chunk, i * CHUNK as u64)?;
     }
     Ok(())
+}
+
+/// The CPU time of a leader and its followers, which sync after so many chunks.
+fn replicate(directory: &Path, sync_after: u64) -> Result<Duration> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let connect = || -> Result<_> {
+        let sender = TcpStream::connect(listener.local_addr()?)?;
+        Ok((sender, listener.accept()?.0))
+    };
+    let (producer, leader) = connect()?;
+    let ((to_one, one), (to_other, other)) = (connect()?, connect()?);
+    let replicas = [
+        (leader, vec![to_one, to_other]),
+        (one, vec![]),
+        (other, vec![]),
+    ];
+    thread::scope(|scope| {
+        let mut ends = Vec::new();
+        for (i, (from, followers)) in replicas.into_iter().enumerate() {
+            let file = scratch(directory, &format!("replica-{sync_after}-{i}"), STREAM)?;
+            ends.push(scope.spawn(move || replica(from, &file, &followers, sync_after)));
+        }
+        send(producer)?;
+        ends.into_iter()
+            .map(|end| end.join().expect("a thread that panicked is a bug"))
+            .sum()
+    })
+}
+
+/// Returns its thread's CPU time.
+fn replica(
+    mut from: TcpStream,
+    file: &File,
+    followers: &[TcpStream],
+    sync_after: u64,
+) -> Result<Duration> {
+    let mut chunk = vec![0; CHUNK];
+    for i in 0..STREAM / CHUNK as u64 {
+        let (begin, end) = (i * CHUNK as u64, (i + 1) * CHUNK as u64);
+        from.read_exact(&mut chunk)?;
+        black_box(crc32c(&chunk));
+        file.write_all_at(&chunk, begin)?;
+        for follower in followers {
+            let mut at = begin;
+            while at < end {
+                let left = (end - at) as usize;
+                rustix::fs::sendfile(follower, file, Some(&mut at), left)?;
+            }
+        }
+        if (i + 1).is_multiple_of(sync_after) {
+            file.sync_data()?;
+        }
+    }
+    Ok(clock_gettime(ClockId::ThreadCPUTime).try_into()?)
 }
 
 fn flushed_append(directory: &Path) -> Result<Duration> {
