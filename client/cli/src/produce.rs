@@ -4,7 +4,7 @@
 //! stays byte for byte.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal, Read};
+use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use tokio::sync::mpsc;
 
 use crate::failure::{Exit, Failure, where_to_look};
 use crate::format::separator;
-use crate::output::{Output, counted, exactly, note, say};
+use crate::output::{Output, counted, note};
 use crate::{Bootstrap, Global, waiting};
 
 /// Lines read ahead of the producer.
@@ -329,10 +329,10 @@ impl Produce {
                     timestamp,
                 } = place;
                 match (output, self.verbose) {
-                    (Output::Json, _) => exactly(&json!({
+                    (Output::Json, _) => print_place(&json!({
                         "topic": &*topic, "partition": partition, "offset": offset, "timestamp": timestamp,
                     }).to_string()),
-                    (Output::Table, true) => say(&format!("{topic}-{partition}@{offset}")),
+                    (Output::Table, true) => print_place(&format!("{topic}-{partition}@{offset}")),
                     (Output::Table, false) => Ok(()),
                 }
             }
@@ -388,6 +388,14 @@ impl Tally {
         let written = counted(written, "record written", "records written");
         let message = format!("{written}, {failed} not acknowledged{hint}");
         Err(Failure { exit, message })
+    }
+}
+
+/// The input is still written when nobody reads these lines any more, as after `| head`.
+fn print_place(line: &str) -> Result<(), Failure> {
+    match writeln!(io::stdout().lock(), "{line}") {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => Ok(written?),
     }
 }
 

@@ -95,7 +95,7 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
     let produce = cluster
         .command("produce -t small")
         .arg("--file")
-        .arg(lines)
+        .arg(&lines)
         .output();
     let Output { stdout, stderr, .. } = produce.unwrap();
     let offset = |line: std::io::Result<String>| {
@@ -109,6 +109,15 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
     for words in ["line 2001: not acknowledged", "or raise that"] {
         assert!(stderr.contains(words), "{stderr}");
     }
+
+    // The input is written to its end, and its failure reported, though nobody reads the outcomes.
+    let (_, unread) = std::io::pipe().unwrap();
+    let mut produce = cluster.command("produce -t small");
+    let produce = produce.arg("--file").arg(&lines).stdout(unread).output();
+    let Output { status, stderr, .. } = produce.unwrap();
+    let stderr = String::from_utf8(stderr).unwrap();
+    assert_eq!(status.code(), Some(4), "{stderr}");
+    assert!(stderr.contains("line 2001: not acknowledged"), "{stderr}");
 
     let (_, findings) = cluster.doctor();
     for (check, count) in [("listeners", 7), ("clocks", 6), ("limits", 9), ("disks", 3)] {
