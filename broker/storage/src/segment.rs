@@ -245,17 +245,20 @@ impl<D: Dir> Segment<D> {
         if end > self.allocated {
             self.allocated = end;
             if config.preallocate {
-                self.preallocate(end, config.segment_bytes);
+                self.preallocate(end, config);
             }
         }
         self.log.write_at(bytes, self.size)
     }
 
-    /// Grows the file ahead of what is written. A file system that cannot, or has no room for it,
+    /// Reserves space ahead of what is written. A file system that cannot, or has no room for it,
     /// does without.
-    fn preallocate(&mut self, end: u64, segment_bytes: u64) {
-        let ahead = (end + self.step).min(segment_bytes.max(end));
-        if self.log.allocate(ahead).is_ok() {
+    fn preallocate(&mut self, end: u64, config: &LogConfig) {
+        // A segment rolls up to one batch before its limit. Giving that space back would make the
+        // append wait for the disk, so it is not reserved.
+        let margin = (config.max_message_bytes as u64).min(config.segment_bytes / 2);
+        let ahead = (end + self.step).min(config.segment_bytes - margin);
+        if ahead > end && self.log.allocate(ahead).is_ok() {
             self.allocated = ahead;
         }
         self.step = (self.step * 2).min(LARGEST_STEP);

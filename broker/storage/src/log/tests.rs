@@ -310,6 +310,25 @@ fn a_full_disk_ends_the_log_and_space_and_a_restart_bring_it_back() {
 }
 
 #[test]
+fn a_full_segment_has_no_reserved_space_to_give_back() {
+    let config = LogConfig {
+        max_message_bytes: 500,
+        ..small_segments()
+    };
+    let mut log = open(&SimDir::new(1), config, Known::default()).0;
+    let mut has_reserved = false;
+    for size in (0..400).step_by(7) {
+        let active = log.segments.active();
+        let (base, unused) = (active.base, active.allocated - active.size);
+        has_reserved |= unused > 0;
+        append(&mut log, plain(1, size, 1));
+        let has_rolled = log.segments.active().base != base;
+        assert!(!has_rolled || unused == 0, "{unused} bytes in {base}");
+    }
+    assert!(has_reserved && log.segments.len() > 5);
+}
+
+#[test]
 fn followers_take_only_what_follows() {
     let dir = SimDir::new(1);
     let mut leader = fresh(&dir.subdirectory("leader"));
