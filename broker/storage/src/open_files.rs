@@ -13,6 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
@@ -138,7 +139,7 @@ impl OpenFiles {
         options: &OpenOptions,
     ) -> io::Result<CachedFile> {
         self.make_room();
-        let file = self.patiently(|| options.open(&path))?;
+        let file = self.patiently(|| open_without_atime(&path, options))?;
         let shared = Arc::new(Shared {
             path,
             state: RwLock::new(State::Closed(None)),
@@ -393,7 +394,7 @@ impl CachedFile {
             let path: &Path = &self.shared.path;
             let mut options = OpenOptions::new();
             options.read(true).write(true);
-            let file = match self.files.patiently(|| options.open(path)) {
+            let file = match self.files.patiently(|| open_without_atime(path, &options)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(Removed.into()),
                 opened => opened?,
             };
@@ -419,6 +420,14 @@ impl Drop for CachedFile {
             }
         }
     }
+}
+
+/// Each read after a write would update the access time, and wait for the file system's journal.
+fn open_without_atime(path: &Path, options: &OpenOptions) -> io::Result<File> {
+    let file = options.open(path)?;
+    // Only the file's owner may; for others it works as it is.
+    let _ = fcntl_setfl(&file, OFlags::NOATIME);
+    Ok(file)
 }
 
 #[cfg(test)]

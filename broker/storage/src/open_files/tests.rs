@@ -154,3 +154,14 @@ fn who_is_short_of_descriptors_closes_what_is_idle_and_tries_again() {
     );
     assert_eq!(read(&files[0]).unwrap(), "");
 }
+
+#[test]
+fn reading_leaves_the_access_time_alone_also_after_reopening() {
+    let world = World::new(1);
+    let first = world.open(world.path("first"));
+    let second = world.open(world.path("second"));
+    for file in [second, first] {
+        let flags = file.with(|file| Ok(rustix::fs::fcntl_getfl(file)?));
+        assert!(flags.unwrap().contains(OFlags::NOATIME));
+    }
+}
