@@ -1,6 +1,7 @@
 //! How answers are written.
 //! Law: stdout carries the answer and nothing else; a reader that stops reading ends the command
-//! quietly. Names that users chose never steer the terminal.
+//! quietly, except `produce`, which still has its input to write. Names that users chose never
+//! steer the terminal.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
