@@ -11,7 +11,7 @@ import machine
 import program
 from cluster import Kuorum
 from load import GAP_MS, RECORD_BYTES, Topic
-from probe import SyncProbe
+from probe import CoreProbe, SyncProbe
 from program import positive, say
 from report import clock, number, print_table
 
@@ -44,8 +44,8 @@ def retention(disk_gb):
     return {"segment.bytes": segment, "retention.bytes": 4 * segment}
 
 
-def watch_memory(cluster, streams):
-    """A sample a second, until a stream ends or a signal comes. Mapped files do not count."""
+def watch(cluster, streams, cores):
+    """Memory once a second, until a stream ends or a signal comes. Mapped files do not count."""
     samples = []
     with contextlib.suppress(KeyboardInterrupt):
         while all(stream.is_running() for stream in streams):
@@ -53,6 +53,7 @@ def watch_memory(cluster, streams):
             if len(samples) % 60 == 0:
                 say(f"minute {len(samples) // 60}: {', '.join(map(number, samples[-1]))} MB")
             time.sleep(1)
+            cores.sample()
     return samples
 
 
@@ -77,17 +78,19 @@ def problems(results, memory, mb_s):
         yield from growth(memory)
 
 
-def print_report(results, memory, probe):
+def print_report(results, memory, probe, cores):
     figures = {"seconds": "seconds", "p50_ms": "p50, ms", "p99_ms": "p99, ms",
                "max_ms": "slowest, ms", "gap_max_ms": "longest gap, ms"}
     print_table("Acknowledgements", ["", "MB/s", *figures.values(), f"gaps over {GAP_MS} ms"], [
         [name, number(r["mb"] / r["seconds"]), *(number(r[f]) for f in figures), len(r["gaps"])]
         for name, r in results.items()])
-    print(f"\n{probe.summary()}")
+    idle, stolen = cores.percent(0, time.time())
+    print(f"\n{probe.summary()} The cores were {idle} % idle, and the host took {stolen} %.")
     sources = {name: r["gaps"] for name, r in results.items()} | {"bare fdatasync": probe.stalls}
     gaps = sorted((gap["at"], name, gap["ms"]) for name in sources for gap in sources[name])
-    print_table("Gaps", ["from (UTC)", "in", "ms"],
-                [[clock(at), name, number(ms)] for at, name, ms in gaps])
+    print_table("Gaps", ["from (UTC)", "in", "ms", "cores idle, %", "taken by the host, %"],
+                [[clock(at), name, number(ms), *cores.percent(at, at + ms / 1e3)]
+                 for at, name, ms in gaps])
     print_table("Median anonymous memory, MB", ["minute", "broker 1", "broker 2", "broker 3"], [
         [start // 60 + 1, *(number(median(one)) for one in zip(*memory[start:start + 60]))]
         for start in range(0, len(memory), 60)])
@@ -115,14 +118,15 @@ def main(options, scratch):
         machine.flush(scratch)
         print(f"{machine.description(scratch)}: {mb_s:.0f} MB/s from {clock(time.time())}.",
               flush=True)
+        cores = CoreProbe()
         with (SyncProbe(scratch) as probe,
               busy.stream(mb_s * 1e6 / RECORD_BYTES, seconds, linger_ms=5) as cached,
               quiet.stream(FLUSHED_RATE, seconds) as flushed):
-            memory = watch_memory(cluster, [cached, flushed])
+            memory = watch(cluster, [cached, flushed], cores)
             cached.stop()
             flushed.stop()
             results = {"page.cache": cached.result(), "flushed": flushed.result()}
-        print_report(results, memory, probe)
+        print_report(results, memory, probe, cores)
     return list(problems(results, memory, mb_s))
 
 

@@ -31,9 +31,18 @@ def children_cpu_seconds():
 
 def busy_seconds():
     """Of all cores, from an arbitrary start. Idle time is clocked; busy time is only sampled."""
+    return time.monotonic() * os.cpu_count() - idle_seconds() - stolen_seconds()
+
+
+def idle_seconds():
+    """Of all cores, from an arbitrary start. Waiting for the disk counts as idle."""
     ticks = Path("/proc/stat").read_text().split()
-    idle, waiting, stolen = (int(ticks[n]) / os.sysconf("SC_CLK_TCK") for n in (4, 5, 8))
-    return time.monotonic() * os.cpu_count() - idle - waiting - stolen
+    return (int(ticks[4]) + int(ticks[5])) / os.sysconf("SC_CLK_TCK")
+
+
+def stolen_seconds():
+    """What the host of a virtual machine gave to others, from an arbitrary start."""
+    return int(Path("/proc/stat").read_text().split()[8]) / os.sysconf("SC_CLK_TCK")
 
 
 def memory_mb(pid, field="VmRSS"):

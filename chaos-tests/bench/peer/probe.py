@@ -1,16 +1,19 @@
-"""A bare loop of 4 KiB and fdatasync: it tells a stall of the disk from a stall of a broker."""
+"""What the disk and the cores did meanwhile: it tells their stalls from those of a broker."""
 
 import os
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import machine
 from load import GAP_MS
 
 PACE_S = 0.02
 
 
 class SyncProbe:
+    """A bare loop of 4 KiB and fdatasync."""
+
     def __init__(self, directory):
         self.path = directory / "probe"
         self.longest_ms, self.stalls = 0, []
@@ -38,3 +41,22 @@ class SyncProbe:
     def summary(self):
         return (f"Bare 4 KiB fdatasync meanwhile: longest {self.longest_ms:.0f} ms, "
                 f"{len(self.stalls)} over {GAP_MS} ms.")
+
+
+class CoreProbe:
+    """How much of the cores was idle and how much the host took, between two samples."""
+
+    def __init__(self):
+        self.samples = []
+        self.sample()
+
+    def sample(self):
+        self.samples.append((time.time(), machine.idle_seconds(), machine.stolen_seconds()))
+
+    def percent(self, start, end):
+        """Idle and stolen, over the samples that enclose these times."""
+        first = max((s for s in self.samples if s[0] <= start), default=self.samples[0])
+        last = min((s for s in self.samples if s[0] >= end), default=self.samples[-1])
+        seconds, idle, stolen = (after - before for before, after in zip(first, last))
+        whole = seconds * os.cpu_count()
+        return [f"{100 * part / whole:.0f}" if whole else "–" for part in (idle, stolen)]
