@@ -58,7 +58,12 @@ async fn power_loss(lab: &Lab) -> Result<()> {
     }
     let stream = lab.write(Stream::endless("transfers", TOPIC, RATE));
     for round in 0..3_u64 {
-        lab.flow(&stream, RATE).await?;
+        // After a cut, the writes that it held up are acknowledged at once, with the disks at rest.
+        let held_up = stream
+            .progress
+            .sent()
+            .saturating_sub(stream.progress.acknowledged());
+        lab.flow(&stream, held_up + RATE).await?;
         no_power(lab, round)?;
         let mut order = every_process();
         order.rotate_left(2 * round as usize);
