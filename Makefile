@@ -122,6 +122,13 @@ chaos-smoke: chaos-build ## the scenarios that CI runs, in four minutes
 conformance: $(PROGRAMS) ## other people's Kafka clients against a real local cluster
 	chaos-tests/conformance/run.sh
 
+.PHONY: parity parity-replay
+parity: $(PROGRAMS) ## the same requests to Kuorum and to Apache Kafka, with the answers compared: SEEDS=n, or SEED=s to replay one
+	chaos-tests/parity/run.sh live $(if $(SEED),--seed $(SEED),--seeds $(SEEDS)) $(ARGS)
+
+parity-replay: $(PROGRAMS) ## a few of those sequences against recorded answers, without a Kafka
+	chaos-tests/parity/run.sh replay
+
 bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; then partitions, compaction, groups, transactions and the client, where a missed limit is an error; PEER=kafka: beside Apache Kafka, and bench-peer too
 	PEER="$(PEER)" chaos-tests/bench/run.sh $(PEER_ARGS)
 

@@ -2,15 +2,19 @@
 # The local cluster: three nodes on this machine, each a controller and a broker, six processes in all.
 # Called by the Makefile, which documents the commands. Law: a process is ended by its pid file and by nothing else.
 # HOSTS="ip=namespace ip=namespace ip=namespace" makes each node a host of its own, in a network namespace that is there already.
+# SINGLE_NODE=1 makes a new cluster of one node; SET must then lower the replication factors.
 set -euo pipefail
 
-NODES=(1 2 3)
 here=$(cd "$(dirname "$0")" && pwd)
 CLUSTER_DIR=$(realpath -m "${CLUSTER_DIR:-.cluster}")
 BIN_DIR=$(realpath -m "${BIN_DIR:-target/release}")
 # The cluster's own port base, fixed when it was made, wins over whatever this call says.
 asked_port_base=${PORT_BASE:-9092}
 if [ -f "$CLUSTER_DIR/port_base" ]; then PORT_BASE=$(cat "$CLUSTER_DIR/port_base"); else PORT_BASE=$asked_port_base; fi
+
+NODES=(1 2 3)
+if [ -f "$CLUSTER_DIR/port_base" ]; then [ ! -f "$CLUSTER_DIR/single_node" ] || NODES=(1)
+elif [ -n "${SINGLE_NODE:-}" ]; then NODES=(1); fi
 
 HOSTS=${HOSTS:-}
 [ ! -f "$CLUSTER_DIR/hosts" ] || HOSTS=$(cat "$CLUSTER_DIR/hosts")
@@ -185,7 +189,7 @@ forget() {
         kill -KILL "$pid" 2>/dev/null || true
         await_exit $r "$n" 10 || die "$r $n is still there 10 s after SIGKILL"
     done; done
-    rm -rf "$CLUSTER_DIR"/{broker,controller}-[1-9] "$CLUSTER_DIR"/{port_base,hosts,cluster_id,set}
+    rm -rf "$CLUSTER_DIR"/{broker,controller}-[1-9] "$CLUSTER_DIR"/{port_base,single_node,hosts,cluster_id,set}
     rmdir "$CLUSTER_DIR" 2>/dev/null || true
 }
 
@@ -295,6 +299,7 @@ up() {
     else
         [ -n "$(ls -d "$CLUSTER_DIR"/*-[1-9] 2>/dev/null)" ] || fresh=yes
         echo "$PORT_BASE" >"$CLUSTER_DIR/port_base"
+        [ ${#NODES[@]} != 1 ] || touch "$CLUSTER_DIR/single_node"
         [ -z "$HOSTS" ] || printf '%s\n' "$HOSTS" >"$CLUSTER_DIR/hosts"
         head -c 16 /dev/urandom | base64 | tr '+/' '-_' | cut -c1-22 >"$CLUSTER_DIR/cluster_id"
     fi

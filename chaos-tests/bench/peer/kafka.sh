@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Apache Kafka as a peer to measure against: three controllers and three brokers on 127.0.0.1.
 # Clients connect to PORT to PORT+2; controllers take PORT+30 to PORT+32.
+# `single` starts one process instead, which is both broker and controller.
 # SET="key=value …" adds settings. Maven brings the jars into KAFKA_LIB on first use.
 # Law: a process is ended by its pid file and by nothing else.
 set -euo pipefail
@@ -12,7 +13,8 @@ CONTROLLERS=(101 102 103)
 NODES=(1 2 3 "${CONTROLLERS[@]}")
 
 die() { echo "kafka.sh: $*" >&2; exit 1; }
-usage() { die "usage: up DIRECTORY PORT | pids DIRECTORY | kill DIRECTORY 1-3 | clean DIRECTORY"; }
+usage() { die "usage: up|single DIRECTORY PORT | pids DIRECTORY | kill DIRECTORY 1-3 | clean DIRECTORY"; }
+is_single() { [ ${#NODES[@]} = 1 ]; }
 is_broker() { [ "$1" -lt 100 ]; }
 home() { if is_broker "$1"; then echo "$dir/broker-$1"; else echo "$dir/controller-${1#10}"; fi; }
 address() { echo "127.0.0.1:$((port + ($1 < 100 ? $1 - 1 : $1 - 101 + 30)))"; }
@@ -42,17 +44,23 @@ running() {
 }
 
 properties() {
-    local role=controller listener=CONTROLLER
-    if is_broker "$1"; then role=broker listener=PLAINTEXT; fi
+    local role=controller listeners quorum replicas=3 in_sync=2
+    listeners=CONTROLLER://$(address "$1")
+    quorum=$(address 101),$(address 102),$(address 103)
+    if is_broker "$1"; then role=broker listeners=PLAINTEXT://$(address "$1"); fi
+    if is_single; then
+        quorum=$(address 101) role=broker,controller replicas=1 in_sync=1
+        listeners+=,CONTROLLER://$quorum
+    fi
     cat <<TXT
 node.id=$1
 process.roles=$role
-listeners=$listener://$(address "$1")
+listeners=$listeners
 controller.listener.names=CONTROLLER
-controller.quorum.bootstrap.servers=$(address 101),$(address 102),$(address 103)
+controller.quorum.bootstrap.servers=$quorum
 log.dirs=$(home "$1")/data
-default.replication.factor=3
-min.insync.replicas=2
+default.replication.factor=$replicas
+min.insync.replicas=$in_sync
 group.initial.rebalance.delay.ms=0
 TXT
     tr ' ' '\n' <<<"${SET:-}"
@@ -62,6 +70,7 @@ format() { # node cluster-id voters
     local home how=(--initial-controllers "$3")
     home=$(home "$1")
     if is_broker "$1"; then how=(--no-initial-controllers); fi
+    if is_single; then how=(--standalone); fi
     mkdir "$home"
     properties "$1" >"$home/server.properties"
     "${java[@]}" -Xmx256m -XX:TieredStopAtLevel=1 kafka.tools.StorageTool format \
@@ -133,14 +142,18 @@ XML
     for node in "${NODES[@]}"; do start "$node"; done
     for node in "${NODES[@]}"; do await_serving "$node"; done
     trap - EXIT
-    echo "Kafka $VERSION is up: $(address 1),$(address 2),$(address 3)"
+    echo "Kafka $VERSION is up: $(address 1)$(is_single || echo ",$(address 2),$(address 3)")"
 }
 
 [ -n "${2:-}" ] || usage
 dir=$(realpath -m "$2")
 java=(java "-Dlog4j2.configurationFile=$dir/log4j2.xml" -cp "$KAFKA_LIB/*")
 case $1 in
-    up) port=${3:-}; [[ $port =~ ^[1-9][0-9]*$ ]] || usage; up ;;
+    up | single)
+        port=${3:-}
+        [[ $port =~ ^[1-9][0-9]*$ ]] || usage
+        [ "$1" = up ] || NODES=(1)
+        up ;;
     pids) for node in "${NODES[@]}"; do running "$node" || true; done ;;
     kill) [[ ${3:-} =~ ^[1-3]$ ]] || usage; end "$3" ;;
     clean) clean ;;

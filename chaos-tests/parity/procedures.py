@@ -1,0 +1,254 @@
+"""How each step is sent, so that its result does not depend on timing.
+
+A procedure returns only when the server has finished all that the request started.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+
+import batches
+import codec
+from codec import Message
+from connection import CLOSED, Connection
+from normalize import normalize
+from session import TOPIC, Session, polling
+from step import Step
+
+UNKNOWN_TOPIC, LEADER_NOT_AVAILABLE, UNKNOWN_MEMBER_ID, MEMBER_ID_REQUIRED = 3, 5, 25, 79
+# A transaction with at most this timeout is left to time out as soon as it has begun.
+SHORT_TIMEOUT_MS = 2000
+
+
+def change_metadata(session: Session, step: Step) -> Message:
+    response = session.call(step)
+    if step.body.get("validateOnly") or step.body.get("ValidateOnly"):
+        return response
+    session.await_metadata()
+    if step.api in ("CreateTopics", "CreatePartitions"):
+        results = response.get("Topics") or response.get("Results", [])
+        if names := [topic["Name"] for topic in results if not topic["ErrorCode"]]:
+            session.await_topics(names)
+    return response
+
+
+def metadata(session: Session, step: Step) -> Message:
+    response = session.call(step)
+    if step.version < 4 or step.body["AllowAutoTopicCreation"]:
+        missing = (UNKNOWN_TOPIC, LEADER_NOT_AVAILABLE)
+        if names := [t["Name"] for t in response.get("Topics", []) if t["ErrorCode"] in missing]:
+            session.await_topics(names)
+            session.await_metadata()
+    return response
+
+
+def produce(session: Session, step: Step) -> Message:
+    if step.body["Acks"] != 0:
+        return transactional(session, step)
+    # There is no response. The next one shows whether the connection has survived.
+    session.send(session.connection, step)
+    if session.call(Step("ApiVersions", 0, {})) is CLOSED:
+        return CLOSED
+    return {"Connection": "open"}
+
+
+def transactional(session: Session, step: Step) -> Message:
+    """Waits for the markers of a transaction that the request has ended."""
+    response = session.call(step)
+    if step.api == "AddOffsetsToTxn":
+        # Kuorum closes a connection that falls silent after this request.
+        session.reconnect()
+    name = step.body.get("TransactionalId") or step.body.get("V3AndBelowTransactionalId")
+    for _ in polling(f"transaction {name} has ended") if name else ():
+        described = session.ask("DescribeTransactions", 0, TransactionalIds=[name])
+        transaction = described["TransactionStates"][0]
+        state = transaction["TransactionState"]
+        expires = state == "Ongoing" and transaction["TransactionTimeoutMs"] <= SHORT_TIMEOUT_MS
+        if not expires and not state.startswith("Prepare"):
+            break
+    return response
+
+
+def _classic_group(session: Session, step: Step) -> Message:
+    group: Message = session.ask("DescribeGroups", 5, Groups=[step.body["GroupId"]])["Groups"][0]
+    return group
+
+
+def join_group(session: Session, step: Step) -> Message:
+    """Joins as a client does, and has the other members rejoin if the group rebalances."""
+    state = session.state
+    pending: dict[Connection, Step] = {}
+    result: Message = {}
+
+    def start(join: Step, member_id: str) -> None:
+        connection = session.connect()
+        pending[connection] = replace(join, body=join.body | {"MemberId": member_id})
+        session.send(connection, pending[connection])
+
+    def finish(join: Step, response: Message) -> None:
+        error, sent_id = response.get("ErrorCode"), join.body["MemberId"]
+        if error == 0:
+            state.learn(join, response)
+            session.joins[response["MemberId"]] = join
+            session.generations[join.body["GroupId"]] = response
+        if join.actor != step.actor or "Response" in result:
+            result[f"Rejoin of {join.actor}"] = response
+        elif error == MEMBER_ID_REQUIRED:
+            state.label(response["MemberId"], join.actor)
+            result["Without id"] = response
+            start(join, response["MemberId"])
+        elif error == UNKNOWN_MEMBER_ID and sent_id in session.joins:
+            result["With old id"] = response
+            start(join, "")
+        else:
+            result["Response"] = response
+
+    start(step, state.resolve(step.body["MemberId"]))
+    for _ in polling("the rebalance has ended"):
+        for connection in [c for c in pending if c.has_response(0.01)]:
+            finish(pending.pop(connection), connection.receive())
+        group = _classic_group(session, step)
+        if group["GroupState"] != "PreparingRebalance":
+            if not pending:
+                break
+            continue
+        members = {member["MemberId"] for member in group["Members"]}
+        waiting = {join.body["MemberId"] for join in pending.values()}
+        # Were the others to rejoin before the group has seen this join, it would rebalance twice.
+        if "Response" in result or members & waiting or members - session.joins.keys():
+            for member_id in sorted(members & session.joins.keys() - waiting):
+                start(session.joins[member_id], member_id)
+    return result
+
+
+def sync_group(session: Session, step: Step) -> Message:
+    """A follower's response waits for the leader's assignment, so the leader sends one too."""
+    generation = session.generations.get(step.body["GroupId"])
+    if (
+        not generation
+        or generation["Leader"] == session.state.resolve(step.body["MemberId"])
+        or _classic_group(session, step)["GroupState"] != "CompletingRebalance"
+    ):
+        return session.call(step)
+    follower = session.connect()
+    session.send(follower, step)
+    leader = session.ask(
+        "SyncGroup",
+        3,
+        GroupId=step.body["GroupId"],
+        GenerationId=generation["GenerationId"],
+        MemberId=generation["Leader"],
+        Assignments=step.body["Assignments"],
+    )
+    return follower.receive() | {"Sync of the leader": leader}
+
+
+def read_to_end(session: Session, step: Step) -> Message:
+    """Fetches one partition until its end. Where one response ends is the server's choice."""
+    topic = step.body["Topics"][0]
+    position = topic["Partitions"][0]
+    read: list[Message] = []
+    aborted: dict[int, Message] = {}
+    while True:
+        body = step.body | {"Topics": [topic | {"Partitions": [position]}]}
+        response = session.call(replace(step, body=body))
+        if response is CLOSED or codec.error_codes(response):
+            return response
+        partition: Message = response["Responses"][0]["Partitions"][0]
+        fetched = batches.decode(partition["Records"] or b"")
+        aborted |= {t["FirstOffset"]: t for t in partition["AbortedTransactions"] or []}
+        if not fetched or fetched[-1]["LastOffset"] < position["FetchOffset"]:
+            return partition | {
+                "Records": read + fetched,
+                "AbortedTransactions": [*aborted.values()],
+            }
+        read += fetched
+        position = position | {"FetchOffset": fetched[-1]["LastOffset"] + 1}
+
+
+def compact(session: Session, step: Step) -> Message:
+    """Compacts partition 0 in one pass, then reads it. The topic needs a short `segment.ms`."""
+    name = step.body["Topics"][0]["Topic"]
+
+    def append(key: str, time: int) -> int:
+        records = {"Batches": [{"Records": [[key, "", time]]}]}
+        topic = {"Name": name, "PartitionData": [{"Index": 0, "Records": records}]}
+        response = session.ask("Produce", 9, Acks=-1, TimeoutMs=60000, TopicData=[topic])
+        return int(response["Responses"][0]["PartitionResponses"][0]["BaseOffset"])
+
+    def fetch(offset: int) -> Message:
+        position = {"FetchOffset": offset, "PartitionMaxBytes": 1}
+        response = session.ask("Fetch", 12, Topics=[{"Topic": name, "Partitions": [position]}])
+        partition: Message = response["Responses"][0]["Partitions"][0]
+        return partition
+
+    # The first of these disappears when the pass is done. The third starts a new segment.
+    probe, _, _ = append("probe", 600_000), append("probe", 600_000), append("roll", 1_200_000)
+    # An open transaction holds the cleaner back.
+    if probe >= 0 and fetch(probe)["LastStableOffset"] > probe:
+        policy = [{"Name": "cleanup.policy", "Value": "compact"}]
+        change = {"ResourceType": TOPIC, "ResourceName": name, "Configs": policy}
+        session.ask("IncrementalAlterConfigs", 1, Resources=[change])
+        for _ in polling(f"{name} is compacted"):
+            first = batches.decode(fetch(probe)["Records"])[:1]
+            if not any(batch["BaseOffset"] == probe and batch["Count"] for batch in first):
+                break
+    return read_to_end(session, step)
+
+
+def error_only(session: Session, step: Step) -> Message:
+    """For a request whose other results Kafka computes in the background."""
+    return {"ErrorCode": session.call(step).get("ErrorCode")}
+
+
+PROCEDURES: dict[str, Callable[[Session, Step], Message]] = {
+    "read to end": read_to_end,
+    "compact": compact,
+    "error only": error_only,
+    "Metadata": metadata,
+    "Produce": produce,
+    "JoinGroup": join_group,
+    "SyncGroup": sync_group,
+    "CreateTopics": change_metadata,
+    "CreatePartitions": change_metadata,
+    "DeleteTopics": change_metadata,
+    "AlterConfigs": change_metadata,
+    "IncrementalAlterConfigs": change_metadata,
+    "InitProducerId": transactional,
+    "AddPartitionsToTxn": transactional,
+    "AddOffsetsToTxn": transactional,
+    "TxnOffsetCommit": transactional,
+    "EndTxn": transactional,
+}
+
+
+def run(port: int, steps: list[Step]) -> list[Message]:
+    """The normalized result of each step. A step that cannot be completed is the last."""
+    results = []
+    with Session(port) as session:
+        for step in steps:
+            procedure = PROCEDURES.get(step.procedure or step.api, Session.call)
+            try:
+                results.append(normalize(session.state, step.api, procedure(session, step)))
+            except (OSError, codec.DecodeError) as error:
+                results.append({"Failure": str(error).replace(session.state.prefix, "@")})
+                session.reconnect()
+                break
+        session.clean_up()
+    return results
+
+
+def prepare(port: int) -> None:
+    """Has the server create and load its internal topics, and obtain its first producer ids."""
+    with Session(port) as session:
+        keys = [f"@{number}" for number in range(30)]
+        for _ in polling("the coordinators are ready"):
+            responses = [
+                session.ask("FindCoordinator", 4, KeyType=0, CoordinatorKeys=keys),
+                session.ask("FindCoordinator", 4, KeyType=1, CoordinatorKeys=keys),
+                session.ask("DescribeGroups", 5, Groups=keys),
+                session.ask("DescribeTransactions", 0, TransactionalIds=keys),
+                session.ask("InitProducerId", 4, TransactionalId=None),
+            ]
+            transactional_id_not_found = 105
+            if all(codec.error_codes(r) <= {transactional_id_not_found} for r in responses):
+                return

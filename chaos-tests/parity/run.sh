@@ -1,0 +1,32 @@
+#!/usr/bin/env bash
+# Starts the servers, compares them and removes them. The options are those of main.py.
+# usage: run.sh live|replay [OPTION…]
+set -euo pipefail
+here=$(cd "$(dirname "$0")" && pwd)
+work=$(realpath -m "${PARITY_DIR:-$here/../../.parity}")
+port=${PARITY_PORT:-21092}
+jars=${CONFORMANCE_DIR:-$here/../../.conformance}/jars
+declare -A ports=([kuorum]=$port)
+case ${1:-} in
+    live) ports[kafka]=$((port + 50)) ;;
+    replay) ;;
+    *) echo "usage: run.sh live|replay [OPTION…]" >&2; exit 2 ;;
+esac
+shift
+
+servers() { # up|clean
+    local name
+    for name in "${!ports[@]}"; do
+        "$here/servers.sh" "$name" "$1" "$work/$name" "${ports[$name]}" >/dev/null
+    done
+}
+
+"$here/../conformance/install.sh" java
+mkdir -p "$work"
+exec 8<"$work"
+flock -n 8 || { echo "another run uses $work: set PARITY_DIR and PARITY_PORT" >&2; exit 1; }
+trap 'cp "$work/kuorum/broker-1/log" "$work/broker.log" 2>/dev/null || true; servers clean' EXIT
+servers clean
+servers up 8<&-
+python3 -B "$here/main.py" --jars "$jars" --out "$work" --kuorum "$port" \
+    ${ports[kafka]:+--kafka "${ports[kafka]}"} "$@"

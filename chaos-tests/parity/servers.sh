@@ -1,0 +1,32 @@
+#!/usr/bin/env bash
+# Starts or removes the two servers under comparison, each a single node, with equal settings.
+# usage: servers.sh kuorum|kafka up|clean DIRECTORY PORT
+set -euo pipefail
+root=$(cd "$(dirname "$0")/../.." && pwd)
+
+both=(
+    offsets.topic.replication.factor=1 offsets.topic.num.partitions=3
+    transaction.state.log.replication.factor=1 transaction.state.log.min.isr=1
+    transaction.state.log.num.partitions=3
+    # Sequences wait for these background tasks.
+    transaction.abort.timed.out.transaction.cleanup.interval.ms=100 log.cleaner.backoff.ms=200
+    # No session may expire, however busy the machine is.
+    broker.session.timeout.ms=120000
+    group.consumer.session.timeout.ms=600000 group.consumer.max.session.timeout.ms=600000
+    # Assignments must not depend on timing, nor on topic ids as those of `uniform` do.
+    group.consumer.assignment.interval.ms=0 group.consumer.assignor.offload.enable=false
+    'group.consumer.assignors=range,uniform'
+)
+# The cleaner clears its whole buffer for each log, and the coordinators delay each write.
+kafka=(log.cleaner.dedupe.buffer.size=2097152 group.coordinator.append.linger.ms=0)
+kuorum=(default.replication.factor=1 min.insync.replicas=1)
+
+case "${1:-} ${2:-}" in
+    'kuorum up' | 'kuorum clean')
+        CLUSTER_DIR=$3 PORT_BASE=$4 SINGLE_NODE=1 SET="${both[*]} ${kuorum[*]}" \
+            "$root/deploy/cluster.sh" "$2" ;;
+    'kafka up')
+        SET="${both[*]} ${kafka[*]}" "$root/chaos-tests/bench/peer/kafka.sh" single "$3" "$4" ;;
+    'kafka clean') "$root/chaos-tests/bench/peer/kafka.sh" clean "$3" ;;
+    *) echo "usage: servers.sh kuorum|kafka up|clean DIRECTORY PORT" >&2; exit 2 ;;
+esac

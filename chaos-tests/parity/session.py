@@ -1,0 +1,110 @@
+"""The clients of one sequence on one server: their requests, retries and waits."""
+
+import secrets
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+
+import codec
+from codec import Message
+from connection import CLOSED, TIMEOUT_SECONDS, Connection
+from state import NAMESPACE, State
+from step import Step
+
+# COORDINATOR_LOAD_IN_PROGRESS and CONCURRENT_TRANSACTIONS: clients retry, and timing decides.
+RETRIED = {14, 51}
+TOPIC = 2
+RUN = secrets.token_hex(4)
+
+
+def polling(condition: str) -> Iterator[None]:
+    """Paces a loop that waits for `condition`, and ends it with an error at the deadline."""
+    deadline, pause = time.monotonic() + TIMEOUT_SECONDS, 0.002
+    while time.monotonic() < deadline:
+        yield
+        time.sleep(pause)
+        pause = min(pause * 1.5, 0.2)
+    raise TimeoutError(f"waited in vain until {condition}")
+
+
+class Session(ExitStack):
+    def __init__(self, port: int) -> None:
+        super().__init__()
+        self.port = port
+        self.state = State()
+        self.connection = self.connect()
+        # The last accepted JoinGroup of each member id, and the last result in each group.
+        self.joins: dict[str, Step] = {}
+        self.generations: dict[str, Message] = {}
+
+    def connect(self) -> Connection:
+        return self.enter_context(closing(Connection(self.port)))
+
+    def reconnect(self) -> None:
+        self.connection.close()
+        self.connection = self.connect()
+
+    def send(self, connection: Connection, step: Step) -> None:
+        body = self.state.resolve(step.body)
+        connection.send(step.api, step.version, body, step.actor or "parity")
+
+    def call(self, step: Step) -> Message:
+        for _ in polling(f"{step.api} needs no retry"):
+            self.send(self.connection, step)
+            response = self.connection.receive()
+            if not codec.error_codes(response) & RETRIED:
+                break
+        if response is CLOSED:
+            self.reconnect()
+        self.state.learn(step, response)
+        return response
+
+    def ask(self, api: str, version: int, **body: object) -> Message:
+        """A request of the harness itself, whose response is not compared."""
+        response = self.call(Step(api, version, body))
+        if response is CLOSED:
+            raise ConnectionError(f"{api} v{version} closed the connection")
+        return response
+
+    def await_metadata(self) -> None:
+        """Waits until the broker has acted on all that the controller has acknowledged.
+
+        It changes a setting of a spare topic and waits to see it. Kafka shows an update before it
+        has finished acting on it, but finishes before it shows the next: hence two rounds.
+        """
+        topic = f"{NAMESPACE}{RUN}-{threading.current_thread().name}"
+        resource = {"ResourceType": TOPIC, "ResourceName": topic}
+        for _ in range(2):
+            value = str(10**9 + secrets.randbelow(10**9))
+            change = resource | {"Configs": [{"Name": "retention.ms", "Value": value}]}
+            while codec.error_codes(self.ask("IncrementalAlterConfigs", 1, Resources=[change])):
+                spare = {"Name": topic, "NumPartitions": 1, "ReplicationFactor": 1}
+                if errors := codec.error_codes(self.ask("CreateTopics", 7, Topics=[spare])):
+                    raise ConnectionError(f"cannot create or alter {topic}: {errors}")
+            query = resource | {"ConfigurationKeys": ["retention.ms"]}
+            for _ in polling("the broker has the new metadata"):
+                result = self.ask("DescribeConfigs", 4, Resources=[query])["Results"][0]
+                if any(config["Value"] == value for config in result["Configs"]):
+                    break
+
+    def await_topics(self, names: list[str]) -> None:
+        """Waits until every partition of the topics is served, and learns the topics' ids."""
+        for _ in polling(f"{names} are served"):
+            topics = [{"Name": name} for name in set(names)]
+            metadata = self.ask("Metadata", 12, Topics=topics, AllowAutoTopicCreation=False)
+            if codec.error_codes(metadata):
+                continue
+            for topic in metadata["Topics"]:
+                topic["Partitions"] = [p | {"Timestamp": -1} for p in topic["Partitions"]]
+            ends = self.ask("ListOffsets", 7, ReplicaId=-1, Topics=metadata["Topics"])
+            if not codec.error_codes(ends):
+                return
+
+    def clean_up(self) -> None:
+        """Frees what would slow the server down or run out over many sequences."""
+        for name, actor in self.state.actors.items():
+            if name.startswith("f") and actor["id"]:
+                self.ask("Fetch", 12, SessionId=actor["id"], SessionEpoch=-1)
+        if self.state.topic_ids:
+            self.ask("DeleteTopics", 5, TopicNames=list(self.state.topic_ids), TimeoutMs=60000)

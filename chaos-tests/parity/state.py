@@ -1,0 +1,126 @@
+"""What the clients of one sequence have learned from one server: ids, epochs and sequences."""
+
+import re
+import secrets
+import time
+from collections import defaultdict
+from typing import Any
+from uuid import NAMESPACE_OID, UUID, uuid5
+
+import batches
+import codec
+from codec import Message
+from step import Step
+
+NAMESPACE = "parity-"
+PLACEHOLDER = re.compile(r"\$(\w+)\.(\w+)([+-]\d+)?")
+# What a client sends before it has learned anything, by the first letter of its name: members,
+# producers and fetch sessions.
+INITIAL: dict[str, Message] = {
+    "m": {"id": "", "epoch": -1, "owned": []},
+    "p": {"id": -1, "epoch": -1},
+    "f": {"id": 0, "epoch": 0},
+}
+
+
+class State:
+    def __init__(self) -> None:
+        # Every name begins with it, so that sequences can share a server.
+        self.prefix = f"{NAMESPACE}{secrets.token_hex(5)}-"
+        # Ahead of the clock, so that given timestamps can be told from those of the server.
+        self.base_time = int(time.time() + 900) * 1000
+        self.actors: dict[str, Message] = {}
+        self.topic_ids: dict[str, UUID] = {}
+        self.sequences: dict[tuple[int, int, str], int] = defaultdict(int)
+        # A name for each id that the server chose.
+        self.labels: dict[UUID | str | int, str] = {}
+
+    def actor(self, name: str) -> Message:
+        return self.actors.setdefault(name, dict(INITIAL[name[0]]))
+
+    def resolve(self, value: Any) -> Any:
+        """Replaces the placeholders in a request body.
+
+        `@t0` is a name with this run's prefix, and `$t0.id` is that topic's id. `$m0.id` and
+        `$p0.epoch-1` are what an actor remembers. `$time.base+5` is a record timestamp, and
+        `$text.length+9` a string of that length. A dict with `Batches` becomes record batches, and
+        one with `Schema` a consumer protocol message.
+        """
+        if isinstance(value, list):
+            return [self.resolve(element) for element in value]
+        if isinstance(value, dict):
+            value = {name: self.resolve(member) for name, member in value.items()}
+            if "Batches" in value:
+                return b"".join(self._batch(batch) for batch in value["Batches"])
+            if "Schema" in value:
+                version: int = value["Version"]
+                return version.to_bytes(2) + codec.encode(value["Schema"], version, value)
+            return value
+        if not isinstance(value, str):
+            return value
+        if not (match := PLACEHOLDER.fullmatch(value)):
+            return value.replace("@", self.prefix)
+        name, attribute, change = match.groups()
+        if name == "time":
+            return self.base_time + int(change)
+        if name == "text":
+            return "x" * int(change)
+        if name[0] not in INITIAL:
+            return self._topic_id(name)
+        known = self.actor(name)[attribute]
+        return known + int(change) if change else known
+
+    def _topic_id(self, name: str) -> UUID:
+        made_up = uuid5(NAMESPACE_OID, name)
+        self.labels[made_up] = f"made-up id of {name}"
+        return self.topic_ids.get(self.prefix + name, made_up)
+
+    def _batch(self, batch: Message) -> bytes:
+        """`Stream` names the partition, whose next sequence number `Skip` is added to."""
+        if "Stream" in batch:
+            sequence = self.sequences[batch["ProducerId"], batch["ProducerEpoch"], batch["Stream"]]
+            batch = batch | {"Sequence": max(0, sequence + batch.get("Skip", 0))}
+        return batches.encode(batch, self.base_time)
+
+    def label(self, value: UUID | str | int, name: str) -> None:
+        if value not in self.labels:
+            earlier = sum(label.startswith(f"<{name} ") for label in self.labels.values())
+            self.labels[value] = f"<{name} id {earlier + 1}>"
+
+    def learn(self, step: Step, response: Message) -> None:
+        """Remembers what a client would."""
+        if step.api in ("Metadata", "CreateTopics"):
+            for topic in response.get("Topics", []):
+                name = topic["Name"] or ""
+                if name.startswith(self.prefix) and topic.get("TopicId", UUID(int=0)).int:
+                    self.topic_ids[name] = topic["TopicId"]
+                    self.label(topic["TopicId"], name.removeprefix(self.prefix))
+        if step.api == "Produce" and "Responses" in response and not codec.error_codes(response):
+            self._advance_sequences(step)
+        if not step.actor or response.get("ErrorCode") != 0:
+            return
+        actor = self.actor(step.actor)
+        if step.api == "Fetch":
+            epoch = actor["epoch"] + 1 if response["SessionId"] == actor["id"] else 1
+            actor.update(id=response["SessionId"], epoch=epoch if response["SessionId"] else 0)
+        elif response.get("ProducerId", -1) >= 0:
+            actor.update(id=response["ProducerId"], epoch=response["ProducerEpoch"])
+            self.label(actor["id"], "producer")
+        elif step.api == "JoinGroup":
+            actor.update(id=response["MemberId"], epoch=response["GenerationId"])
+            self.label(actor["id"], step.actor)
+        elif step.api == "ConsumerGroupHeartbeat" and response["MemberEpoch"] > 0:
+            actor.update(id=response["MemberId"] or actor["id"], epoch=response["MemberEpoch"])
+            self.label(actor["id"], step.actor)
+            if response["Assignment"] is not None:
+                actor["owned"] = response["Assignment"]["TopicPartitions"]
+
+    def _advance_sequences(self, step: Step) -> None:
+        for topic in step.body["TopicData"]:
+            for partition in topic["PartitionData"]:
+                for batch in (partition["Records"] or {}).get("Batches", []):
+                    if "Stream" in batch and not batch.get("Skip"):
+                        producer, epoch = self.resolve(
+                            [batch["ProducerId"], batch["ProducerEpoch"]]
+                        )
+                        self.sequences[producer, epoch, batch["Stream"]] += len(batch["Records"])
