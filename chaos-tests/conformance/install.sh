@@ -46,6 +46,10 @@ for client in "$@"; do
             venv python python/requirements.txt; jars jars pom.xml ;;
         connect | streams) venv python python/requirements.txt; jars programs-jars programs.xml ;;
         mirror) venv python python/requirements.txt; jars mirror-jars mirror.xml ;;
+        matrix)
+            "$here/install.sh" {,older-}{librdkafka,java,kafkajs} || exit 1
+            need go "the Go clients"
+            (cd "$here/matrix/go" && go build -o "$work/go-readers" .) || exit 1 ;;
         rust) ;; # `make build` makes it
         franz-go) go_program franz-go go.mod ;;
         older-franz-go) go_program older-franz-go older.mod ;;

@@ -3,6 +3,7 @@
 # its own registry, into a folder that is not kept. CLIENTS="librdkafka older-java" chooses some; KUORUM_BOOTSTRAP set beforehand uses that cluster
 # instead. `truncation`, `mixed-group`, `sticky-group` and `consumer-group` (KIP-848) are stories
 # that several clients share; `admin-api` holds the admin API against its own description.
+# `matrix` has every client read each kind of topic and commit; MATRIX=sample runs a third of it.
 # `compaction` reads a topic that is written, compacted and moved meanwhile.
 # `rust` is Kuorum's own client library; it and the three group stories run against Apache Kafka too.
 # `mirror` has MirrorMaker 2 copy a topic to a second cluster; it runs only when it is chosen.
@@ -12,7 +13,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
 work=$(realpath -m "${CONFORMANCE_DIR:-$root/.conformance}")
 clients=${CLIENTS:-librdkafka kafka-python java tools franz-go kafkajs rust
-    older-librdkafka older-kafka-python older-java older-franz-go older-kafkajs
+    older-librdkafka older-kafka-python older-java older-franz-go older-kafkajs matrix
     mixed-group sticky-group consumer-group connect streams compaction truncation admin-api}
 mkdir -p "$work"
 export CLUSTER_DIR="$work/cluster" PORT_BASE=${CONFORMANCE_PORT_BASE:-19092} BIN_DIR
@@ -60,6 +61,7 @@ for client in $clients; do
         mirror) WORK=$work "$here/mirror/mirror.sh" ;;
         compaction) (cd "$here/python" && JAVA_READER="$here/java/FromTheBeginning.java" "$work/python/bin/python" -B compaction.py) ;;
         truncation) (cd "$here/python" && JAVA_READER="$here/java/Truncation.java" "$work/python/bin/python" -B truncation.py) ;;
+        matrix) WORK=$work PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/matrix/matrix.py" ;;
         admin-api) "$work/admin/bin/python" -B "$here/admin/contract.py" ;;
     esac 2>&1 | tee "$log"
     line=$(grep -E '^[0-9]+ passed, [0-9]+ failed$' "$log" | tail -1)

@@ -10,7 +10,7 @@ use kuorum_client::{
 };
 use tokio::sync::watch;
 
-use crate::stage::{PARTITIONS, PATIENCE, POLL, Settings, Stage, places};
+use crate::stage::{PARTITIONS, POLL, Settings, Stage, TIMEOUT, places};
 
 const MANUAL: (&str, &str) = ("enable.auto.commit", "false");
 const STATIC: Settings = &[("group.instance.id", "one")];
@@ -49,7 +49,7 @@ fn changed(member: &mut GroupConsumer, how: PartitionChange) -> usize {
 async fn assert_committed(stage: &Stage, offset: Option<i64>) -> Result<()> {
     let committed = stage
         .member(&[])?
-        .committed(&stage.partitions(), PATIENCE)
+        .committed(&stage.partitions(), TIMEOUT)
         .await?;
     assert_eq!(Vec::from_iter(committed.into_values()), [offset; 4]);
     Ok(())
@@ -66,11 +66,11 @@ pub async fn partitions_change_hands_without_repeats(stage: Stage) -> Result<()>
     assert_eq!(changed(&mut one, PartitionChange::Revoked), 2);
     stage.write(10..20).await?;
     read(&mut [&mut one, &mut two], 10..20).await?;
-    one.commit(PATIENCE).await?;
-    one.close(PATIENCE).await?;
+    one.commit(TIMEOUT).await?;
+    one.close(TIMEOUT).await?;
     stage.write(20..30).await?;
     read(&mut [&mut two], 20..30).await?;
-    two.commit(PATIENCE).await?;
+    two.commit(TIMEOUT).await?;
     assert_committed(&stage, Some(30)).await
 }
 
@@ -81,7 +81,7 @@ pub async fn a_static_member_restarts_without_a_rebalance(stage: Stage) -> Resul
     read(&mut [&mut one, &mut other], 0..0).await?;
     let generation = other.generation();
     other.take_changes();
-    one.close(PATIENCE).await?;
+    one.close(TIMEOUT).await?;
     let mut one = stage.member(STATIC)?;
     stage.write(0..10).await?;
     read(&mut [&mut one, &mut other], 0..10).await?;
@@ -101,7 +101,7 @@ pub async fn a_member_that_does_not_poll_loses_its_partitions(stage: Stage) -> R
     let mut other = stage.member(&[])?;
     read(&mut [&mut other], 0..10).await?;
 
-    assert!(slow.commit(PATIENCE).await.is_err());
+    assert!(slow.commit(TIMEOUT).await.is_err());
     let transaction = producer.begin().await?;
     let sent = transaction.send_offsets(&before, slow.positions()).await;
     assert!(
@@ -131,7 +131,7 @@ pub async fn offsets_count_with_their_transaction(stage: Stage) -> Result<()> {
         }
         assert_committed(&stage, commits.then_some(10)).await?;
     }
-    member.close(PATIENCE).await?;
+    member.close(TIMEOUT).await?;
     stage.write(10..20).await?;
     read(&mut [&mut stage.member(&[])?], 10..20).await
 }
@@ -187,7 +187,7 @@ pub async fn refusals_name_the_setting(stage: Stage) -> Result<()> {
     ])?;
     read(&mut [&mut first], 0..0).await?;
     for settings in [STATIC, &[("group.remote.assignor", "lottery")]] {
-        match stage.member(settings)?.poll(PATIENCE).await {
+        match stage.member(settings)?.poll(TIMEOUT).await {
             Err(error) if error.to_string().contains(settings[0].0) => {}
             other => bail!("{settings:?}: {other:?}"),
         }

@@ -1,10 +1,12 @@
 //! The Rust client against the cluster that `KUORUM_BOOTSTRAP` names, be it Kuorum or Apache Kafka.
 //! `RF` is the replication factor (3). An argument chooses the stories whose names contain it.
-//! Each story has a topic and a group of its own, and all run at once.
+//! Each story has a topic and a group of its own, and all run at once. With `--reader` it serves the
+//! client matrix instead.
 
 #![allow(clippy::print_stdout, reason = "the report is this program's output")]
 
 mod groups;
+mod reader;
 mod records;
 mod stage;
 
@@ -13,7 +15,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
 
-use self::stage::{PATIENCE, Settings, Stage};
+use self::stage::{Settings, Stage, TIMEOUT};
 
 type Story = fn(Stage) -> Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
@@ -51,6 +53,9 @@ async fn main() -> Result<ExitCode> {
         .map_or(Ok(3), |text| text.parse())
         .context("RF")?;
     let chosen = std::env::args().nth(1).unwrap_or_default();
+    if chosen == "--reader" {
+        return reader::run(&bootstrap).await.map(|()| ExitCode::SUCCESS);
+    }
     let suites: [(&str, Settings, _); 5] = [
         ("no group", &[], RECORDS),
         ("range", &[QUICK], GROUPS),
@@ -64,7 +69,7 @@ async fn main() -> Result<ExitCode> {
             let name = format!("{suite}: {}", name.replace('_', " "));
             if name.contains(&chosen) {
                 let stage = Stage::new(&bootstrap, replicas, settings).await?;
-                let story = tokio::time::timeout(PATIENCE * 2, story(stage));
+                let story = tokio::time::timeout(TIMEOUT * 2, story(stage));
                 running.push((name, tokio::spawn(story)));
             }
         }

@@ -6,12 +6,12 @@ use kuorum_client::{
     TopicPartition,
 };
 
-use crate::stage::{PATIENCE, POLL, Stage};
+use crate::stage::{POLL, Stage, TIMEOUT};
 
 async fn read(consumer: &mut Consumer, count: usize) -> Result<Vec<ConsumerRecord>> {
     let mut records = Vec::new();
     while records.len() < count {
-        records.extend(consumer.poll(PATIENCE).await?);
+        records.extend(consumer.poll(TIMEOUT).await?);
     }
     assert_eq!(records.len(), count);
     Ok(records)
@@ -57,7 +57,7 @@ pub async fn seek_pause_times_and_lag(stage: Stage) -> Result<()> {
     for (after, offset) in [(-1, Some(0)), (35, Some(4)), (90, Some(9)), (91, None)] {
         let times = [(at.clone(), first + after)].into();
         assert_eq!(
-            consumer.offsets_for_times(&times, PATIENCE).await?[&at],
+            consumer.offsets_for_times(&times, TIMEOUT).await?[&at],
             offset
         );
     }
@@ -110,13 +110,13 @@ pub async fn bad_input_is_a_typed_error(stage: Stage) -> Result<()> {
         ("request.timeout.ms", "5000"),
     ])?;
     consumer.assign([(stage.at(0), StartAt::Offset(99))]);
-    match consumer.poll(PATIENCE).await {
+    match consumer.poll(TIMEOUT).await {
         Err(ConsumeError::OffsetOutOfRange { offset: 99, .. }) => {}
         other => bail!("beyond the end: {other:?}"),
     }
     let missing = TopicPartition::new(format!("{}-missing", stage.name), 0);
     consumer.assign([(missing, StartAt::Beginning)]);
-    match consumer.poll(PATIENCE).await {
+    match consumer.poll(TIMEOUT).await {
         Err(ConsumeError::Client(ClientError::UnknownTopic(_))) => Ok(()),
         other => bail!("no such topic: {other:?}"),
     }

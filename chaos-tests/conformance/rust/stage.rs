@@ -13,7 +13,7 @@ use kuorum_protocol::messages::create_topics::{CreatableTopic, CreateTopicsReque
 use uuid::Uuid;
 
 pub const PARTITIONS: i32 = 4;
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 pub const POLL: Duration = Duration::from_millis(50);
 
 pub type Settings = &'static [(&'static str, &'static str)];
@@ -44,7 +44,7 @@ impl Stage {
             ..CreateTopicsRequest::default()
         };
         let consumer = stage.consumer(&[])?;
-        let deadline = consumer.cluster().deadline(PATIENCE);
+        let deadline = consumer.cluster().deadline(TIMEOUT);
         let response = consumer
             .cluster()
             .ask_any(&request, deadline, |_| None)
@@ -58,7 +58,7 @@ impl Stage {
             ensure!(is_there, "cannot create {topic:?}");
         }
         consumer
-            .offsets(&stage.partitions(), StartAt::End, PATIENCE)
+            .offsets(&stage.partitions(), StartAt::End, TIMEOUT)
             .await?;
         Ok(stage)
     }
