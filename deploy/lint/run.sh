@@ -1,0 +1,30 @@
+#!/usr/bin/env bash
+# Lints the Python, shell and JavaScript files that exempt.txt does not list, and type-checks the
+# Python. ruff, mypy and ESLint are installed into .lint on first use; shellcheck must be in PATH.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+config=deploy/lint
+tools=.lint
+
+command -v shellcheck >/dev/null || { echo "lint: install shellcheck first" >&2; exit 1; }
+if ! cat $config/{requirements.txt,package.json} | cmp -s - $tools/installed; then
+    rm -rf $tools
+    python3 -m venv $tools
+    $tools/bin/pip install -q --disable-pip-version-check -r $config/requirements.txt
+    cp $config/package.json $tools/
+    npm install --prefix $tools --silent --no-package-lock --no-fund --no-audit
+    cat $config/{requirements.txt,package.json} >$tools/installed
+fi
+
+files() {
+    git ls-files --cached --others --exclude-standard "$@" | grep -vxFf $config/exempt.txt
+}
+
+files '*.sh' .ci | xargs shellcheck --external-sources
+files '*.py' | xargs $tools/bin/ruff check --quiet --no-cache --config $config/ruff.toml
+# Scripts import their neighbours by bare name, so each directory is checked by itself.
+for directory in $(files '*.py' | xargs dirname | sort -u); do
+    files ":(glob)$directory/*.py" | xargs $tools/bin/mypy --config-file $config/mypy.ini
+done
+files '*.js' | NODE_PATH=$tools/node_modules xargs $tools/node_modules/.bin/eslint \
+    --config $config/eslint.config.js
