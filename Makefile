@@ -25,12 +25,16 @@ help: ## this list
 
 # --- the local cluster: CLUSTER_DIR=.cluster PORT_BASE=9092 SET="key=value …" -------------------------------------------
 
-.PHONY: build up down clean status logs env demo
+.PHONY: build product up down clean status logs env demo
 # Always the same packages together: other sets would share features differently, and compile the dependencies anew.
-build: ## all programs, optimised
-	cargo build --release --locked -p kuorum-controller -p kuorum-broker -p kuorum-cli -p kuorum-chaos-tests -p kuorum-client-bench --bins
+RELEASE_BUILD := cargo build --release --locked -p kuorum-controller -p kuorum-broker -p kuorum-cli -p kuorum-chaos-tests -p kuorum-client-bench
+build: ## all programs, optimised, with the test and benchmark tools
+	$(RELEASE_BUILD) --bins
 
-up: build ## build, then start three controllers and three brokers (a new cluster, or the one in CLUSTER_DIR)
+product: ## only kuorum-controller, kuorum-broker and kuorum, optimised
+	$(RELEASE_BUILD) --bin kuorum-controller --bin kuorum-broker --bin kuorum
+
+up: product ## build, then start three controllers and three brokers (a new cluster, or the one in CLUSTER_DIR)
 	@$(CLUSTER) up
 
 down: ## stop all six processes; the data stays
@@ -60,7 +64,8 @@ wipe-broker: ## delete a stopped broker's data: wipe-broker ID=n (likewise kill-
 add-broker: ## one more broker, to move replicas to: add-broker ID=4 (up to 9)
 	@$(CLUSTER) add broker $(ID)
 
-demo: build ## kill a leader under 100,000 bank transfers, and count what was lost
+demo: product ## kill a leader under 100,000 bank transfers, and count what was lost
+	$(RELEASE_BUILD) --bin demo
 	@$(BIN_DIR)/demo
 
 # --- proofs -----------------------------------------------------------------------------------------------------------
@@ -166,7 +171,7 @@ fuzz: ## every decoder against hostile bytes: SECONDS=n for each target
 
 # --- the code ---------------------------------------------------------------------------------------------------------
 
-.PHONY: verify fmt-check clippy layers links doc fix
+.PHONY: verify fmt-check clippy lint deny layers links doc fix
 verify: fmt-check layers links clippy doc test ## the quick part of what CI runs (.ci/run is all of it); never edits a file
 
 fmt-check:
@@ -174,7 +179,13 @@ fmt-check:
 
 clippy:
 	cargo clippy --locked --workspace --all-targets $(STORES) -- -D warnings
-	cargo clippy --locked -p kuorum-chaos-tests --features mutations --all-targets -- -D warnings
+	cargo clippy --locked --workspace --all-targets $(STORES),kuorum-chaos-tests/mutations -- -D warnings
+
+lint: ## ruff, mypy, shellcheck and ESLint; needs Python 3, Node.js and shellcheck
+	deploy/lint/run.sh
+
+deny: ## licences, sources and bans of dependencies; needs cargo-deny
+	cargo deny --locked check bans licenses sources
 
 layers: ## which crate may know which (docs/ARCHITECTURE.md)
 	deploy/layers.sh
