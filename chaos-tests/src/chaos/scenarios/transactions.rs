@@ -60,7 +60,7 @@ pub(super) const ANSWERED_AND_DEAD: Scenario = Scenario {
     fails_without: &[Mutation::OutcomesAreToldOnce],
     checkers: checkers::OF_TRANSACTIONS,
     needs: NOTHING,
-    smoke: false,
+    smoke: true,
     set: QUICK,
     run: |lab| Box::pin(answered_and_dead(lab)),
 };
