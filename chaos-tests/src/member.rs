@@ -181,6 +181,7 @@ impl Member {
             instance_id: None,
             generation: self.generation,
             connection: 0,
+            classic_only: true,
         }
     }
 

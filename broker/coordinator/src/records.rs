@@ -70,7 +70,8 @@ pub struct MemberValue {
 }
 
 impl Entry {
-    /// A record that changes nothing: it takes back the group without a name, which there never is.
+    /// A record that changes nothing: it removes the members of the group with the empty id, which
+    /// nobody can join.
     pub fn nothing() -> Self {
         Self::Group {
             group: String::new(),

@@ -759,7 +759,7 @@ impl<T> Classic<T> {
     }
 
     /// Whether this is a member in its generation.
-    pub(crate) fn is_member(&self, who: &Committer) -> Result<(), ErrorCode> {
+    fn is_member(&self, who: &Committer) -> Result<(), ErrorCode> {
         self.known(&who.member_id, who.instance_id.as_deref())?;
         match who.generation == self.generation {
             true => Ok(()),
@@ -773,18 +773,23 @@ impl<T> Classic<T> {
         Some(&mut member.commits_over)
     }
 
-    /// Whether offsets may be committed: by a member in its generation, or by anybody while the
-    /// group has no members.
+    /// Whether offsets may be committed: by a member in its generation, or without a generation
+    /// while the group is empty. The member id does not matter then: librdkafka makes one up even
+    /// if it never joins.
     pub(crate) fn may_commit(&mut self, who: &Committer, now: Now) -> Result<(), ErrorCode> {
-        let is_outsider = who.generation < 0 && who.member_id.is_empty();
-        if is_outsider {
-            return match self.phase {
-                Phase::Empty => Ok(()),
-                _ => Err(ErrorCode::UnknownMemberId),
-            };
+        if who.generation < 0 && matches!(self.phase, Phase::Empty) {
+            return Ok(());
         }
         let heartbeat = self.heartbeat(who, now);
         self.member_may_commit(heartbeat)
+    }
+
+    /// The same in a transaction, which is also accepted while a rebalance completes.
+    pub(crate) fn may_commit_in_transaction(&self, who: &Committer) -> Result<(), ErrorCode> {
+        if who.generation < 0 && (who.is_anonymous() || matches!(self.phase, Phase::Empty)) {
+            return Ok(());
+        }
+        self.is_member(who)
     }
 
     /// Whether a member whose heartbeat is answered so may commit.

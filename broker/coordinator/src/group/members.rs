@@ -159,14 +159,10 @@ impl<T> Members<T> {
     /// is what fences them.
     #[cfg_attr(feature = "mutations", without(OldGenerationsCommit => Ok(())))]
     pub(crate) fn may_commit_in_transaction(&self, who: &Committer) -> Result<(), ErrorCode> {
-        let says_nothing =
-            who.generation < 0 && who.member_id.is_empty() && who.instance_id.is_none();
-        if says_nothing || (who.generation < 0 && self.state() == State::Empty) {
-            return Ok(());
-        }
         match self {
-            Self::Classic(members) => members.is_member(who),
-            Self::Consumer(members) => match members.is_member(&who.member_id, who.generation) {
+            Self::Classic(members) => members.may_commit_in_transaction(who),
+            Self::Consumer(_) if who.generation == -1 && who.is_anonymous() => Ok(()),
+            Self::Consumer(members) => match members.may_commit(who) {
                 // The request knows generations only.
                 Err(ErrorCode::StaleMemberEpoch) => Err(ErrorCode::IllegalGeneration),
                 other => other,

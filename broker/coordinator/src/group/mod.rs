@@ -30,6 +30,16 @@ pub struct Committer {
     pub generation: i32,
     /// Over which connection it asks: later ones have higher numbers.
     pub connection: u64,
+    /// The request predates member epochs (OffsetCommit before v9), so only a classic member may
+    /// send it.
+    pub classic_only: bool,
+}
+
+impl Committer {
+    /// Whether the request names neither a member nor an instance.
+    fn is_anonymous(&self) -> bool {
+        self.member_id.is_empty() && self.instance_id.is_none()
+    }
 }
 
 /// In place of the connection over which a member has last committed, if that was to another

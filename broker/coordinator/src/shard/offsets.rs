@@ -43,10 +43,11 @@ impl<T> Shard<T> {
         fx: &mut Effects<T>,
     ) {
         let now = self.awake(now);
-        let refused = if group.is_empty() {
-            Some(ErrorCode::InvalidGroupId)
-        } else if !self.groups.contains_key(group) && who.generation >= 0 {
-            Some(ErrorCode::IllegalGeneration)
+        let refused = if !self.groups.contains_key(group) && who.generation >= 0 {
+            Some(match who.classic_only {
+                true => ErrorCode::IllegalGeneration,
+                false => ErrorCode::GroupIdNotFound,
+            })
         } else if self.is_given_up(group, who)
             && commits.iter().any(|commit| self.goes_back(group, commit))
         {

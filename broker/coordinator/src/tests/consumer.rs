@@ -15,20 +15,20 @@ use crate::{
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn world() -> (World, TopicId) {
+pub fn world() -> (World, TopicId) {
     let mut world = World::new();
     let topic = world.topic("t", 1, 4);
     (world, topic)
 }
 
-fn of(topic: TopicId, partitions: impl IntoIterator<Item = i32>) -> Partitions {
+pub fn of(topic: TopicId, partitions: impl IntoIterator<Item = i32>) -> Partitions {
     let partitions: std::collections::BTreeSet<_> = partitions.into_iter().collect();
     let all = [(topic, partitions)].into_iter();
     all.filter(|(_, partitions)| !partitions.is_empty())
         .collect()
 }
 
-fn joins(id: &str) -> Heartbeat {
+pub fn joins(id: &str) -> Heartbeat {
     Heartbeat {
         member_id: id.to_owned(),
         epoch: JOINS,
@@ -41,7 +41,7 @@ fn joins(id: &str) -> Heartbeat {
     }
 }
 
-fn stays(standing: &Standing) -> Heartbeat {
+pub fn stays(standing: &Standing) -> Heartbeat {
     Heartbeat {
         member_id: standing.member_id.clone(),
         epoch: standing.epoch,
@@ -51,7 +51,7 @@ fn stays(standing: &Standing) -> Heartbeat {
     }
 }
 
-fn has(standing: &Standing, owned: Partitions) -> Heartbeat {
+pub fn has(standing: &Standing, owned: Partitions) -> Heartbeat {
     Heartbeat {
         owned: Some(owned),
         ..stays(standing)

@@ -351,7 +351,7 @@ impl World {
     }
 }
 
-fn commit(offset: i64) -> Commit {
+pub fn commit(offset: i64) -> Commit {
     Commit {
         topic: "t".to_owned(),
         partition: 0,
@@ -367,6 +367,7 @@ pub fn who(member: &str, generation: i32) -> Committer {
         instance_id: None,
         generation,
         connection: 1,
+        classic_only: false,
     }
 }
 

@@ -20,6 +20,7 @@ pub async fn heartbeat(
         instance_id: request.group_instance_id,
         generation: request.generation_id,
         connection: cx.connection,
+        classic_only: true,
     };
     let beat = allowed_in_named(cx, Operation::Read, &group).and_then(|()| {
         let beat = |shard: &mut kuorum_coordinator::Shard<_>, now, _: &mut _| {

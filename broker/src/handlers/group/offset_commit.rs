@@ -12,6 +12,8 @@ use super::{WRITE_PATIENCE, allowed};
 use crate::authorizer::{Operation, Resource};
 use crate::context::Context;
 
+/// From this version on the generation may be a member epoch of KIP-848.
+const MEMBER_EPOCHS: i16 = 9;
 /// From this version on topics go by their ids.
 pub(super) const BY_ID: i16 = 10;
 
@@ -69,6 +71,7 @@ pub async fn offset_commit(
         instance_id: request.group_instance_id,
         generation: request.generation_id_or_member_epoch,
         connection: cx.connection,
+        classic_only: version < MEMBER_EPOCHS,
     };
     let committed = match allowed(cx, Operation::Read, &group) {
         Err(error) => Err(error),
@@ -82,7 +85,7 @@ pub async fn offset_commit(
     };
     if let Err(error) = committed {
         let all = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-        for partition in all.filter(|partition| partition.error_code == 0) {
+        for partition in all.filter(|partition| reaches_group(partition.error_code)) {
             partition.error_code = error.code();
         }
     }
@@ -90,6 +93,12 @@ pub async fn offset_commit(
         topics,
         ..OffsetCommitResponse::default()
     }
+}
+
+/// Whether a partition with this result of [`check`] reports an error of the group instead. Kafka
+/// validates the member before the size of the metadata.
+pub(super) fn reaches_group(code: i16) -> bool {
+    code == 0 || code == ErrorCode::OffsetMetadataTooLarge.code()
 }
 
 /// Whether somebody may commit an offset of this partition, with this note.

@@ -150,7 +150,7 @@ impl Office {
             }],
             ..OffsetCommitRequest::default()
         };
-        let answer = offset_commit(&self.client(), request, 7).await;
+        let answer = offset_commit(&self.client(), request, 9).await;
         answer.topics[0].partitions[0].error_code
     }
 
@@ -272,6 +272,7 @@ async fn who_may_not_commit_is_told_why() {
             ErrorCode::OffsetMetadataTooLarge,
         ),
         (id, generation + 1, "", ErrorCode::IllegalGeneration),
+        (id, generation + 1, &long, ErrorCode::IllegalGeneration),
         ("nobody", generation, "", ErrorCode::UnknownMemberId),
         ("", -1, "", ErrorCode::UnknownMemberId),
     ] {

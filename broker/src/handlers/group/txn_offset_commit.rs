@@ -14,7 +14,7 @@ use kuorum_protocol::messages::txn_offset_commit::{
 use kuorum_protocol::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 use super::allowed;
-use super::offset_commit::check;
+use super::offset_commit::{check, reaches_group};
 use crate::authorizer::{Operation, Resource};
 use crate::context::Context;
 use crate::coordinators::Coordinators;
@@ -66,12 +66,13 @@ pub async fn txn_offset_commit(
             partitions,
         });
     }
-    if !commits.is_empty()
+    let mut all = topics.iter().flat_map(|topic| &topic.partitions);
+    if all.any(|partition| reaches_group(partition.error_code))
         && let Err(error) = commit(cx, request, commits, version).await
     {
         let error = in_words_of(version, error).code();
         let all = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-        for partition in all.filter(|partition| partition.error_code == 0) {
+        for partition in all.filter(|partition| reaches_group(partition.error_code)) {
             partition.error_code = error;
         }
     }
@@ -111,6 +112,7 @@ async fn commit(
         instance_id: request.group_instance_id,
         generation: request.generation_id,
         connection: cx.connection,
+        classic_only: false,
     };
     let is_open = async {
         if wish == Wish::Verify && !is_verified(cx) {

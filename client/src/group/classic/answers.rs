@@ -26,7 +26,8 @@ fn meaning(code: ErrorCode) -> Meaning {
     match code {
         ErrorCode::None => Meaning::Fine,
         ErrorCode::RebalanceInProgress => Meaning::NextGeneration,
-        ErrorCode::IllegalGeneration => Meaning::LeftBehind,
+        // From OffsetCommit v9 on, a group that is gone has an error of its own.
+        ErrorCode::IllegalGeneration | ErrorCode::GroupIdNotFound => Meaning::LeftBehind,
         ErrorCode::UnknownMemberId => Meaning::Forgotten,
         ErrorCode::UnknownServerError => Meaning::AskAgain,
         code if code.is_retriable() => Meaning::AskAgain,

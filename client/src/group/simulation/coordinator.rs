@@ -282,7 +282,7 @@ fn committer(member_id: &str, instance_id: Option<String>, generation: i32) -> C
         member_id: member_id.to_owned(),
         instance_id,
         generation,
-        connection: 0,
+        ..Committer::default()
     }
 }
 

@@ -423,9 +423,12 @@ impl Consumer {
 
     /// Whether offsets may be committed: by a member in its epoch, or by anybody while the group
     /// has no members.
-    pub(crate) fn may_commit(&mut self, who: &Committer) -> Result<(), ErrorCode> {
+    pub(crate) fn may_commit(&self, who: &Committer) -> Result<(), ErrorCode> {
         if who.generation < 0 && self.is_empty() {
             return Ok(());
+        }
+        if who.classic_only && self.table.members.contains_key(&who.member_id) {
+            return Err(ErrorCode::UnsupportedVersion);
         }
         self.is_member(&who.member_id, who.generation)
     }
