@@ -9,6 +9,8 @@ use kuorum_protocol::{Monotonic, Now, Timestamp};
 use super::Committer;
 use super::classic::{Classic, State};
 use super::consumer::Consumer;
+use super::consumer::topics::Topics;
+use super::offsets::Commit;
 use super::rebalance_history::Rebalances;
 use crate::records::Entry;
 use crate::settings::Settings;
@@ -148,21 +150,32 @@ impl<T> Members<T> {
         }
     }
 
-    pub(crate) fn may_commit(&mut self, who: &Committer, now: Now) -> Result<(), ErrorCode> {
+    pub(crate) fn may_commit(
+        &mut self,
+        who: &Committer,
+        commits: &[Commit],
+        topics: &dyn Topics,
+        now: Now,
+    ) -> Result<(), ErrorCode> {
         match self {
             Self::Classic(members) => members.may_commit(who, now),
-            Self::Consumer(members) => members.may_commit(who),
+            Self::Consumer(members) => members.may_commit(who, commits, topics),
         }
     }
 
     /// The same in a transaction. Older producers do not say for whom they commit: their own epoch
     /// is what fences them.
     #[cfg_attr(feature = "mutations", without(OldGenerationsCommit => Ok(())))]
-    pub(crate) fn may_commit_in_transaction(&self, who: &Committer) -> Result<(), ErrorCode> {
+    pub(crate) fn may_commit_in_transaction(
+        &self,
+        who: &Committer,
+        commits: &[Commit],
+        topics: &dyn Topics,
+    ) -> Result<(), ErrorCode> {
         match self {
             Self::Classic(members) => members.may_commit_in_transaction(who),
             Self::Consumer(_) if who.generation == -1 && who.is_anonymous() => Ok(()),
-            Self::Consumer(members) => match members.may_commit(who) {
+            Self::Consumer(members) => match members.may_commit(who, commits, topics) {
                 // The request knows generations only.
                 Err(ErrorCode::StaleMemberEpoch) => Err(ErrorCode::IllegalGeneration),
                 other => other,

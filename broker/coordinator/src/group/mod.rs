@@ -138,7 +138,7 @@ impl<T> Group<T> {
         now: Now,
         step: &mut Step<T>,
     ) {
-        if let Err(error) = self.members.may_commit(who, now) {
+        if let Err(error) = self.members.may_commit(who, &commits, topics, now) {
             return step.answer(token, Err(error));
         }
         let entries = self.committed(commits, topics, now);

@@ -19,9 +19,21 @@ const CURRENT_KEY: i16 = 8;
 const EXPRESSION_KEY: i16 = 16;
 /// The only version of the values; it has compact lengths and tagged fields.
 const VALUE: i16 = 0;
+/// The tag of the assignment epochs beside a topic's partitions. Versions that do not know it skip
+/// it, so it is written at every feature level.
+const ASSIGNMENT_EPOCHS: u32 = 0;
 
 /// Partitions by topic. No topic is without any.
 pub type Partitions = BTreeMap<TopicId, BTreeSet<PartitionIndex>>;
+
+/// A member epoch for each partition.
+pub type AssignmentEpochs = BTreeMap<(TopicId, PartitionIndex), i32>;
+
+/// Every partition of a set.
+pub(crate) fn flatten(all: &Partitions) -> impl Iterator<Item = (TopicId, PartitionIndex)> {
+    all.iter()
+        .flat_map(|(topic, partitions)| partitions.iter().map(|index| (*topic, *index)))
+}
 
 /// One place of a group's table and what is in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +87,8 @@ pub struct Current {
     pub assigned: Partitions,
     /// It may still read these, and nobody else may until it has given them back.
     pub to_give_back: Partitions,
+    /// For each partition of both sets, the epoch in which the member received it (KIP-1251).
+    pub assignment_epochs: AssignmentEpochs,
 }
 
 impl MemberValue {
@@ -152,7 +166,7 @@ impl ConsumerRecord {
                 })?;
             }
             Self::Member(_, value) => put_member(value.as_ref(), &mut out)?,
-            Self::Target(_, value) => put_partitions(value.as_ref(), &mut out)?,
+            Self::Target(_, value) => put_partitions(value.as_ref(), None, &mut out)?,
             Self::Current(_, value) => put_current(value.as_ref(), &mut out)?,
             Self::Expression(_, value) => {
                 let topics = value.iter().flatten();
@@ -190,7 +204,7 @@ impl ConsumerRecord {
             MEMBER_KEY => Self::Member(string(key)?, value.map(get_member).transpose()?),
             TARGET_EPOCH_KEY => Self::TargetEpoch(value.map(get_target_epoch).transpose()?),
             TARGET_KEY => {
-                let target = value.map(|mut input| get_partitions(&mut input));
+                let target = value.map(|mut input| get_partitions(&mut input, |_, _| ()));
                 Self::Target(string(key)?, target.transpose()?)
             }
             CURRENT_KEY => Self::Current(string(key)?, value.map(get_current).transpose()?),
@@ -267,19 +281,26 @@ fn put_current(value: Option<&Current>, out: &mut Encoder) -> Result<(), WireErr
         true => STABLE,
         false => UNREVOKED,
     });
-    put_partitions(Some(&current.assigned), out)?;
-    put_partitions(Some(&current.to_give_back), out)
+    let epochs = Some(&current.assignment_epochs);
+    put_partitions(Some(&current.assigned), epochs, out)?;
+    put_partitions(Some(&current.to_give_back), epochs, out)
 }
 
 fn get_current(mut input: Decoder) -> Result<Current, WireError> {
     let epoch = input.get_i32()?;
     let previous_epoch = input.get_i32()?;
     input.get_i8()?;
+    let mut assignment_epochs = AssignmentEpochs::new();
+    // Without a stored epoch, the member is only known to own the partition in its current one.
+    let mut note = |partition, stored: Option<i32>| {
+        assignment_epochs.insert(partition, stored.unwrap_or(epoch.max(0)));
+    };
     Ok(Current {
         epoch,
         previous_epoch,
-        assigned: get_partitions(&mut input)?,
-        to_give_back: get_partitions(&mut input)?,
+        assigned: get_partitions(&mut input, &mut note)?,
+        to_give_back: get_partitions(&mut input, &mut note)?,
+        assignment_epochs,
     })
 }
 
@@ -300,7 +321,11 @@ fn get_strings(input: &mut Decoder) -> Result<BTreeSet<String>, WireError> {
     (0..count.unwrap_or(0)).map(|_| string(input)).collect()
 }
 
-fn put_partitions(value: Option<&Partitions>, out: &mut Encoder) -> Result<(), WireError> {
+fn put_partitions(
+    value: Option<&Partitions>,
+    epochs: Option<&AssignmentEpochs>,
+    out: &mut Encoder,
+) -> Result<(), WireError> {
     out.put_count(Some(value.map_or(0, BTreeMap::len)))?;
     for (topic, partitions) in value.into_iter().flatten() {
         out.put_uuid(topic.0);
@@ -308,25 +333,48 @@ fn put_partitions(value: Option<&Partitions>, out: &mut Encoder) -> Result<(), W
         for partition in partitions {
             out.put_i32(*partition);
         }
-        Tagged::new().write(out);
+        let mut tagged = Tagged::new();
+        if let Some(epochs) = epochs {
+            tagged.add(ASSIGNMENT_EPOCHS, |out| {
+                out.put_count(Some(partitions.len()))?;
+                for partition in partitions {
+                    out.put_i32(epochs.get(&(*topic, *partition)).copied().unwrap_or(0));
+                }
+                Ok(())
+            })?;
+        }
+        tagged.write(out);
     }
     Ok(())
 }
 
-fn get_partitions(input: &mut Decoder) -> Result<Partitions, WireError> {
+/// Reads partitions, and calls `note` with each and its assignment epoch, if one is stored.
+fn get_partitions(
+    input: &mut Decoder,
+    mut note: impl FnMut((TopicId, PartitionIndex), Option<i32>),
+) -> Result<Partitions, WireError> {
     // The least that a topic takes: its id, a count and no tagged fields.
     let count = input.get_count(18, size_of::<(TopicId, BTreeSet<PartitionIndex>)>())?;
     let mut all = Partitions::new();
     for _ in 0..count.unwrap_or(0) {
         let topic = TopicId(input.get_uuid()?);
-        let count = input.get_count(4, size_of::<PartitionIndex>())?;
-        let partitions: BTreeSet<_> = (0..count.unwrap_or(0))
-            .map(|_| input.get_i32())
-            .collect::<Result<_, _>>()?;
-        input.get_tagged(|_, _| Ok(false))?;
-        if !partitions.is_empty() {
-            all.insert(topic, partitions);
+        let partitions = get_numbers(input)?;
+        let mut epochs = Vec::new();
+        input.get_tagged(|tag, input| {
+            if tag == ASSIGNMENT_EPOCHS {
+                epochs = get_numbers(input)?;
+            }
+            Ok(tag == ASSIGNMENT_EPOCHS)
+        })?;
+        for (place, partition) in partitions.into_iter().enumerate() {
+            note((topic, partition), epochs.get(place).copied());
+            all.entry(topic).or_default().insert(partition);
         }
     }
     Ok(all)
+}
+
+fn get_numbers(input: &mut Decoder) -> Result<Vec<i32>, WireError> {
+    let count = input.get_count(4, size_of::<i32>())?;
+    (0..count.unwrap_or(0)).map(|_| input.get_i32()).collect()
 }

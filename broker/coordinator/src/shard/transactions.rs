@@ -44,7 +44,9 @@ impl<T> Shard<T> {
         self.group(group, now);
         let topics = Arc::clone(&self.topics);
         let entries = self.act(group, fx, |group, _, _| {
-            group.members.may_commit_in_transaction(who)?;
+            group
+                .members
+                .may_commit_in_transaction(who, &commits, &*topics)?;
             Ok(group.committed(commits, &*topics, now))
         });
         match entries.expect("the group is there") {

@@ -6,9 +6,9 @@ use kuorum_protocol::error_code::ErrorCode::{
     UnsupportedVersion as TooOld,
 };
 
-use super::consumer::{joins, stays, world};
+use super::consumer::{has, joins, of, stays, world};
 use super::world::{GROUP, World, member, sync, who};
-use crate::group::consumer::LEAVES;
+use crate::group::consumer::{LEAVES, LEAVES_FOR_A_MOMENT};
 use crate::{Committer, Effects, Heartbeat, Join};
 
 /// The member id, instance id and generation of a request, and the answers to OffsetCommit v8,
@@ -176,4 +176,86 @@ fn the_empty_group_id_can_store_offsets() {
         assert_eq!(world.shard.offset("", "t", 0).unwrap().offset.0, 7);
         world.fail_over();
     }
+}
+
+#[test]
+fn a_member_that_joins_and_leaves_does_not_fail_the_commits_of_others() {
+    let (mut world, _) = world();
+    world.topic("other", 2, 1);
+    let first = world.stand(joins("a")).unwrap();
+    let other = Heartbeat {
+        topics: Some(vec!["other".to_owned()]),
+        ..joins("b")
+    };
+    let b = world.stand(other).unwrap();
+    let second = world.stand(stays(&first)).unwrap();
+    let leaves = Heartbeat {
+        epoch: LEAVES,
+        ..stays(&b)
+    };
+    world.stand(leaves).unwrap();
+    let third = world.stand(stays(&second)).unwrap();
+    assert!(first.epoch < second.epoch && second.epoch < third.epoch);
+    for _ in 0..2 {
+        for epoch in first.epoch..=third.epoch {
+            assert_eq!(world.commit_to(&who("a", epoch), &[0, 1, 2, 3]), Ok(()));
+            let staged = world.stage(1, &who("a", epoch), 7);
+            assert_eq!(code(&mut world, staged), Accepted);
+        }
+        world.fail_over();
+    }
+}
+
+#[test]
+fn an_older_epoch_commits_only_partitions_that_never_left_the_member() {
+    let (mut world, topic) = world();
+    let a = world.stand(joins("a")).unwrap();
+    let old = who("a", a.epoch);
+    let elsewhere = Heartbeat {
+        topics: Some(Vec::new()),
+        ..joins("b")
+    };
+    world.stand(elsewhere).unwrap();
+    let a = world.stand(stays(&a)).unwrap();
+    world.stand(joins("c")).unwrap();
+    let a = world.stand(stays(&a)).unwrap();
+    let kept = a.assignment.clone().unwrap();
+    assert_eq!(kept, of(topic, [0, 1]));
+    world.fail_over();
+    assert_eq!(world.commit_to(&old, &[0, 3]), Ok(()), "being revoked");
+
+    let a = world.stand(has(&a, kept)).unwrap();
+    assert_eq!(world.commit_to(&old, &[0, 3]), Err(Stale), "revoked");
+    world.leave("c");
+    let a = world.stand(stays(&a)).unwrap();
+    assert_eq!(a.assignment, Some(of(topic, 0..4)));
+    for _ in 0..2 {
+        assert_eq!(world.commit_to(&old, &[0, 1]), Ok(()));
+        assert_eq!(world.commit_to(&old, &[3]), Err(Stale), "assigned again");
+        assert_eq!(world.commit_to(&who("a", a.epoch), &[3]), Ok(()));
+        world.fail_over();
+    }
+
+    world.topic("t", 9, 4);
+    world.learn();
+    assert_eq!(world.commit_to(&old, &[0]), Err(Stale), "a new topic");
+}
+
+#[test]
+fn a_static_member_that_has_left_commits_nothing() {
+    let (mut world, _) = world();
+    let named = |beat| Heartbeat {
+        instance_id: Some("one".to_owned()),
+        ..beat
+    };
+    let a = world.stand(named(joins("a"))).unwrap();
+    let leaves = Heartbeat {
+        epoch: LEAVES_FOR_A_MOMENT,
+        ..named(stays(&a))
+    };
+    world.stand(leaves).unwrap();
+    assert_eq!(world.commit_to(&who("a", a.epoch), &[0]), Err(Stale));
+    let b = world.stand(named(joins("b"))).unwrap();
+    assert_eq!(world.commit_to(&who("a", a.epoch), &[0]), Err(Unknown));
+    assert_eq!(world.commit_to(&who("b", b.epoch), &[0]), Ok(()));
 }

@@ -154,7 +154,7 @@ fn who_may_not_speak_is_told_why() {
     }
     for (id, epoch, expected) in [
         ("a", e, Ok(())),
-        ("a", e - 1, Err(ErrorCode::StaleMemberEpoch)),
+        ("a", JOINS, Err(ErrorCode::StaleMemberEpoch)),
         ("a", e + 1, Err(ErrorCode::StaleMemberEpoch)),
         ("nobody", e, Err(ErrorCode::UnknownMemberId)),
         ("", -1, Err(ErrorCode::UnknownMemberId)),

@@ -6,6 +6,7 @@ use uuid::Uuid;
 
 use crate::CommittedOffset;
 use crate::records::Entry;
+use crate::records::consumer::{ConsumerRecord, Current};
 
 const KEY: &[u8] = b"\0\x01\0\x01g\0\x01t\0\0\0\0";
 /// 42 in epoch 3, with a note, at 1234.
@@ -47,4 +48,35 @@ fn an_offset_is_written_as_kafka_does_and_older_ones_are_read() {
             assert_eq!(entry.encode().unwrap(), (key, Some(bytes)));
         }
     }
+}
+
+#[test]
+fn assignment_epochs_are_a_tagged_field_and_default_to_the_member_epoch() {
+    let topic = TopicId(Uuid::from_u128(1));
+    // Epoch 5 after 4, stable, with partition 2 of one topic and nothing to revoke.
+    let value = |tagged: &[u8]| {
+        let head = b"\0\0\0\0\0\x05\0\0\0\x04\0\x02";
+        let id = topic.0.as_bytes();
+        Bytes::from([&head[..], id, b"\x02\0\0\0\x02", tagged, b"\x01\0"].concat())
+    };
+    let entry = |since| {
+        let current = Current {
+            epoch: 5,
+            previous_epoch: 4,
+            assigned: [(topic, [2].into())].into(),
+            assignment_epochs: [((topic, 2), since)].into(),
+            ..Current::default()
+        };
+        Entry::Consumer {
+            group: "g".to_owned(),
+            record: ConsumerRecord::Current("a".to_owned(), Some(current)),
+        }
+    };
+    let key = Bytes::from_static(b"\0\x08\0\x01g\0\x01a");
+    let with_epochs = value(b"\x01\0\x05\x02\0\0\0\x03");
+    for (value, since) in [(&with_epochs, 3), (&value(b"\0"), 5)] {
+        let read = Entry::decode(&key, Some(value)).unwrap();
+        assert_eq!(read, Some(entry(since)));
+    }
+    assert_eq!(entry(3).encode().unwrap(), (key, Some(with_epochs)));
 }

@@ -157,6 +157,7 @@ impl World {
         let mut fx = Effects::default();
         shard.loaded(self.now, &mut fx);
         std::mem::replace(&mut self.shard, shard).resign(&mut fx);
+        self.learn();
         self.answers.extend(fx.answers);
     }
 
@@ -231,9 +232,22 @@ impl World {
     }
 
     pub fn commit(&mut self, who: &Committer, offset: i64) -> u32 {
+        self.commit_all(who, vec![commit(offset)])
+    }
+
+    /// Commits these partitions of topic `t`, and returns the answer.
+    pub fn commit_to(&mut self, who: &Committer, partitions: &[i32]) -> Result<(), ErrorCode> {
+        let commits = partitions.iter().map(|partition| Commit {
+            partition: *partition,
+            ..commit(7)
+        });
+        let token = self.commit_all(who, commits.collect());
+        self.outcome(token).unwrap().map(drop)
+    }
+
+    fn commit_all(&mut self, who: &Committer, commits: Vec<Commit>) -> u32 {
         let token = self.token();
         let mut fx = Effects::default();
-        let commits = vec![commit(offset)];
         self.shard
             .commit(GROUP, who, commits, token, self.now, &mut fx);
         self.take(fx);

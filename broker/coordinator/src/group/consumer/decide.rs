@@ -14,7 +14,7 @@ use super::table::{Draft, Table};
 use super::topics::{self, Topics};
 use super::{Heartbeat, JOINS, LEAVES, LEAVES_FOR_A_MOMENT, Standing};
 use crate::records::consumer::{
-    ConsumerRecord, Current, GroupEpoch, MemberValue, Partitions, TargetEpoch,
+    ConsumerRecord, Current, GroupEpoch, MemberValue, Partitions, TargetEpoch, flatten,
 };
 use crate::settings::ConsumerSettings;
 
@@ -294,6 +294,8 @@ pub(super) fn leave(
         let away = Current {
             epoch: LEAVES_FOR_A_MOMENT,
             previous_epoch: current.epoch,
+            // Its successor starts at epoch 0 and owns them from then on.
+            assignment_epochs: flatten(&current.assigned).map(|at| (at, JOINS)).collect(),
             assigned: current.assigned,
             to_give_back: Partitions::new(),
         };

@@ -23,6 +23,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Monotonic, Now, Timestamp};
 
 use super::classic::State;
+use super::offsets::Commit;
 use super::rebalance_history::{Change, Rebalances};
 use super::{Committer, ELSEWHERE};
 use crate::records::consumer::{ConsumerRecord, Current, MemberValue, Partitions};
@@ -421,14 +422,30 @@ impl Consumer {
         Some(&mut heard.commits_over)
     }
 
-    /// Whether offsets may be committed: by a member in its epoch, or by anybody while the group
-    /// has no members.
-    pub(crate) fn may_commit(&self, who: &Committer) -> Result<(), ErrorCode> {
+    /// Whether these offsets may be committed: by a member in its epoch, or by anybody while the
+    /// group has no members. An older epoch is enough for partitions that the member has owned ever
+    /// since (KIP-1251), because a heartbeat may raise its epoch while a commit is in flight.
+    pub(crate) fn may_commit(
+        &self,
+        who: &Committer,
+        commits: &[Commit],
+        topics: &dyn Topics,
+    ) -> Result<(), ErrorCode> {
         if who.generation < 0 && self.is_empty() {
             return Ok(());
         }
-        if who.classic_only && self.table.members.contains_key(&who.member_id) {
+        let current = self.table.current.get(&who.member_id);
+        let current = current.ok_or(ErrorCode::UnknownMemberId)?;
+        if who.classic_only {
             return Err(ErrorCode::UnsupportedVersion);
+        }
+        let owned_since = |commit: &Commit| {
+            let (topic, _) = topics.find(&commit.topic)?;
+            current.assignment_epochs.get(&(topic, commit.partition))
+        };
+        let owns = |commit| owned_since(commit).is_some_and(|since| *since <= who.generation);
+        if who.generation < current.epoch && commits.iter().all(owns) {
+            return Ok(());
         }
         self.is_member(&who.member_id, who.generation)
     }
@@ -459,4 +476,5 @@ static NO_CURRENT: Current = Current {
     previous_epoch: 0,
     assigned: Partitions::new(),
     to_give_back: Partitions::new(),
+    assignment_epochs: BTreeMap::new(),
 };

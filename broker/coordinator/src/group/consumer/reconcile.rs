@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use kuorum_protocol::{PartitionIndex, TopicId};
 
-use crate::records::consumer::{Current, Partitions};
+use crate::records::consumer::{Current, Partitions, flatten};
 
 /// What a member has from now on. `owned` is what it says that it has; `take_out` removes what
 /// others have.
@@ -25,18 +25,27 @@ pub(super) fn reconcile(
     if !current.to_give_back.is_empty() && !has_none_of(&current.to_give_back) {
         return current.clone();
     }
+    if current.epoch == epoch && current.assigned == *target && current.to_give_back.is_empty() {
+        return current.clone();
+    }
     let kept = common(&current.assigned, target);
     let too_many = without(&current.assigned, target);
     let next = if !too_many.is_empty() && !has_none_of(&too_many) {
+        let mut assignment_epochs = current.assignment_epochs.clone();
+        assignment_epochs.retain(|(topic, index), _| has(&current.assigned, *topic, *index));
         Current {
             epoch: current.epoch,
             previous_epoch: current.epoch,
+            assignment_epochs,
             assigned: kept,
             to_give_back: too_many,
         }
     } else {
         let mut free = without(target, &kept);
         take_out(&mut free);
+        let mut assignment_epochs = current.assignment_epochs.clone();
+        assignment_epochs.retain(|(topic, index), _| has(&kept, *topic, *index));
+        assignment_epochs.extend(flatten(&free).map(|partition| (partition, epoch)));
         let mut assigned = kept;
         for (topic, partitions) in free {
             assigned.entry(topic).or_default().extend(partitions);
@@ -46,6 +55,7 @@ pub(super) fn reconcile(
             previous_epoch: current.epoch,
             assigned,
             to_give_back: Partitions::new(),
+            assignment_epochs,
         }
     };
     let is_same = next.epoch == current.epoch
