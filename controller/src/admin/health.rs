@@ -928,6 +928,7 @@ mod tests {
             for (name, level) in [
                 (METADATA_VERSION, metadata),
                 ("transaction.version", transaction),
+                ("kuorum.version", 1),
             ] {
                 let name = name.to_owned();
                 let record = MetadataRecord::FeatureLevel { name, level };

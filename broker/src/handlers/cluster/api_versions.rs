@@ -125,7 +125,7 @@ mod tests {
             let answer = answer(&MetadataImage::default(), &request, version);
             answer.supported_features.len()
         };
-        assert_eq!((features(3), features(4)), (1, 2), "one begins at level 0");
+        assert_eq!((features(3), features(4)), (1, 3), "two begin at level 0");
         let refused = answer(&MetadataImage::default(), &ApiVersionsRequest::default(), 3);
         assert_eq!(refused.error_code, ErrorCode::InvalidRequest.code());
         let old = answer(&MetadataImage::default(), &ApiVersionsRequest::default(), 2);

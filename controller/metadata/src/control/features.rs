@@ -7,7 +7,7 @@ use kuorum_protocol::error_code::ErrorCode;
 
 use super::command::{FeatureUpdate, Outcome, UpdateFeatures};
 use super::{Decision, Refusal};
-use crate::image::{METADATA_VERSION, MetadataImage, TRANSACTION_VERSION};
+use crate::image::{KUORUM_VERSION, METADATA_VERSION, MetadataImage, TRANSACTION_VERSION};
 use crate::record::MetadataRecord;
 
 /// A feature, and the levels of it that this build understands.
@@ -21,7 +21,7 @@ pub struct Feature {
 }
 
 /// Every feature of this build.
-pub const FEATURES: [Feature; 2] = [
+pub const FEATURES: [Feature; 3] = [
     // Kafka's 4.0-IV3.
     Feature {
         name: METADATA_VERSION,
@@ -34,6 +34,12 @@ pub const FEATURES: [Feature; 2] = [
         name: TRANSACTION_VERSION,
         least: 0,
         most: 2,
+    },
+    // An upgraded cluster stays at 0 until an operator raises it.
+    Feature {
+        name: KUORUM_VERSION,
+        least: 0,
+        most: 1,
     },
 ];
 
@@ -106,6 +112,9 @@ fn change(
             true => "that is no downgrade",
             false => "that is a downgrade, and has to be asked for as one",
         });
+    }
+    if level < is && name == KUORUM_VERSION {
+        return refused("the cluster may already store state that a lower level cannot read");
     }
     let mut brokers = image.brokers();
     let behind = brokers.find(|broker| broker.features.get(name).is_none_or(|most| *most < level));

@@ -27,6 +27,9 @@ use crate::record::{ConfigResource, LeaderRecoveryState, Listener, SalvageHistor
 pub const METADATA_VERSION: &str = "metadata.version";
 /// The feature whose level says how transactions are told apart.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
+/// The feature that gates Kuorum's own stored formats. At level 0 nothing is written that the last
+/// release without this feature cannot read, so an upgrade can be rolled back.
+pub const KUORUM_VERSION: &str = "kuorum.version";
 
 /// Everything the cluster has agreed on, as of [`MetadataImage::offset`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -114,3 +114,11 @@ fn no_level_rises_above_what_a_broker_understands() {
     let refused = world.register(&earlier).unwrap_err().message;
     assert!(refused.contains("transaction.version 2"), "{refused}");
 }
+
+#[test]
+fn kuorum_version_cannot_be_lowered() {
+    let mut world = World::new();
+    let refused = update(&mut world, &[("kuorum.version", 0, DOWN)], false);
+    assert!(refused.message.unwrap().contains("may already store"));
+    assert_eq!(world.image.feature("kuorum.version"), 1);
+}
