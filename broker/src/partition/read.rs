@@ -4,7 +4,7 @@
 //! A follower may hand out records; whatever else there is to say, only the leader says it.
 
 use bytes::Bytes;
-use kuorum_protocol::record::batches;
+use kuorum_protocol::record::{HEADER_SIZE, batches};
 use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Now, Offset, Timestamp};
 use kuorum_replication::Leader;
 use kuorum_replication::leader::{FetchRefused, FollowerFetch};
@@ -92,6 +92,11 @@ impl ReadOutcome {
         self.range
             .as_ref()
             .map_or(self.records.len(), |range| range.size)
+    }
+
+    /// Whether all that was found is one batch without records.
+    pub fn is_empty_batch(&self) -> bool {
+        self.records.len() == HEADER_SIZE
     }
 
     /// How many records they hold.
@@ -235,7 +240,8 @@ impl<D: Dir, T> Partition<D, T> {
             Reader::Consumer {
                 isolation: Isolation::ReadCommitted,
             } => log.plan_committed_read(from, until, most, spec.at_least_one),
-            _ => log.plan_read(from, until, most, spec.at_least_one),
+            Reader::Consumer { .. } => log.plan_consumer_read(from, until, most, spec.at_least_one),
+            Reader::Replica { .. } => log.plan_read(from, until, most, spec.at_least_one),
         };
         let mut plan = plan.map_err(|error| self.read_failed(error.into(), fx))?;
         if spec.takes_unread() {

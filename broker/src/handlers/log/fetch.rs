@@ -18,12 +18,16 @@ use crate::context::Context;
 use crate::dispatch::Answer;
 use crate::fetch_memory::Share;
 use crate::fetch_session::{FINAL_EPOCH, FetchPlan, NO_SESSION, SessionAsk, TopicKey, Wanted};
-use crate::partition::{Isolation, Reader};
+use crate::partition::{Isolation, ReadOutcome, Reader};
 use response::{answer, refused};
 use turn::{Read, Reading};
 
 /// Topics have ids on the wire from this version on.
 const BY_ID: i16 = 13;
+
+/// Clients that fetch with this version or a later one move their position past an empty batch.
+/// kafkajs (version 11) and kafka-go (version 10) do not.
+const PASSES_EMPTY_BATCHES: i16 = 12;
 
 /// A parked fetch waits no longer than this, whatever the client says.
 const MAX_WAIT: Duration = Duration::from_secs(300);
@@ -33,7 +37,7 @@ const READ_COMMITTED: i8 = 1;
 
 /// Reads what there is, waiting for `min_bytes` up to `max_wait_ms`.
 pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Answer<FetchResponse> {
-    let asker = Asker::read(cx, &request);
+    let asker = Asker::read(cx, &request, version);
     cx.metrics.fetch_requests.inc();
     if asker.is_replica() && !cx.is_internal() {
         return refused(&request, ErrorCode::ClusterAuthorizationFailed);
@@ -94,10 +98,12 @@ struct Asker {
     reader: Reader,
     /// The brokers in a consumer's rack.
     nearby: Vec<BrokerId>,
+    /// A consumer that may fetch the same empty batch again and again.
+    may_stall: bool,
 }
 
 impl Asker {
-    fn read(cx: &Context, request: &FetchRequest) -> Self {
+    fn read(cx: &Context, request: &FetchRequest, version: i16) -> Self {
         // Version 15 moved the replica's id into a struct of its own (KIP-903).
         let state = &request.replica_state;
         let (id, epoch) = match state.replica_id {
@@ -116,6 +122,7 @@ impl Asker {
         }
         Self {
             nearby,
+            may_stall: id < 0 && version < PASSES_EMPTY_BATCHES,
             reader: match id {
                 0.. => Reader::Replica {
                     broker: BrokerId(id),
@@ -128,6 +135,19 @@ impl Asker {
 
     fn is_replica(&self) -> bool {
         matches!(self.reader, Reader::Replica { .. })
+    }
+
+    /// Whether `outcome` must not end the wait for records, or the client would poll in a busy loop.
+    fn stalls_on(&self, outcome: &ReadOutcome) -> bool {
+        self.may_stall && outcome.is_empty_batch()
+    }
+
+    /// How many bytes of `outcome` count towards the limits of the fetch.
+    fn counted_bytes(&self, outcome: &ReadOutcome) -> usize {
+        match self.stalls_on(outcome) {
+            true => 0,
+            false => outcome.size(),
+        }
     }
 
     fn wants_aborted(&self) -> bool {

@@ -1,5 +1,6 @@
 //! Compaction of a log on a simulated disk, round by round.
 
+mod consumers;
 mod histories;
 mod transactions;
 

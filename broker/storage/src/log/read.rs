@@ -1,7 +1,8 @@
 //! What is read of a log, by offset and by time.
 //! Law: bytes that are not what was written are told of and never handed out.
 
-use std::sync::{Arc, PoisonError};
+use std::io;
+use std::sync::PoisonError;
 
 use bytes::Bytes;
 use kuorum_protocol::{LeaderEpoch, Offset, Timestamp};
@@ -11,7 +12,7 @@ use crate::dir::Dir;
 use crate::error::{ReadError, StorageFailure};
 use crate::file_range::FileRange;
 use crate::leader_epochs::LeaderEpochs;
-use crate::read_plan::{FoundRecords, ReadPlan, Unconfirmed, Wanted};
+use crate::read_plan::{FoundRecords, PlannedSegment, ReadPlan, Unconfirmed, Wanted};
 use crate::segment::SegmentError;
 
 /// So many places of a log that cannot be read are told of, each once.
@@ -54,7 +55,40 @@ impl<D: Dir> Log<D> {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<Option<ReadPlan<D>>, ReadError> {
+        self.plan_wanted(Wanted {
+            from,
+            until,
+            max_bytes,
+            at_least_one,
+            omits_empty: false,
+        })
+    }
+
+    /// As [`plan_read`](Self::plan_read), for a consumer: the empty batches that compaction leaves
+    /// are omitted, and the read starts at the next record, in whichever segment that is. If no
+    /// record is left below `until`, the result is one empty batch that ends there.
+    ///
+    /// # Errors
+    /// `OutOfRange`, `Storage`.
+    pub fn plan_consumer_read(
+        &self,
+        from: Offset,
+        until: Offset,
+        max_bytes: usize,
+        at_least_one: bool,
+    ) -> Result<Option<ReadPlan<D>>, ReadError> {
+        self.plan_wanted(Wanted {
+            from,
+            until,
+            max_bytes,
+            at_least_one,
+            omits_empty: true,
+        })
+    }
+
+    fn plan_wanted(&self, wanted: Wanted) -> Result<Option<ReadPlan<D>>, ReadError> {
         self.usable()?;
+        let Wanted { from, until, .. } = wanted;
         let (start, end) = (self.start.at, self.end_offset());
         if from < start || from > end {
             return Err(ReadError::OutOfRange {
@@ -63,32 +97,40 @@ impl<D: Dir> Log<D> {
                 end,
             });
         }
-        let nothing_fits = max_bytes == 0 && !at_least_one;
+        let nothing_fits = wanted.max_bytes == 0 && !wanted.at_least_one;
         if from == end || from >= until || nothing_fits {
             return Ok(None);
         }
-        let segment = &self.segments.from(from)[0];
-        let extent = segment
-            .extent(from)
+        let segments = self
+            .segments_for(&wanted)
             .map_err(|cause| self.read_error("read", cause.into()))?;
         Ok(Some(ReadPlan {
-            wanted: Wanted {
-                from,
-                until,
-                max_bytes,
-                at_least_one,
+            wanted,
+            epochs: match segments.iter().all(|it| it.extent.trusted_from == 0) {
+                true => LeaderEpochs::new(),
+                false => self.epochs.known().clone(),
             },
-            extent,
-            log: Arc::clone(&segment.log),
-            index: Arc::clone(segment.offsets.entries.file()),
-            epochs: match extent.trusted_from {
-                0 => LeaderEpochs::new(),
-                _ => self.epochs.known().clone(),
-            },
+            segments,
             history: self.history,
             aborted: Vec::new(),
             may_stay_unread: false,
         }))
+    }
+
+    /// The segment that contains `wanted.from` and, if gaps are skipped, the following ones up to
+    /// the first that is known to hold a record.
+    fn segments_for(&self, wanted: &Wanted) -> io::Result<Vec<PlannedSegment<D>>> {
+        let mut planned = Vec::new();
+        let segments = self.segments.from(wanted.from).iter();
+        for segment in segments.take_while(|it| it.size > 0 && it.base < wanted.until) {
+            planned.push(PlannedSegment::new(segment, wanted.from)?);
+            // Only batches with records count for a segment's timestamp.
+            let ends_gap = segment.base >= wanted.from && segment.max_timestamp.is_some();
+            if ends_gap || !wanted.omits_empty {
+                break;
+            }
+        }
+        Ok(planned)
     }
 
     /// What was read for a plan; `None` if the log has been cut or has lost its beginning since, so

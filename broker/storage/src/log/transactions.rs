@@ -54,8 +54,8 @@ impl<D: Dir> Log<D> {
             .settle(high_watermark.min(self.flushed.end));
     }
 
-    /// As [`plan_read`](Self::plan_read), and what is read tells of the transactions in it that
-    /// were given up.
+    /// As [`plan_consumer_read`](Self::plan_consumer_read), and the result lists the aborted
+    /// transactions in it.
     ///
     /// # Errors
     /// `OutOfRange`, `Storage`.
@@ -66,10 +66,13 @@ impl<D: Dir> Log<D> {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<Option<ReadPlan<D>>, ReadError> {
-        let plan = self.plan_read(from, until, max_bytes, at_least_one)?;
-        Ok(plan.map(|plan| ReadPlan {
-            aborted: self.aborted.extents(from, until.min(plan.extent.next)),
-            ..plan
+        let plan = self.plan_consumer_read(from, until, max_bytes, at_least_one)?;
+        Ok(plan.map(|plan| {
+            let end = plan.segments.last().map_or(from, |last| last.extent.next);
+            ReadPlan {
+                aborted: self.aborted.extents(from, until.min(end)),
+                ..plan
+            }
         }))
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kuorum_protocol::Offset;
-use kuorum_protocol::record::{BatchMut, BatchView};
+use kuorum_protocol::record::{BatchMut, BatchView, HEADER_SIZE, look_at_records};
 
 use super::SegmentError;
 use crate::compaction::part_of_filler;
@@ -30,7 +30,7 @@ pub(super) fn header_at<F: DirFile>(
 /// What a segment's files hold, as it was at one moment, with a hint where one offset is.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Extent {
-    pub(super) base: Offset,
+    pub(crate) base: Offset,
     /// The offset after its last record.
     pub(crate) next: Offset,
     /// Bytes of the log file that hold batches.
@@ -77,29 +77,54 @@ impl Extent {
         }
     }
 
-    /// Whole batches from the one that reaches `wanted.from`, which the hint is for. Given a
-    /// `sender`, they are left unread where that is safe and pays.
-    pub(crate) fn read<F: DirFile>(
+    /// The batch that contains `offset`, which the hint is for.
+    pub(crate) fn batch_at<F: DirFile>(
         &self,
         log: &F,
         index: &F,
+        offset: Offset,
+    ) -> Result<BatchHeader, SegmentError> {
+        // A stored log has no gaps, so only damage explains a missing batch.
+        let found = self.find(log, index, offset)?;
+        let found = found.filter(|batch| batch.view().base_offset() <= offset);
+        found.ok_or(SegmentError::Corrupt(offset))
+    }
+
+    /// Skips the batches from `first` on that hold no record at or after `wanted.from`. Returns the
+    /// batch that follows them in this segment, and leaves the last skipped one in `skipped`.
+    pub(crate) fn skip_gap<F: DirFile>(
+        &self,
+        log: &F,
+        first: BatchHeader,
+        wanted: &Wanted,
+        skipped: &mut Option<BatchHeader>,
+    ) -> Result<Option<BatchHeader>, SegmentError> {
+        let mut scan = Scan::new(log, first.position + first.size, self.size);
+        let mut batch = first;
+        while batch.view().base_offset() < wanted.until && is_gap(log, &batch, wanted.from)? {
+            let next = batch.view().next_offset();
+            *skipped = Some(batch);
+            batch = match scan.next_header()? {
+                Step::End if next == self.next => return Ok(None),
+                Step::Batch(header) if header.view().base_offset() == next => header,
+                _ => return Err(SegmentError::Corrupt(next)),
+            };
+        }
+        Ok(Some(batch))
+    }
+
+    /// Whole batches from `first` on. Given a `sender`, they are left unread where that is safe and
+    /// pays.
+    pub(crate) fn read<F: DirFile>(
+        &self,
+        log: &F,
+        first: &BatchHeader,
         wanted: &Wanted,
         epochs: &LeaderEpochs,
         sender: Option<Arc<dyn DirFile>>,
     ) -> Result<FoundRecords, SegmentError> {
-        // A log has no gaps: a segment that reaches beyond `from` has the batch `from` is in,
-        // unless it is damaged.
-        let Some(first) = self.find(log, index, wanted.from)? else {
-            return match self.next > wanted.from {
-                true => Err(SegmentError::Corrupt(wanted.from)),
-                false => Ok(FoundRecords::default()),
-            };
-        };
-        if first.view().base_offset() > wanted.from {
-            return Err(SegmentError::Corrupt(wanted.from));
-        }
         if first.view().next_offset() > wanted.until {
-            return match self.is_sound(log, &first)? {
+            return match self.is_sound(log, first)? {
                 true => Ok(FoundRecords::default()),
                 false => Err(SegmentError::Corrupt(first.view().base_offset())),
             };
@@ -113,9 +138,11 @@ impl Extent {
         }
         // A batch without records may have to be shortened.
         let goes_unchanged = first.position >= self.trusted_from && first.view().record_count() > 0;
-        if let Some(file) = sender.filter(|_| goes_unchanged && size >= LEAST_RANGE) {
+        if let Some(file) = sender.filter(|_| goes_unchanged && size >= LEAST_RANGE)
+            && let Some(range) = range(log, file, first, size, wanted)?
+        {
             return Ok(FoundRecords {
-                range: Some(range(log, file, &first, size, wanted.until)?),
+                range: Some(range),
                 ..FoundRecords::default()
             });
         }
@@ -125,6 +152,9 @@ impl Extent {
             return Err(SegmentError::Corrupt(first.view().base_offset()));
         }
         bytes.truncate(good);
+        if wanted.omits_empty {
+            remove_empty_batches(&mut bytes);
+        }
         if first.position < self.trusted_from {
             restore_epochs(&mut bytes, epochs);
         }
@@ -166,15 +196,58 @@ impl Extent {
     }
 }
 
-/// `first` and the batches after it that fit into `size` bytes and end at or before `until`. Their
-/// headers and their last byte are read from `log`, which shows whether they are in memory.
+/// Whether compaction has left a batch no record at or after `from`. The checksum must confirm it:
+/// otherwise a damaged header would make consumers skip records.
+fn is_gap<F: DirFile>(log: &F, header: &BatchHeader, from: Offset) -> Result<bool, SegmentError> {
+    let batch = header.view();
+    if header.size == HEADER_SIZE as u64 {
+        return match batch.crc_is_valid() {
+            true => Ok(true),
+            false => Err(SegmentError::Corrupt(batch.base_offset())),
+        };
+    }
+    let is_complete = batch.record_count() > batch.last_offset_delta();
+    if is_complete || batch.base_offset() >= from {
+        return Ok(false);
+    }
+    let bytes = log.read_up_to(header.size as usize, header.position)?;
+    let Some(batch) = BatchView::parse(&bytes)
+        .ok()
+        .filter(BatchView::crc_is_valid)
+    else {
+        return Ok(false);
+    };
+    let mut has_more = false;
+    let looked = look_at_records(&batch, |offset, _| has_more |= offset >= from);
+    Ok(looked.is_ok() && !has_more)
+}
+
+/// Removes the batches without records from a sequence of whole batches.
+fn remove_empty_batches(bytes: &mut Vec<u8>) {
+    let (mut read, mut kept) = (0, 0);
+    while let Ok(batch) = BatchView::parse(&bytes[read..]) {
+        let size = batch.size();
+        if batch.record_count() > 0 {
+            if kept < read {
+                bytes.copy_within(read..read + size, kept);
+            }
+            kept += size;
+        }
+        read += size;
+    }
+    bytes.truncate(kept);
+}
+
+/// `first` and the batches after it that fit into `size` bytes and end at or before `wanted.until`;
+/// `None` if one of them has to be omitted. Their headers and their last byte are read from `log`,
+/// which shows whether they are in memory.
 fn range<F: DirFile>(
     log: &F,
     file: Arc<dyn DirFile>,
     first: &BatchHeader,
     size: u64,
-    until: Offset,
-) -> Result<FileRange, SegmentError> {
+    wanted: &Wanted,
+) -> Result<Option<FileRange>, SegmentError> {
     let position = first.position;
     let mut range = FileRange {
         file,
@@ -187,8 +260,11 @@ fn range<F: DirFile>(
     let mut step = Step::Batch(first.clone());
     while let Step::Batch(header) = step {
         let batch = header.view();
-        if batch.base_offset() != range.next || batch.next_offset() > until {
+        if batch.base_offset() != range.next || batch.next_offset() > wanted.until {
             break;
+        }
+        if wanted.omits_empty && batch.record_count() == 0 {
+            return Ok(None);
         }
         range.size += header.size as usize;
         range.records += u64::try_from(batch.record_count()).unwrap_or(0);
@@ -197,7 +273,7 @@ fn range<F: DirFile>(
     }
     match log.read_full_at(&mut [0], position + range.size as u64 - 1)? {
         0 => Err(SegmentError::Corrupt(first.view().base_offset())),
-        _ => Ok(range),
+        _ => Ok(Some(range)),
     }
 }
 

@@ -36,6 +36,10 @@ const PLANS_MOST: usize = 3;
 /// How long what is in memory already waits for what is still read from a disk.
 const HOLD: Duration = Duration::from_millis(5);
 
+/// kafka-go rewinds to offset 1 if a response holds only an empty batch, unless it arrives after the
+/// client's own deadline. That is `max_wait_ms` before it was rounded down to milliseconds.
+const EMPTY_BATCH_DELAY: Duration = Duration::from_millis(5);
+
 /// What one partition had to say.
 #[derive(Debug)]
 pub(super) enum Read {
@@ -123,7 +127,7 @@ impl<'a> Reading<'a> {
             let interest = (&self.parked, *place);
             let read = match read_one(cx, &image, wanted, asker, room, is_first, interest) {
                 Ok(Looked::Now(outcome, wait)) => {
-                    bytes += outcome.size();
+                    bytes += asker.counted_bytes(&outcome);
                     withheld = withheld.max(wait);
                     Read::Found(outcome)
                 }
@@ -153,7 +157,10 @@ impl<'a> Reading<'a> {
         let is_cut_short = || all().any(|(read, wanted)| read.is_cut_short(wanted));
         let is_enough =
             bytes >= self.limits.min_bytes || (bytes > 0 && withheld.is_none() && is_cut_short());
-        let deadline = self.began + self.limits.max_wait;
+        let mut deadline = self.began + self.limits.max_wait;
+        if (reads.iter()).any(|read| matches!(read, Read::Found(it) if asker.stalls_on(it))) {
+            deadline += EMPTY_BATCH_DELAY;
+        }
         let wait_until = (now < deadline && !is_enough && !is_urgent).then(|| {
             let second_look = reads.iter().any(is_early).then_some(SECOND_LOOK);
             let soonest = withheld.into_iter().chain(second_look).min();
@@ -232,7 +239,7 @@ async fn read_from_disk(
             |partition: &mut Partition<_>, fx: &mut _| partition.finish_read(&planned, read, fx);
         match cx.replicas.with(&hosted, finish) {
             Ok(Some(outcome)) => {
-                bytes += outcome.size();
+                bytes += asker.counted_bytes(&outcome);
                 charge(cx, &hosted, asker, &outcome);
                 found[at] = Read::Found(outcome);
             }

@@ -204,7 +204,11 @@ impl World {
             without_tombstones(everything)
         );
         let from = from.index(self.history.len() + 1) as i64;
-        for (offset, record) in read(&self.log, Offset(from), self.log.end_offset()) {
+        let end = self.log.end_offset();
+        let stored = read(&self.log, Offset(from), end);
+        let offsets: Vec<_> = stored.iter().map(|(offset, _)| *offset).collect();
+        assert_eq!(consumers::consume(&self.log, from, end, 500), offsets);
+        for (offset, record) in stored {
             assert!(offset >= from);
             assert_eq!(record, self.history[offset as usize], "at {offset}");
         }
