@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_protocol::BrokerId;
-use kuorum_storage::{AnyDir, Compaction, CompactionError};
+use kuorum_storage::{AnyDir, Compaction, CompactionError, Horizon};
 use kuorum_transport::Clock;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -19,6 +19,9 @@ use crate::replica_manager::{Hosted, ReplicaManager};
 
 /// It rests for so long at least, when it is to read slower than it could.
 const SHORTEST_REST: Duration = Duration::from_millis(10);
+
+/// No further segment is scanned for tombstones in one pass after this time.
+const SCAN_TIME: Duration = Duration::from_secs(15);
 
 /// The `log.cleaner` settings.
 #[derive(Clone, Copy, Debug)]
@@ -87,6 +90,10 @@ impl LogCleaner {
     /// Compacts whatever is due.
     fn clean(&self, settings: Settings, stop: &CancellationToken) {
         let mut due: Vec<_> = self.replicas.all();
+        for hosted in due.iter().filter(|hosted| !hosted.hangs()) {
+            let now = self.clock.now();
+            hosted.try_with(|partition, fx| partition.roll_for_compaction(now, fx));
+        }
         due.retain(|hosted| self.plan(hosted).is_some());
         due.sort_by_cached_key(|hosted| {
             let dirty = self.plan(hosted).map_or(0.0, |round| round.dirty());
@@ -107,6 +114,64 @@ impl LogCleaner {
                     warn!(topic, partition, cause = %error, "a log cannot be compacted now; it stays as it is");
                 }
             }
+        }
+        self.scan_horizons(settings, stop);
+    }
+
+    /// Learns when the tombstones expire that were written before this process started. It stops
+    /// after a while, so that large logs do not delay the next compaction.
+    fn scan_horizons(&self, settings: Settings, stop: &CancellationToken) {
+        let end = self.clock.now().monotonic + SCAN_TIME;
+        let mut pace = self.pace(settings, stop);
+        for hosted in self.replicas.all() {
+            while !hosted.hangs()
+                && self.clock.now().monotonic < end
+                && let Some(Some(scan)) = hosted.try_with(|it, _| it.plan_horizon_scan())
+            {
+                let (horizon, damage) = match scan.run(&mut pace) {
+                    Ok(horizon) => (horizon, None),
+                    Err(CompactionError::Io(error))
+                        if error.kind() == io::ErrorKind::Interrupted =>
+                    {
+                        return;
+                    }
+                    // Reading it again would not help.
+                    Err(error @ CompactionError::Damaged(_)) => (Horizon::default(), Some(error)),
+                    Err(error) => {
+                        warn_unscanned(&hosted, &error);
+                        break;
+                    }
+                };
+                let is_current = hosted.with(|it, _| it.finish_horizon_scan(&scan, horizon));
+                if let Some(error) = damage.filter(|_| is_current) {
+                    warn_unscanned(&hosted, &error);
+                }
+            }
+        }
+    }
+
+    /// A callback for the bytes that are read. It sleeps to keep the configured rate, and fails
+    /// with `Interrupted` once `stop` is cancelled.
+    fn pace<'a>(
+        &'a self,
+        settings: Settings,
+        stop: &'a CancellationToken,
+    ) -> impl FnMut(u64) -> io::Result<()> + 'a {
+        let began = self.clock.now().monotonic;
+        let mut read = 0;
+        move |bytes| {
+            if stop.is_cancelled() {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            read += bytes;
+            let planned = Duration::try_from_secs_f64(read as f64 / settings.bytes_per_second);
+            let ahead = planned
+                .unwrap_or_default()
+                .saturating_sub(self.clock.now().monotonic.since(began));
+            if ahead >= SHORTEST_REST {
+                std::thread::sleep(ahead);
+            }
+            Ok(())
         }
     }
 
@@ -139,21 +204,7 @@ impl LogCleaner {
         stop: &CancellationToken,
     ) -> Result<bool, CompactionError> {
         let began = self.clock.now().monotonic;
-        let mut read = 0;
-        let mut pace = |bytes: u64| {
-            if stop.is_cancelled() {
-                return Err(io::ErrorKind::Interrupted.into());
-            }
-            read += bytes;
-            let planned = Duration::try_from_secs_f64(read as f64 / settings.bytes_per_second);
-            let ahead = planned
-                .unwrap_or_default()
-                .saturating_sub(self.clock.now().monotonic.since(began));
-            if ahead >= SHORTEST_REST {
-                std::thread::sleep(ahead);
-            }
-            Ok(())
-        };
+        let mut pace = self.pace(settings, stop);
         let size = || hosted.with(|partition, _| partition.figures().size_bytes);
         let before = size();
         let mut rewriting = round.learn_keys(settings.keys_bytes, &mut pace)?;
@@ -177,4 +228,9 @@ impl LogCleaner {
         );
         Ok(true)
     }
+}
+
+fn warn_unscanned(hosted: &Hosted, cause: &CompactionError) {
+    let (topic, partition) = (&*hosted.topic, hosted.index);
+    warn!(topic, partition, %cause, "a segment cannot be scanned; its tombstones may outlive delete.retention.ms");
 }

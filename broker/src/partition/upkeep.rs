@@ -9,8 +9,8 @@ use kuorum_protocol::{Now, Offset};
 use kuorum_replication::Durability;
 use kuorum_replication::leader::{Leader, LogEnds, Step};
 use kuorum_storage::{
-    Compacted, Compaction, Deletion, Dir, Dirt, FlushJob, LogError, RecoveryPoint, Rewriting,
-    StorageFailure,
+    Compacted, Compaction, Deletion, Dir, Dirt, FlushJob, Horizon, HorizonScan, LogError,
+    RecoveryPoint, Rewriting, StorageFailure,
 };
 
 use super::produce::outcome;
@@ -121,8 +121,36 @@ impl<D: Dir, T> Partition<D, T> {
         })
     }
 
+    /// Rolls the active segment if compaction is due for its records.
+    pub fn roll_for_compaction(&mut self, now: Now, fx: &mut Effects<T>) {
+        if matches!(self.role, Role::Failed(_)) {
+            return;
+        }
+        match self.log.roll_for_compaction(now.wall) {
+            // Only flushed segments are compacted.
+            Ok(true) => self.ask_for_flush(now, fx),
+            Ok(false) => {}
+            Err(error) => {
+                self.log_failed(error, fx);
+            }
+        }
+    }
+
+    /// The next segment of its log whose tombstones are not known.
+    pub fn plan_horizon_scan(&self) -> Option<HorizonScan<D>> {
+        match self.role {
+            Role::Failed(_) => None,
+            _ => self.log.plan_horizon_scan(),
+        }
+    }
+
+    /// Records what a scan has found; `false` if the log has changed too much for that.
+    pub fn finish_horizon_scan(&mut self, scan: &HorizonScan<D>, horizon: Horizon) -> bool {
+        self.log.finish_horizon_scan(scan, horizon)
+    }
+
     /// What of its log can be compacted, below the last stable offset, if anything is new since the
-    /// last time.
+    /// last time or tombstones have expired.
     pub fn plan_compaction(&self, now: Now) -> Option<Compaction<D>> {
         match self.role {
             Role::Failed(_) => None,

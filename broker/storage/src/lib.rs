@@ -50,7 +50,9 @@ pub use any_dir::{AnyDir, AnyFile, AnyLock};
 #[cfg(feature = "chaos")]
 pub use chaos_dir::ChaosDir as RealDir;
 pub use checkpoint::write_atomically;
-pub use compaction::{Compacted, Compaction, CompactionError, Dirt, Rewriting};
+pub use compaction::{
+    Compacted, Compaction, CompactionError, Dirt, Horizon, HorizonScan, Rewriting,
+};
 pub use config::{LogConfig, TimestampType};
 #[cfg(not(feature = "chaos"))]
 pub use dir::RealDir;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use kuorum_protocol::record::{BatchView, DecompressLimit, find_record};
 use kuorum_protocol::{Offset, Timestamp};
 
-use crate::compaction::CLEANED;
+use crate::compaction::{CLEANED, Horizon};
 use crate::config::LogConfig;
 use crate::dir::{Dir, DirFile};
 use crate::offset_index::{OffsetIndex, Place};
@@ -85,6 +85,10 @@ pub(crate) struct Segment<D: Dir> {
     written: Timestamp,
     /// The same of its last batch without a time.
     timeless: Option<Timestamp>,
+    /// When the first of its tombstones may be removed.
+    pub(crate) horizon: Horizon,
+    /// A restart has skipped some batches, which `horizon` does not cover yet.
+    pub(crate) needs_horizon_scan: bool,
     /// Length of the log file.
     pub(crate) allocated: u64,
     step: u64,
@@ -145,6 +149,8 @@ impl<D: Dir> Segment<D> {
             begun: written,
             written,
             timeless: None,
+            horizon: Horizon::default(),
+            needs_horizon_scan: false,
             allocated,
             step: FIRST_STEP,
             trusted_from: allocated,
@@ -169,10 +175,13 @@ impl<D: Dir> Segment<D> {
         self.written
     }
 
-    /// The time of its first batch, or the highest one if that has none.
+    /// The time that `max.compaction.lag.ms` counts from: that of its first batch, or of its writing
+    /// if that is earlier or the batch has none. `None` if it is empty.
     pub(crate) fn first_time(&self) -> Option<Timestamp> {
         let highest = self.max_timestamp.map(|(highest, _)| highest);
-        self.first_timestamp.or(highest)
+        // Some producers send 0 for no time.
+        let first = self.first_timestamp.or(highest).filter(|time| time.0 > 0);
+        (self.size > 0).then(|| first.map_or(self.begun, |first| first.min(self.begun)))
     }
 
     /// Takes note of a batch that stands at the end of what is known, and indexes it if it is time
@@ -189,6 +198,7 @@ impl<D: Dir> Segment<D> {
             self.begun = self.written;
         }
         self.learn_time(batch);
+        self.horizon.note(batch);
         if self.bytes_since_entry > interval {
             self.offsets.push(Place {
                 last,
@@ -269,6 +279,7 @@ impl<D: Dir> Segment<D> {
     pub(crate) fn begin_at(&mut self, position: u64, next: Offset) -> io::Result<()> {
         self.size = position;
         self.next = next;
+        self.needs_horizon_scan = position > 0;
         self.offsets.truncate_to_size(position)?;
         self.times.truncate(next)?;
         self.learn_indexed_times();

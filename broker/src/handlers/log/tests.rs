@@ -1,6 +1,7 @@
 //! Produce, Fetch and the requests about offsets, against real partitions of one broker.
 
 mod follower_sessions;
+mod gaps;
 mod transactions;
 
 use std::time::Duration;

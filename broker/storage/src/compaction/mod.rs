@@ -4,6 +4,7 @@
 //! log has no gaps: where whole batches are gone stands one without records.
 
 pub(crate) mod fates;
+mod horizon;
 mod keys;
 pub(crate) mod plan;
 
@@ -25,6 +26,7 @@ use crate::leader_epochs::LeaderEpochs;
 use crate::scan::{Scan, Step};
 use crate::segment::{INDEX, LOG, Segment, SegmentError, TIME_INDEX, file_name};
 use fates::Fates;
+pub use horizon::{Horizon, HorizonScan};
 use keys::{Keys, Survivors};
 pub use plan::Dirt;
 
@@ -73,7 +75,12 @@ pub struct Compaction<D: Dir> {
     pub(crate) cleaned: Offset,
     pub(crate) now: Timestamp,
     pub(crate) dirty: f64,
+    /// Whether the dirty ratio or `max.compaction.lag.ms` asks for it.
     pub(crate) is_due: bool,
+    /// Whether a source has expired tombstones.
+    pub(crate) has_expired: bool,
+    /// The sources are just the compacted segments with expired tombstones, not all the oldest.
+    pub(crate) is_expiry_only: bool,
     pub(crate) tombstones_may_go: bool,
 }
 
@@ -111,7 +118,7 @@ impl<D: Dir> Compaction<D> {
     /// Whether the topic's settings ask for it now.
     #[must_use]
     pub fn is_due(&self) -> bool {
-        self.is_due
+        self.is_due || (self.has_expired && self.tombstones_may_go)
     }
 
     /// Keeps every tombstone, however old: a replica that is away may still have what they delete,
@@ -170,7 +177,7 @@ impl<D: Dir> Compaction<D> {
             }
             plain.extend(whole.filter(|_| is_plain).map(|gap| (source.base, gap)));
         }
-        if until <= self.cleaned {
+        if until <= self.cleaned && !self.is_expiry_only {
             let size = self.sources.iter().map(|source| source.size).sum();
             return Err(CompactionError::TooManyKeys(size));
         }
@@ -248,12 +255,13 @@ impl<D: Dir> Rewriting<D> {
         compacted.map(Some)
     }
 
-    /// The next source, if it may go into the same segment.
-    fn next_source(&mut self, into: Option<&Output<D>>) -> Option<Source<D>> {
+    /// The next source, if it may go into the same segment, whose sources end at the given offset.
+    fn next_source(&mut self, into: Option<(&Output<D>, Offset)>) -> Option<Source<D>> {
         let source = self.round.sources.front()?;
-        let fits = into.is_none_or(|output| {
+        let fits = into.is_none_or(|(output, end)| {
             let range = source.next.0 - output.segment.base.0;
-            output.size() + source.size <= self.round.config.segment_bytes
+            source.base == end
+                && output.size() + source.size <= self.round.config.segment_bytes
                 && range <= i64::from(i32::MAX)
         });
         let is_next = source.base < self.until && fits;
@@ -284,7 +292,7 @@ impl<D: Dir> Rewriting<D> {
             bases.push(this.base);
             output.written = output.written.max(this.written);
             self.copy(&this, &mut output, pace)?;
-            source = self.next_source(Some(&output));
+            source = self.next_source(Some((&output, this.next)));
         }
         output.finish()?;
         let history = self.round.history;
@@ -362,7 +370,8 @@ impl<D: Dir> Rewriting<D> {
     /// A marker goes like a tombstone when nothing of its transaction is left.
     fn what_stays_of_marker(&mut self, batch: &BatchView<'_>) -> Result<Retained, CompactionError> {
         let is_needed = self.round.fates.is_needed(batch) || batch.base_offset() >= self.until;
-        if is_needed || EndMarker::of(batch).is_none() {
+        // Records of its transaction may lie in a segment that an expiry round does not read.
+        if is_needed || self.round.is_expiry_only || EndMarker::of(batch).is_none() {
             return Ok(Retained::Unchanged);
         }
         if self.is_over(batch) {

@@ -11,10 +11,12 @@ use crate::config::LogConfig;
 pub(crate) struct Candidate {
     pub(crate) end: Offset,
     pub(crate) size: u64,
-    /// The time of its first batch.
+    /// The time that `max.compaction.lag.ms` counts from.
     pub(crate) first: Option<Timestamp>,
     /// The time of its newest record, or of its writing if records have no time.
     pub(crate) newest: Option<Timestamp>,
+    /// Whether one of its tombstones has outlived `delete.retention.ms`.
+    pub(crate) has_expired: bool,
 }
 
 /// How much of a log was never compacted.
@@ -44,6 +46,8 @@ pub(crate) struct Plan {
     pub(crate) dirt: Dirt,
     /// Whether it is time to.
     pub(crate) is_due: bool,
+    /// Whether a dirty one of them has expired tombstones, as a follower may have copied them.
+    pub(crate) has_expired_dirt: bool,
 }
 
 /// The log was compacted up to `cleaned`, and may be up to `until`. The last of the `segments` is
@@ -65,20 +69,21 @@ pub(crate) fn plan(
         .iter()
         .take_while(|segment| segment.end <= until && !(is_dirty(segment) && is_young(segment)));
     let (mut count, mut dirt, mut oldest) = (0, Dirt::default(), None);
+    let mut has_expired_dirt = false;
     for segment in ready {
         count += 1;
         dirt.of += segment.size;
         if is_dirty(segment) {
             dirt.bytes += segment.size;
-            // A time of 0 is none: nothing is overdue for its sake.
-            let first = segment.first.filter(|first| first.0 > 0);
-            oldest = oldest.into_iter().chain(first).min();
+            oldest = oldest.into_iter().chain(segment.first).min();
+            has_expired_dirt |= segment.has_expired;
         }
     }
     let is_overdue = oldest.is_some_and(|at| now.millis_since(at) > config.max_compaction_lag_ms);
     Plan {
         count,
         dirt,
+        has_expired_dirt,
         is_due: is_overdue || dirt.ratio() * 1e6 > f64::from(config.min_dirty_ppm),
     }
 }
@@ -94,6 +99,7 @@ mod tests {
             size,
             first: Some(Timestamp(first)),
             newest: Some(Timestamp(newest)),
+            has_expired: false,
         };
         let segments = [
             segment(10, 100, 990, 4_900),
@@ -166,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn records_without_a_time_are_as_old_as_their_writing_and_never_overdue() {
+    fn a_segment_waits_for_its_newest_record_and_is_overdue_by_its_first() {
         let config = LogConfig {
             min_compaction_lag_ms: 100,
             max_compaction_lag_ms: 1_000,
@@ -176,7 +182,7 @@ mod tests {
         for (first, newest, count, is_due) in [
             (None, 4_950, 0, false),
             (None, 4_900, 1, false),
-            (Some(0), 4_900, 1, false),
+            (Some(4_000), 4_900, 1, false),
             (Some(1), 4_900, 1, true),
         ] {
             let segment = Candidate {
@@ -184,6 +190,7 @@ mod tests {
                 size: 100,
                 first: first.map(Timestamp),
                 newest: Some(Timestamp(newest)),
+                has_expired: false,
             };
             let plan = plan(
                 &[segment; 2],

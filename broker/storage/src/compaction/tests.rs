@@ -2,6 +2,7 @@
 
 mod consumers;
 mod histories;
+mod idle;
 mod transactions;
 
 use std::collections::BTreeMap;

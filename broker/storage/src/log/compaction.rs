@@ -11,7 +11,9 @@ use super::Log;
 use super::producers::remove_snapshots;
 use crate::compaction::fates::Fates;
 use crate::compaction::plan::{Candidate, Dirt, Plan, plan};
-use crate::compaction::{CLEANED, Compacted, Compaction, Rewriting, SWAP, Source, discard};
+use crate::compaction::{
+    CLEANED, Compacted, Compaction, Horizon, HorizonScan, Rewriting, SWAP, Source, discard,
+};
 use crate::dir::{Dir, DirFile};
 use crate::error::LogError;
 use crate::segment::{INDEX, LOG, TIME_INDEX, file_name};
@@ -36,23 +38,81 @@ impl<D: Dir> Log<D> {
                 size: segment.size,
                 first: segment.first_time(),
                 newest: segment.newest(),
+                has_expired: segment.horizon.has_passed(now),
             })
             .collect();
         let until = until.min(self.flushed.end);
         plan(&candidates, &self.config, self.cleaned, until, now)
     }
 
-    /// What can be compacted, if anything is new since the last time. Nothing at or above `until`
-    /// is touched, or what is not flushed.
+    /// Rolls the active segment if it has waited for `max.compaction.lag.ms` or holds expired
+    /// tombstones. Otherwise only an append would, and the active segment is never compacted.
+    /// Returns whether it did.
+    ///
+    /// # Errors
+    /// `Storage`.
+    pub fn roll_for_compaction(&mut self, now: Timestamp) -> Result<bool, LogError> {
+        if !self.config.compact {
+            return Ok(false);
+        }
+        self.usable()?;
+        let active = self.segments.active();
+        let is_due = active.first_time().is_some_and(|first| {
+            now.millis_since(first) > self.config.max_compaction_lag_ms
+                || active.horizon.has_passed(now)
+        });
+        if is_due {
+            let base = active.next;
+            self.wall = now;
+            self.roll(base)
+                .map_err(|cause| self.fail_or_pass("roll", cause))?;
+        }
+        Ok(is_due)
+    }
+
+    /// The next segment that may hold tombstones whose horizon is not known, as after a restart.
+    pub fn plan_horizon_scan(&self) -> Option<HorizonScan<D>> {
+        if !self.config.compact || self.usable().is_err() {
+            return None;
+        }
+        let segment = self.segments.iter().find(|it| it.needs_horizon_scan)?;
+        Some(HorizonScan {
+            base: segment.base,
+            size: segment.size,
+            log: Arc::clone(&segment.log),
+            history: self.history,
+        })
+    }
+
+    /// Records what a scan has found; `false` if its segment may have changed since.
+    pub fn finish_horizon_scan(&mut self, scan: &HorizonScan<D>, horizon: Horizon) -> bool {
+        let is_current = self.usable().is_ok()
+            && scan.history == self.history
+            && scan.base >= self.segments.first().base;
+        if is_current {
+            let segment = self.segments.holding_mut(scan.base);
+            segment.horizon.merge(horizon);
+            segment.needs_horizon_scan = false;
+        }
+        is_current
+    }
+
+    /// What can be compacted, if anything is new since the last time or tombstones have expired.
+    /// Nothing at or above `until` is touched, or what is not flushed.
     pub fn plan_compaction(&self, until: Offset, now: Timestamp) -> Option<Compaction<D>> {
         if !self.config.compact || self.usable().is_err() {
             return None;
         }
         let plan = self.plan(until, now);
-        if plan.dirt.bytes == 0 {
+        let mut sources: Vec<_> = self.segments.iter().take(plan.count).collect();
+        let has_expired = sources.iter().any(|it| it.horizon.has_passed(now));
+        // Removing a few tombstones does not justify rewriting the whole log.
+        let is_expiry_only = has_expired && !plan.is_due && !plan.has_expired_dirt;
+        if is_expiry_only {
+            sources.retain(|it| it.horizon.has_passed(now));
+        } else if plan.dirt.bytes == 0 {
             return None;
         }
-        let sources = self.segments.iter().take(plan.count);
         let end = self.segments.get(plan.count).base;
         Some(Compaction {
             dir: self.dir.clone(),
@@ -62,6 +122,7 @@ impl<D: Dir> Log<D> {
             fates: Fates::new(&self.producers.states),
             aborted: self.aborted.extents(self.segments.first().base, end),
             sources: sources
+                .into_iter()
                 .map(|segment| Source {
                     base: segment.base,
                     next: segment.next,
@@ -74,6 +135,8 @@ impl<D: Dir> Log<D> {
             now,
             dirty: plan.dirt.ratio(),
             is_due: plan.is_due,
+            has_expired,
+            is_expiry_only,
             tombstones_may_go: true,
         })
     }
