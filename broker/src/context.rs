@@ -17,6 +17,7 @@ use crate::fetch_session::FetchSessions;
 use crate::follower_session::FollowerSessions;
 use crate::group_watch::GroupWatch;
 use crate::handlers::log::limits::TopicLimits;
+use crate::handlers::log::visibility::PendingWrites;
 use crate::loggers::Loggers;
 use crate::metrics::Metrics;
 use crate::producer_ids::ProducerIds;
@@ -75,6 +76,8 @@ pub struct Context {
     pub client_host: Arc<str>,
     /// The number of its connection: later ones have higher numbers.
     pub connection: u64,
+    /// What its connection has produced and may not see yet.
+    pub pending_writes: Arc<PendingWrites>,
 }
 
 impl Context {
@@ -93,6 +96,7 @@ impl Context {
             client_id,
             client_host,
             connection: 0,
+            pending_writes: Arc::default(),
         }
     }
 

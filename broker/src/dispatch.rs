@@ -21,6 +21,7 @@ use kuorum_transport::{FilePart, Instant, Outcome, Peer, Response, Service};
 use crate::authorizer::{Resource, ResourceKind};
 use crate::context::{ANONYMOUS, CLIENT, Context, Rooms};
 use crate::disk_threads::spare_a_worker;
+use crate::handlers::log::visibility::PendingWrites;
 use crate::handlers::{self, Row};
 use crate::metrics::ErrorCounts;
 use crate::metrics::clients::Counted;
@@ -144,6 +145,7 @@ pub struct Session {
     listener: Arc<str>,
     host: Arc<str>,
     connection: u64,
+    pending_writes: Arc<PendingWrites>,
     client_id: Option<Arc<str>>,
     /// Whether offsets were added to a transaction, and no end of one was asked for since.
     has_offsets: bool,
@@ -172,6 +174,7 @@ impl Dispatch {
             Arc::clone(&session.host),
         );
         cx.connection = session.connection;
+        cx.pending_writes = Arc::clone(&session.pending_writes);
         cx
     }
 
@@ -236,6 +239,7 @@ impl Service for Dispatch {
             listener: Arc::clone(&peer.listener),
             host: format!("/{}", peer.address.ip()).into(),
             connection: peer.number,
+            pending_writes: Arc::default(),
             client_id: None,
             has_offsets: false,
             software: is_client.then(|| self.rooms.metrics.clients.connected()),

@@ -224,6 +224,15 @@ impl Leader {
         )
     }
 
+    /// Whether the high watermark will reach `until` with the leader's own flush: no follower is in
+    /// sync, and none has to be.
+    #[must_use]
+    pub fn awaits_only_flush(&self, until: Offset) -> bool {
+        let is_alone = self.isr.isr.maximal_len() == 1 && self.min_isr() <= 1;
+        let is_pending = self.high_watermark < until && until <= self.ends.log_end;
+        is_alone && is_pending && !self.outsider_may_lead()
+    }
+
     /// The settings have changed.
     pub fn set_terms(&mut self, terms: Terms, now: Monotonic) -> Step {
         self.terms = terms;

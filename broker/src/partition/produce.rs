@@ -95,6 +95,11 @@ impl<D: Dir, T> Partition<D, T> {
         })
     }
 
+    /// Whether the records before `until` are invisible only because they are not flushed yet.
+    pub fn awaits_only_flush(&self, until: Offset) -> bool {
+        self.leader().is_some_and(|it| it.awaits_only_flush(until))
+    }
+
     /// Waits for the high watermark to reach `until` (what [`Appended`] says); `token` comes back
     /// in `Effects::completed`, perhaps at once.
     pub fn park(&mut self, until: Offset, deadline: Monotonic, token: T, fx: &mut Effects<T>) {

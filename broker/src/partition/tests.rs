@@ -345,6 +345,34 @@ fn page_cache_leader() -> Replica {
 }
 
 #[test]
+fn a_flush_alone_makes_a_record_visible_if_no_follower_is_needed() {
+    for (isr, min_isr, durability, expected) in [
+        (&[1][..], 1, Durability::Flushed, true),
+        (&[1], 1, Durability::PageCache, false),
+        (&[1], 2, Durability::Flushed, false),
+        (&[1, 2], 1, Durability::Flushed, false),
+    ] {
+        let terms = Terms {
+            durability,
+            ..terms(min_isr)
+        };
+        let mut leader = Replica::new(1, terms);
+        leader.lead(5, 1, isr);
+        let mut batch = batch(1, None).to_vec();
+        let appended = leader.step(|it, now, fx| it.append(&mut batch, now, fx));
+        let until = appended.unwrap().until;
+        assert_eq!(
+            leader.it.awaits_only_flush(until),
+            expected,
+            "{isr:?} {terms:?}"
+        );
+        leader.flush();
+        assert!(!leader.it.awaits_only_flush(until));
+        assert!(!expected || leader.it.high_watermark() == until);
+    }
+}
+
+#[test]
 fn a_page_cache_topic_flushes_sealed_segments_so_that_they_are_compacted() {
     let mut leader = page_cache_leader();
     leader.it.set_log_config(LogConfig {

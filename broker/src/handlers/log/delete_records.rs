@@ -14,6 +14,7 @@ use kuorum_protocol::messages::delete_records::{
 use kuorum_protocol::{Offset, TopicId};
 
 use super::leaders;
+use super::visibility::await_own_writes;
 use crate::authorizer::{Operation, Resource};
 use crate::context::Context;
 
@@ -31,6 +32,7 @@ pub async fn delete_records(
     request: DeleteRecordsRequest,
     _version: i16,
 ) -> DeleteRecordsResponse {
+    await_own_writes(cx).await;
     let image = cx.metadata.image();
     let mut here = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());

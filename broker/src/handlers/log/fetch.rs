@@ -14,6 +14,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use kuorum_protocol::{BrokerEpoch, BrokerId, TopicId};
 
+use super::visibility::await_own_writes;
 use crate::context::Context;
 use crate::dispatch::Answer;
 use crate::fetch_memory::Share;
@@ -42,6 +43,7 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Answer<
     if asker.is_replica() && !cx.is_internal() {
         return refused(&request, ErrorCode::ClusterAuthorizationFailed);
     }
+    await_own_writes(cx).await;
     let ask = SessionAsk {
         id: request.session_id,
         epoch: request.session_epoch,

@@ -13,6 +13,7 @@ use kuorum_protocol::messages::list_offsets::{
 use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Timestamp, TopicId};
 
 use super::leaders;
+use super::visibility::await_own_writes;
 use crate::authorizer::{Operation, Resource};
 use crate::context::Context;
 use crate::partition::{FoundOffset, Isolation, OffsetQuery, ReadError, Reader};
@@ -26,6 +27,7 @@ pub async fn list_offsets(
     request: ListOffsetsRequest,
     version: i16,
 ) -> ListOffsetsResponse {
+    await_own_writes(cx).await;
     let image = cx.metadata.image();
     let twice = named_twice(&request);
     let reader = match request.replica_id {

@@ -10,6 +10,7 @@ pub mod limits;
 pub mod list_offsets;
 pub mod offset_for_leader_epoch;
 pub mod produce;
+pub mod visibility;
 pub mod write_txn_markers;
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Produce: appends one batch per partition (API 0).
 //! Law: two phases. Everything is appended before the next request of the connection begins; only
-//! the wait for replicas (acks=all) overlaps what follows. An answer never claims more than the
+//! the wait for replicas or a flush overlaps what follows. An answer never claims more than the
 //! epoch that appended has kept.
 
 mod verification;
@@ -26,6 +26,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::leaders::{self, Elsewhere, Endpoints};
+use super::visibility;
 use crate::authorizer::{Operation, Resource};
 use crate::context::Context;
 use crate::disk_threads::with_patience;
@@ -136,6 +137,8 @@ enum State {
     Done(Result<Appended, Refusal>),
     /// Appended; the replicas are waited for.
     Waiting(Appended, Parked),
+    /// Appended with acks=1; the flush that makes it visible is waited for, until then at most.
+    Flushing(Appended, Parked, Instant),
     /// Refused; that this broker leads is waited for.
     Doubted(ProduceError, Parked),
 }
@@ -244,11 +247,17 @@ fn append_one(
             .set_max_timestamp(timestamp);
     }
     let (sender, receiver) = oneshot::channel();
+    let flush_deadline = now.monotonic + visibility::MAX_WAIT;
+    let mut awaits_flush = false;
     let appended = cx.replicas.with(&hosted, |partition, fx| {
         // Again: the first look was another turn of the lock, and the epoch may have changed since.
         partition.admit(acks)?;
         let appended = partition.append_verified(&mut batch, question, now, fx);
+        awaits_flush = (appended.as_ref()).is_ok_and(|it| partition.awaits_only_flush(it.until));
         match (&appended, acks) {
+            (Ok(appended), Acks::Leader) if awaits_flush => {
+                partition.park(appended.until, flush_deadline, sender, fx);
+            }
             (Ok(appended), Acks::All) => partition.park(appended.until, terms.deadline, sender, fx),
             (Err(error), Acks::All | Acks::Leader) if error.is_gap() => {
                 partition.park_refusal(now, terms.deadline, sender, fx);
@@ -274,7 +283,13 @@ fn append_one(
     cx.metrics.bytes_in.inc_by(size as u64);
     cx.metrics.messages_in.inc_by(count);
     hosted.traffic.produced(size, count);
+    if awaits_flush {
+        cx.pending_writes.add(topic.id, index, appended.until);
+    }
     Ok(match acks {
+        Acks::Leader if awaits_flush => {
+            State::Flushing(appended, receiver, cx.clock.instant(flush_deadline))
+        }
         Acks::All => State::Waiting(appended, receiver),
         Acks::None | Acks::Leader => State::Done(Ok(appended)),
     })
@@ -336,8 +351,12 @@ impl Progress {
     }
 
     fn waits(&self) -> bool {
-        self.states()
-            .any(|state| matches!(state, State::Waiting(..) | State::Doubted(..)))
+        self.states().any(|state| {
+            matches!(
+                state,
+                State::Waiting(..) | State::Flushing(..) | State::Doubted(..)
+            )
+        })
     }
 
     fn states(&self) -> impl Iterator<Item = &State> {
@@ -375,9 +394,7 @@ impl Progress {
     fn settled(self) -> Settled {
         let done = |state| match state {
             State::Done(result) => result,
-            State::ToDo(..) | State::ToVerify(_) | State::Waiting(..) | State::Doubted(..) => {
-                Err(Refusal::Partition(ProduceError::TimedOut))
-            }
+            _ => Err(Refusal::Partition(ProduceError::TimedOut)),
         };
         let topics = self.topics.into_iter().map(|topic| PerTopic {
             name: topic.name,
@@ -400,6 +417,13 @@ impl State {
             Self::Done(result) => return result,
             Self::ToDo(..) | Self::ToVerify(_) => {
                 return Err(Refusal::Partition(ProduceError::TimedOut));
+            }
+            Self::Flushing(appended, parked, deadline) => {
+                return match timeout_at(deadline, parked).await {
+                    Ok(Ok(Err(error @ ProduceError::Storage(_)))) => Err(Refusal::Partition(error)),
+                    // acks=1 promises only the append. An error would make the client repeat it.
+                    _ => Ok(appended),
+                };
             }
             Self::Waiting(appended, parked) => (Ok(appended), parked),
             Self::Doubted(refused, parked) => (Err(Refusal::Partition(refused)), parked),

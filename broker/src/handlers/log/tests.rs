@@ -3,6 +3,7 @@
 mod follower_sessions;
 mod gaps;
 mod transactions;
+mod visibility;
 
 use std::time::Duration;
 
@@ -145,13 +146,21 @@ async fn what_is_no_longer_in_memory_is_fetched_too() {
 
 #[tokio::test]
 async fn acks_decide_when_the_answer_comes() {
-    let desk = Desk::with(&[Topic::default()]).await;
+    let replicated = Topic {
+        name: "replicated",
+        replicas: &[1, 2],
+        ..Topic::default()
+    };
+    let desk = Desk::with(&[Topic::default(), replicated]).await;
     let cx = desk.client();
+    let request = produce_request("replicated", 0, 1, batch(&["x"]));
+    let leader = produce(&cx, request, PRODUCE).await;
+    assert!(matches!(leader, Answer::Now(_)), "{leader:?}");
     let request = |acks| produce_request("orders", 0, acks, batch(&["x"]));
     let none = produce(&cx, request(0), PRODUCE).await;
     assert!(matches!(none, Answer::Silent), "{none:?}");
     let leader = produce(&cx, request(1), PRODUCE).await;
-    assert!(matches!(leader, Answer::Now(_)), "{leader:?}");
+    assert!(matches!(leader, Answer::Later(_)), "{leader:?}");
     assert_eq!(only(settle(leader).await).base_offset, 1);
     let all = produce(&cx, request(-1), PRODUCE).await;
     assert!(matches!(all, Answer::Later(_)), "{all:?}");

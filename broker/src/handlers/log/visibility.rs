@@ -1,0 +1,52 @@
+//! Visibility of records on a leader that is the only in-sync replica.
+//! Law: Kafka shows such a record as soon as it is appended, but here the high watermark waits for
+//! the flush. So the response to `acks=1` waits for it too, and so does a read that follows a
+//! produce on the same connection. Neither fails because the wait does.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use kuorum_protocol::{Offset, PartitionIndex, TopicId};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::timeout_at;
+
+use crate::context::Context;
+
+/// The longest wait for a flush. It is independent of the request's timeout, which clients may
+/// leave at 0 because Kafka ignores it with `acks=1`.
+pub(super) const MAX_WAIT: Duration = Duration::from_secs(5);
+
+/// For each partition, the end of what a connection has appended and may not see yet.
+#[derive(Debug, Default)]
+pub struct PendingWrites(Mutex<HashMap<(TopicId, PartitionIndex), Offset>>);
+
+impl PendingWrites {
+    pub(super) fn add(&self, topic: TopicId, index: PartitionIndex, until: Offset) {
+        let mut pending = self.0.lock();
+        let end = pending.entry((topic, index)).or_insert(until);
+        *end = until.max(*end);
+    }
+}
+
+/// Waits until what this connection has produced is visible, where that takes only a flush.
+pub(super) async fn await_own_writes(cx: &Context) {
+    let pending = std::mem::take(&mut *cx.pending_writes.0.lock());
+    if pending.is_empty() {
+        return;
+    }
+    let deadline = cx.clock.now().monotonic + MAX_WAIT;
+    for ((topic, index), until) in pending {
+        let Some(hosted) = cx.replicas.get(topic, index) else {
+            continue;
+        };
+        let (sender, receiver) = oneshot::channel();
+        hosted.with(|partition, fx| {
+            if partition.awaits_only_flush(until) {
+                partition.park(until, deadline, sender, fx);
+            }
+        });
+        // The read itself reports a failed disk or a new leader.
+        let _ = timeout_at(cx.clock.instant(deadline), receiver).await;
+    }
+}
