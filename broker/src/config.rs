@@ -78,7 +78,7 @@ impl Deref for BrokerConfig {
     }
 }
 
-/// Reads and checks a file. The error is one line that says what to do.
+/// Reads and checks a file. The error has a line for each problem.
 pub fn load(path: &Path) -> anyhow::Result<config_def::BrokerConfig> {
     let file = std::fs::read(path)
         .with_context(|| format!("cannot read the configuration file {}", path.display()))?;

@@ -101,6 +101,12 @@ fn configuration() {
         let config = home.file(changes);
         says(&complaint(&broker(&["run"], &config)), words);
     }
+    let config = home.file(&[("node.id", "one"), ("log.dirs", "")]);
+    for output in [broker(&["run"], &config), format(&config, "one")] {
+        says(&complaint(&output), &["2 problems"]);
+        let said = String::from_utf8_lossy(&output.stderr);
+        says(&said, &["node.id", "log.dirs has no value"]);
+    }
     let nowhere = home.dir.path().join("nowhere.properties");
     says(
         &complaint(&broker(&["run"], &nowhere)),

@@ -94,6 +94,13 @@ fn configuration() {
         let config = home.file(changes);
         complains(&controller(&["run"], &config), words);
     }
+    let config = home.file(&[("node.id", "one"), ("metadata.log.dir", "")]);
+    for output in [controller(&["run"], &config), format(&config, "one")] {
+        complains(&output, &["2 problems"]);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(said.contains("node.id"), "{said}");
+        assert!(said.contains("metadata.log.dir has no value"), "{said}");
+    }
     let nowhere = home.dir.path().join("nowhere.properties");
     complains(
         &controller(&["run"], &nowhere),

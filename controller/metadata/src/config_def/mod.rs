@@ -11,20 +11,38 @@ mod value;
 pub use keys::{KEYS, broker_keys, topic_keys};
 pub use properties::RawConfig;
 pub use roles::{
-    BrokerConfig, CLIENT, ControllerConfig, INTERNAL, ListenAddress, LogFormat, Role, Validated,
-    Voter, validate,
+    BrokerConfig, CLIENT, ControllerConfig, INTERNAL, ListenAddress, LogFormat, Voter,
 };
 pub use topic::{CleanupPolicy, CompressionType, Durability, TimestampType, TopicConfig};
 pub(crate) use value::items;
 
-/// Reads the text of a `.properties` file.
-pub fn parse_properties(text: &str) -> Result<RawConfig, ConfigError> {
-    RawConfig::parse(text)
+/// Reads the text of a `.properties` file, all of whose lines must be well-formed.
+pub fn parse_properties(text: &str) -> Result<RawConfig, ConfigErrors> {
+    let raw = RawConfig::parse(text);
+    match raw.malformed() {
+        [] => Ok(raw),
+        errors => Err(ConfigErrors(errors.to_vec())),
+    }
 }
 
-/// Reads a `.properties` file as it was saved.
+/// Reads a `.properties` file as it was saved. It fails only on an unsupported encoding: malformed
+/// lines are reported when the file is loaded, together with its other problems.
 pub fn read_properties(file: &[u8]) -> Result<RawConfig, ConfigError> {
     RawConfig::read(file)
+}
+
+/// Every problem of a file; at least one.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub struct ConfigErrors(pub Vec<ConfigError>);
+
+impl std::fmt::Display for ConfigErrors {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if let [only] = &self.0[..] {
+            return write!(f, "{only}");
+        }
+        write!(f, "{} problems:", self.0.len())?;
+        self.0.iter().try_for_each(|error| write!(f, "\n  {error}"))
+    }
 }
 
 /// What is wrong with a configuration, in one sentence that says what to do.

@@ -14,6 +14,7 @@ const UNREADABLE: char = char::REPLACEMENT_CHARACTER;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RawConfig {
     values: BTreeMap<String, String>,
+    malformed: Vec<ConfigError>,
 }
 
 impl RawConfig {
@@ -23,11 +24,11 @@ impl RawConfig {
             key: None,
             message: error.to_string(),
         })?;
-        Self::parse(&String::from_utf8_lossy(text))
+        Ok(Self::parse(&String::from_utf8_lossy(text)))
     }
 
-    /// Reads the text of a file.
-    pub fn parse(text: &str) -> Result<Self, ConfigError> {
+    /// Reads the text of a file, going on past [malformed](Self::malformed) lines.
+    pub fn parse(text: &str) -> Self {
         let mut raw = Self::default();
         // A lone CR ends a line too.
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
@@ -45,15 +46,20 @@ impl RawConfig {
                 }
             }
             let (key, value) = split(&line);
-            let read = |text| {
-                unescape(text).map_err(|why| ConfigError {
-                    key: None,
-                    message: format!("line {}: {why}", number + 1),
-                })
-            };
-            raw.values.insert(read(key)?, read(value)?);
+            match unescape(key).and_then(|key| Ok((key, unescape(value)?))) {
+                Ok((key, value)) => raw.set(key, value),
+                Err(why) => {
+                    let message = format!("line {}, {key}: {why}", number + 1);
+                    raw.malformed.push(ConfigError::new(key, message));
+                }
+            }
         }
-        Ok(raw)
+        raw
+    }
+
+    /// The lines that could not be read.
+    pub fn malformed(&self) -> &[ConfigError] {
+        &self.malformed
     }
 
     /// Sets a value, over what the file said.

@@ -9,7 +9,8 @@ use kuorum_protocol::BrokerId;
 
 use super::value::items;
 use super::{
-    ConfigError, ConfigKey, KeyDefault, RawConfig, Scope, did_you_mean, file_key, unknown_key,
+    ConfigError, ConfigErrors, ConfigKey, KeyDefault, RawConfig, Scope, did_you_mean, file_key,
+    unknown_key,
 };
 use crate::control::heartbeats::{Timings, UNTOLD_SESSION, default_session};
 use crate::record::Listener;
@@ -22,46 +23,65 @@ const PLAINTEXT: &str = "PLAINTEXT";
 
 /// Which process a file is read for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+enum Role {
     Broker,
     Controller,
 }
 
 /// A file's values, checked, defaults filled in.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Validated {
+///
+/// Checking goes on after a problem, so that one attempt reports them all. A rejected key reads as
+/// a placeholder, which never leaves this module because [`Self::finish`] fails.
+#[derive(Debug, Default)]
+struct Validated {
     /// The effective values of the role's own keys.
     values: BTreeMap<&'static str, String>,
     /// What the file itself says of the role's own and the cluster's keys, for descriptions.
-    pub given: BTreeMap<String, String>,
+    given: BTreeMap<String, String>,
+    problems: Vec<ConfigError>,
 }
 
-/// Checks a file for a role.
-pub fn validate(raw: &RawConfig, role: Role) -> Result<Validated, ConfigError> {
-    let mut given = BTreeMap::new();
+/// Checks each key of a file by itself.
+fn validate(raw: &RawConfig, role: Role) -> Validated {
+    let mut checked = Validated {
+        problems: raw.malformed().to_vec(),
+        ..Validated::default()
+    };
     for (name, value) in raw.iter() {
-        let Some(key) = file_key(name) else {
-            return Err(unknown(name));
-        };
-        if concerns(key, role) {
-            given.insert(name.to_owned(), key.canonical(value)?);
+        match file_key(name) {
+            None => checked.reject(name, unknown_key(name, did_you_mean(name))),
+            Some(key) if concerns(key, role) => match file_value(key, value) {
+                Ok(value) => drop(checked.given.insert(name.to_owned(), value)),
+                Err(error) => checked.problems.push(error),
+            },
+            Some(_) => {}
         }
     }
-    let mut values = BTreeMap::new();
     for key in super::KEYS.iter().filter(|key| concerns(key, role)) {
-        match (given.get(key.name), key.default) {
-            (Some(value), _) => values.insert(key.name, value.clone()),
-            (None, KeyDefault::Is(value)) => values.insert(key.name, value.to_owned()),
-            (None, KeyDefault::Null) => None,
-            (None, KeyDefault::Required) => {
-                return Err(ConfigError::new(
-                    key.name,
-                    format!("missing key {}: {}", key.name, key.doc),
-                ));
-            }
-        };
+        let given = checked.given.get(key.name).map(String::as_str);
+        if let Some(value) = given.or(key.default_value()) {
+            checked.values.insert(key.name, value.to_owned());
+        } else if key.default == KeyDefault::Required && checked.is_valid(key.name) {
+            checked.reject(key.name, format!("missing key {}: {}", key.name, key.doc));
+        }
     }
-    Ok(Validated { values, given })
+    checked
+}
+
+/// The canonical form of a value in a file. Only optional texts and lists may be empty.
+fn file_value(key: &ConfigKey, value: &str) -> Result<String, ConfigError> {
+    let (name, canonical) = (key.name, key.canonical(value));
+    let advice = match key.default {
+        _ if !value.trim().is_empty() => return canonical,
+        KeyDefault::Required => key.doc.to_owned(),
+        _ if canonical.is_ok() => return canonical,
+        KeyDefault::Is(default) => format!("set one, or remove the line to use {default}"),
+        KeyDefault::Null => "set one, or remove the line".to_owned(),
+    };
+    Err(ConfigError::new(
+        name,
+        format!("{name} has no value: {advice}"),
+    ))
 }
 
 fn concerns(key: &ConfigKey, role: Role) -> bool {
@@ -73,16 +93,45 @@ fn concerns(key: &ConfigKey, role: Role) -> bool {
     }
 }
 
-fn unknown(name: &str) -> ConfigError {
-    ConfigError::new(name, unknown_key(name, did_you_mean(name)))
-}
-
 impl Validated {
+    fn reject(&mut self, name: &str, message: impl Into<String>) {
+        self.problems.push(ConfigError::new(name, message));
+    }
+
+    fn is_valid(&self, name: &str) -> bool {
+        let mut keys = self.problems.iter().map(|problem| problem.key.as_deref());
+        !keys.any(|key| key == Some(name))
+    }
+
+    /// Rejects the first of `names` unless a rule about them all `holds`. The rule is skipped if one
+    /// of them is rejected already, because it would be judged by a placeholder.
+    fn require(&mut self, holds: bool, names: &[&str], message: impl Into<String>) {
+        if !holds && names.iter().all(|name| self.is_valid(name)) {
+            self.reject(names[0], message);
+        }
+    }
+
+    fn require_below(&mut self, low: (&str, Duration), high: (&str, Duration)) {
+        let message = format!("{} must be below {}", low.0, high.0);
+        self.require(low.1 < high.1, &[low.0, high.0], message);
+    }
+
+    /// `config`, unless anything was rejected.
+    fn finish<T>(self, config: T) -> Result<T, ConfigErrors> {
+        match self.problems.is_empty() {
+            true => Ok(config),
+            false => Err(ConfigErrors(self.problems)),
+        }
+    }
+
     fn text(&self, name: &'static str) -> &str {
-        self.values
-            .get(name)
-            .map(|value| value.trim())
-            .expect("a key of the role that is required or has a default")
+        match self.values.get(name) {
+            Some(value) => value.trim(),
+            None => {
+                assert!(!self.is_valid(name), "{name} is optional or not the role's");
+                ""
+            }
+        }
     }
 
     fn optional(&self, name: &'static str) -> Option<&str> {
@@ -93,10 +142,10 @@ impl Validated {
     }
 
     fn number<T: TryFrom<i64>>(&self, name: &'static str) -> T {
-        let number: i64 = self
-            .text(name)
-            .parse()
-            .expect("checked to be a whole number");
+        let number: i64 = match self.text(name) {
+            "" => 0,
+            text => text.parse().expect("checked to be a whole number"),
+        };
         T::try_from(number)
             .ok()
             .expect("the key's range fits the field")
@@ -117,60 +166,47 @@ impl Validated {
     }
 
     /// A time that two other keys bound.
-    fn between(
-        &self,
-        name: &'static str,
-        min: &'static str,
-        max: &'static str,
-    ) -> Result<Duration, ConfigError> {
+    fn between(&mut self, name: &'static str, min: &'static str, max: &'static str) -> Duration {
         let value = self.millis(name);
-        match (self.millis(min)..=self.millis(max)).contains(&value) {
-            true => Ok(value),
-            false => Err(ConfigError::new(
-                name,
-                format!("{name} must lie between {min} and {max}"),
-            )),
-        }
+        self.require(
+            (self.millis(min)..=self.millis(max)).contains(&value),
+            &[name, min, max],
+            format!("{name} must lie between {min} and {max}"),
+        );
+        value
     }
 
     fn flag(&self, name: &'static str) -> bool {
         self.text(name) == "true"
     }
 
-    fn address(&self, name: &'static str) -> Result<ListenAddress, ConfigError> {
-        ListenAddress::parse(self.text(name)).ok_or_else(|| {
-            ConfigError::new(
-                name,
-                format!("{name} must be host:port, not `{}`", self.text(name)),
-            )
-        })
+    fn address(&mut self, name: &'static str) -> ListenAddress {
+        let address = ListenAddress::parse(self.text(name));
+        let message = format!("{name} must be host:port, not `{}`", self.text(name));
+        self.require(address.is_some(), &[name], message);
+        address.unwrap_or_default()
     }
 
-    fn voters(&self) -> Result<Vec<Voter>, ConfigError> {
+    fn voters(&mut self) -> Vec<Voter> {
         let name = "controller.quorum.voters";
-        let mut voters = Vec::new();
-        let mut seen = BTreeSet::new();
-        for item in items(self.text(name)) {
+        let mut voters: Vec<Voter> = Vec::new();
+        let text = self.text(name).to_owned();
+        for item in items(&text) {
             let voter = item.split_once('@').and_then(|(id, address)| {
                 let id = id.trim().parse().ok()?;
                 let address = ListenAddress::parse(address)?;
                 Some(Voter { id, address })
             });
-            let voter = voter.ok_or_else(|| {
-                ConfigError::new(name, format!("{name}: `{item}` is not id@host:port"))
-            })?;
-            if !seen.insert(voter.id) {
-                return Err(ConfigError::new(
-                    name,
-                    format!("{name} names controller {} twice", voter.id),
-                ));
+            match voter {
+                None => self.reject(name, format!("{name}: `{item}` is not id@host:port")),
+                Some(voter) if voters.iter().any(|known| known.id == voter.id) => {
+                    self.reject(name, format!("{name} names controller {} twice", voter.id));
+                }
+                Some(voter) => voters.push(voter),
             }
-            voters.push(voter);
         }
-        if voters.is_empty() {
-            return Err(ConfigError::new(name, format!("{name} is empty")));
-        }
-        Ok(voters)
+        self.require(!voters.is_empty(), &[name], format!("{name} is empty"));
+        voters
     }
 
     fn log_format(&self) -> LogFormat {
@@ -182,7 +218,7 @@ impl Validated {
 }
 
 /// Where to listen, or whom to reach.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListenAddress {
     pub host: String,
     pub port: u16,
@@ -317,43 +353,42 @@ pub struct BrokerConfig {
 
 impl BrokerConfig {
     /// Checks a file and makes it ready.
-    pub fn load(raw: &RawConfig) -> Result<Self, ConfigError> {
-        let values = validate(raw, Role::Broker)?;
-        let listeners = listeners(&values, "listeners")?;
-        let find = |name: &str| {
+    pub fn load(raw: &RawConfig) -> Result<Self, ConfigErrors> {
+        let mut values = validate(raw, Role::Broker);
+        let listeners = listeners(&mut values, "listeners");
+        let is_complete = values.is_valid("listeners");
+        let [client_listener, internal_listener] = [CLIENT, INTERNAL].map(|name| {
             let found = listeners.iter().find(|(listener, _)| listener == name);
-            found.map(|(_, address)| address.clone()).ok_or_else(|| {
-                ConfigError::new(
-                    "listeners",
-                    format!("listeners has no {name}; write {name}://host:port"),
-                )
-            })
-        };
+            if found.is_none() && is_complete {
+                let message = format!("listeners has no {name}; write {name}://host:port");
+                values.reject("listeners", message);
+            }
+            found
+                .map(|(_, address)| address.clone())
+                .unwrap_or_default()
+        });
         let heartbeat_interval = values.millis("broker.heartbeat.interval.ms");
         let session_timeout = values
             .optional_millis("broker.session.timeout.ms")
             .unwrap_or_else(|| default_session(heartbeat_interval).max(UNTOLD_SESSION));
-        if heartbeat_interval >= session_timeout {
-            return Err(ConfigError::new(
-                "broker.heartbeat.interval.ms",
-                "broker.heartbeat.interval.ms must be below broker.session.timeout.ms",
-            ));
-        }
+        values.require_below(
+            ("broker.heartbeat.interval.ms", heartbeat_interval),
+            ("broker.session.timeout.ms", session_timeout),
+        );
         let log_dirs: Vec<PathBuf> = items(values.text("log.dirs")).map(PathBuf::from).collect();
         let distinct: BTreeSet<&PathBuf> = log_dirs.iter().collect();
-        if log_dirs.is_empty() || distinct.len() != log_dirs.len() {
-            return Err(ConfigError::new(
-                "log.dirs",
-                "log.dirs must name at least one directory, and none twice",
-            ));
-        }
-        Ok(Self {
+        values.require(
+            !log_dirs.is_empty() && distinct.len() == log_dirs.len(),
+            &["log.dirs"],
+            "log.dirs must name at least one directory, and none twice",
+        );
+        let config = Self {
             node_id: BrokerId(values.number("node.id")),
-            voters: values.voters()?,
-            client_listener: find(CLIENT)?,
-            internal_listener: find(INTERNAL)?,
-            advertised_listeners: advertised(&values, &listeners)?,
-            http_listener: values.address("http.listener")?,
+            voters: values.voters(),
+            client_listener,
+            internal_listener,
+            advertised_listeners: advertised(&mut values, &listeners),
+            http_listener: values.address("http.listener"),
             log_dirs,
             follower_reads: values.optional("replica.selector.class").is_some(),
             rack: values.optional("broker.rack").map(str::to_owned),
@@ -397,12 +432,12 @@ impl BrokerConfig {
                 "group.consumer.session.timeout.ms",
                 "group.consumer.min.session.timeout.ms",
                 "group.consumer.max.session.timeout.ms",
-            )?,
+            ),
             group_consumer_heartbeat_interval: values.between(
                 "group.consumer.heartbeat.interval.ms",
                 "group.consumer.min.heartbeat.interval.ms",
                 "group.consumer.max.heartbeat.interval.ms",
-            )?,
+            ),
             group_consumer_max_size: values.number("group.consumer.max.size"),
             group_consumer_assignors: items(values.text("group.consumer.assignors"))
                 .map(str::to_owned)
@@ -418,8 +453,9 @@ impl BrokerConfig {
                 .millis("transaction.abort.timed.out.transaction.cleanup.interval.ms"),
             transactional_id_expiry_interval: values
                 .millis("transaction.remove.expired.transaction.cleanup.interval.ms"),
-            given: values.given,
-        })
+            given: values.given.clone(),
+        };
+        values.finish(config)
     }
 
     /// What the file says of values the whole cluster shares. They count only in the file of the
@@ -458,13 +494,13 @@ pub struct ControllerConfig {
 
 impl ControllerConfig {
     /// Checks a file and makes it ready.
-    pub fn load(raw: &RawConfig) -> Result<Self, ConfigError> {
-        let values = validate(raw, Role::Controller)?;
+    pub fn load(raw: &RawConfig) -> Result<Self, ConfigErrors> {
+        let mut values = validate(raw, Role::Controller);
         let config = Self {
             node_id: values.number("node.id"),
-            voters: values.voters()?,
-            controller_listener: values.address("controller.listener")?,
-            admin_listener: values.address("admin.listener")?,
+            voters: values.voters(),
+            controller_listener: values.address("controller.listener"),
+            admin_listener: values.address("admin.listener"),
             admin_allow_unauthenticated: values.flag("admin.allow.unauthenticated"),
             metadata_log_dir: PathBuf::from(values.text("metadata.log.dir")),
             log_format: values.log_format(),
@@ -482,45 +518,42 @@ impl ControllerConfig {
             leader_imbalance_check_interval: Duration::from_secs(
                 values.number("leader.imbalance.check.interval.seconds"),
             ),
-            given: values.given,
+            given: values.given.clone(),
         };
-        config.check()?;
-        Ok(config)
+        config.check(&mut values);
+        values.finish(config)
     }
 
-    fn check(&self) -> Result<(), ConfigError> {
-        if !self.voters.iter().any(|voter| voter.id == self.node_id) {
-            return Err(ConfigError::new(
-                "controller.quorum.voters",
-                format!(
-                    "node.id {} is not among controller.quorum.voters",
-                    self.node_id
-                ),
-            ));
-        }
-        if self.quorum_heartbeat_interval >= self.quorum_election_timeout_min {
-            return Err(ConfigError::new(
-                "quorum.heartbeat.interval.ms",
-                "quorum.heartbeat.interval.ms must be below quorum.election.timeout.min.ms",
-            ));
-        }
-        if self.quorum_election_timeout_min >= self.quorum_election_timeout_max {
-            return Err(ConfigError::new(
-                "quorum.election.timeout.min.ms",
-                "quorum.election.timeout.min.ms must be below quorum.election.timeout.max.ms",
-            ));
-        }
-        if !self.admin_listener.is_loopback() && !self.admin_allow_unauthenticated {
-            return Err(ConfigError::new(
-                "admin.listener",
-                format!(
-                    "admin.listener {} can be reached from other machines and nobody would have to authenticate; \
-                     use a loopback address, or set admin.allow.unauthenticated=true",
-                    self.admin_listener
-                ),
-            ));
-        }
-        Ok(())
+    fn check(&self, values: &mut Validated) {
+        let id = self.node_id;
+        values.require(
+            self.voters.iter().any(|voter| voter.id == id),
+            &["controller.quorum.voters", "node.id"],
+            format!("node.id {id} is not among controller.quorum.voters"),
+        );
+        let heartbeat = (
+            "quorum.heartbeat.interval.ms",
+            self.quorum_heartbeat_interval,
+        );
+        let min = (
+            "quorum.election.timeout.min.ms",
+            self.quorum_election_timeout_min,
+        );
+        let max = (
+            "quorum.election.timeout.max.ms",
+            self.quorum_election_timeout_max,
+        );
+        values.require_below(heartbeat, min);
+        values.require_below(min, max);
+        values.require(
+            self.admin_listener.is_loopback() || self.admin_allow_unauthenticated,
+            &["admin.listener", "admin.allow.unauthenticated"],
+            format!(
+                "admin.listener {} can be reached from other machines and nobody would have to \
+                 authenticate; use a loopback address, or set admin.allow.unauthenticated=true",
+                self.admin_listener
+            ),
+        );
     }
 
     /// The values this controller records in the metadata log when it takes office.
@@ -546,57 +579,45 @@ fn cluster_values(given: &BTreeMap<String, String>) -> BTreeMap<String, String> 
 }
 
 /// Reads NAME://host:port, …; PLAINTEXT, Kafka's usual name, means CLIENT.
-fn listeners(
-    values: &Validated,
-    key: &'static str,
-) -> Result<Vec<(String, ListenAddress)>, ConfigError> {
+fn listeners(values: &mut Validated, key: &'static str) -> Vec<(String, ListenAddress)> {
     let mut listeners: Vec<(String, ListenAddress)> = Vec::new();
-    for item in items(values.text(key)) {
+    let text = values.optional(key).unwrap_or_default().to_owned();
+    for item in items(&text) {
         let parsed = item
             .split_once("://")
             .and_then(|(name, address)| Some((name, ListenAddress::parse(address)?)));
         let Some((name, address)) = parsed else {
-            return Err(ConfigError::new(
-                key,
-                format!("{key}: `{item}` is not NAME://host:port"),
-            ));
+            values.reject(key, format!("{key}: `{item}` is not NAME://host:port"));
+            continue;
         };
         let name = if name == PLAINTEXT { CLIENT } else { name };
         if name != CLIENT && name != INTERNAL {
-            return Err(ConfigError::new(
-                key,
-                format!("{key}: there is no listener {name}, only {CLIENT} and {INTERNAL}"),
-            ));
+            let only = format!("only {CLIENT} and {INTERNAL}");
+            values.reject(key, format!("{key}: there is no listener {name}, {only}"));
+        } else if listeners.iter().any(|(known, _)| known == name) {
+            values.reject(key, format!("{key} names {name} twice"));
+        } else {
+            listeners.push((name.to_owned(), address));
         }
-        if listeners.iter().any(|(known, _)| known == name) {
-            return Err(ConfigError::new(key, format!("{key} names {name} twice")));
-        }
-        listeners.push((name.to_owned(), address));
     }
-    Ok(listeners)
+    listeners
 }
 
-fn advertised(
-    values: &Validated,
-    bound: &[(String, ListenAddress)],
-) -> Result<Vec<Listener>, ConfigError> {
+fn advertised(values: &mut Validated, bound: &[(String, ListenAddress)]) -> Vec<Listener> {
     let key = "advertised.listeners";
-    let mut told = match values.optional(key) {
-        Some(_) => listeners(values, key)?,
-        None => Vec::new(),
-    };
+    let mut told = listeners(values, key);
+    let is_complete = values.is_valid(key);
     for (name, address) in bound {
         if !told.iter().any(|(known, _)| known == name) {
             told.push((name.clone(), address.clone()));
         }
     }
-    if let Some((name, address)) = told.iter().find(|(_, address)| address.is_unspecified()) {
-        return Err(ConfigError::new(
-            key,
-            format!(
-                "{name} would be advertised as {address}, which nobody can connect to; set {key}"
-            ),
-        ));
+    for (name, address) in &told {
+        if address.is_unspecified() && is_complete {
+            let why = "which nobody can connect to";
+            let message = format!("{name} would be advertised as {address}, {why}; set {key}");
+            values.reject(key, message);
+        }
     }
     let told = told.into_iter().map(|(name, address)| Listener {
         name,
@@ -604,5 +625,5 @@ fn advertised(
         port: address.port,
         security_protocol: PLAINTEXT.to_owned(),
     });
-    Ok(told.collect())
+    told.collect()
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kuorum_metadata::config_def::{
-    BrokerConfig, ControllerConfig, Durability, KEYS, RawConfig, Scope, TopicConfig, cluster_key,
-    file_key, parse_properties, topic_key, topic_keys,
+    BrokerConfig, ControllerConfig, Durability, KEYS, KeyDefault, RawConfig, Scope, TopicConfig,
+    cluster_key, file_key, parse_properties, topic_key, topic_keys,
 };
 use kuorum_metadata::control::command::{
     AlterConfigs, AlterConfigsResource, ConfigOp, ConfigOpKind, Outcome, ReplaceConfigs,
@@ -85,7 +85,7 @@ bare
 unicode=\\u00e4
 a=4
 trailing=x  ";
-    let raw = RawConfig::parse(text).unwrap();
+    let raw = parse_properties(text).unwrap();
     let rows = [
         ("a", "4"),
         ("b", "2"),
@@ -102,8 +102,8 @@ trailing=x  ";
         assert_eq!(raw.get(key), Some(value), "{key}");
     }
     assert_eq!(raw.iter().count(), rows.len());
-    let error = RawConfig::parse("a=1\nb=\\uzzzz").unwrap_err();
-    assert_eq!(error.to_string(), "line 2: \\uzzzz is no character");
+    let error = parse_properties("a=1\nb=\\uzzzz").unwrap_err();
+    assert_eq!(error.to_string(), "line 2, b: \\uzzzz is no character");
 }
 
 #[test]
@@ -118,17 +118,23 @@ fn properties_are_read_however_they_were_saved() {
         (b"a=1, \\\r\n  2\r\nb=2".to_vec(), Ok("a=1, 2 b=2")),
         (b"a=1\rb=2\r".to_vec(), Ok("a=1 b=2")),
         (b"# f\xfcr alle\na=1".to_vec(), Ok("a=1")),
-        (b"a=1\nb=f\xfcr".to_vec(), Err("line 2: this is not UTF-8")),
+        (
+            b"a=1\nb=f\xfcr".to_vec(),
+            Err("line 2, b: this is not UTF-8"),
+        ),
         (le("\u{feff}a=1\r\n"), Err("UTF-16LE")),
         (le("a=1\r\n"), Err("UTF-16LE")),
     ];
     for (file, expected) in rows {
-        let found = RawConfig::read(&file).map(|raw| {
+        let found = RawConfig::read(&file).and_then(|raw| {
+            if let Some(error) = raw.malformed().first() {
+                return Err(error.clone());
+            }
             let pairs: Vec<_> = raw
                 .iter()
                 .map(|(key, value)| format!("{key}={value}"))
                 .collect();
-            pairs.join(" ")
+            Ok(pairs.join(" "))
         });
         match (found, expected) {
             (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{file:?}"),
@@ -476,11 +482,91 @@ fn what_is_wrong_with_a_file_is_one_sentence() {
     }
     assert!(controller("admin.listener=0.0.0.0:1\nadmin.allow.unauthenticated=true").is_ok());
     assert!(broker("listeners=PLAINTEXT://127.0.0.1:1,INTERNAL://[::1]:2").is_ok());
-    let missing = BrokerConfig::load(&RawConfig::default()).unwrap_err();
-    assert!(
-        missing.to_string().starts_with("missing key node.id"),
-        "{missing}"
+}
+
+/// The keys of all problems of a file, sorted. Each message must name its key.
+fn rejected(role: &str, text: &str) -> Vec<String> {
+    let raw = RawConfig::parse(text);
+    let errors = match role {
+        BROKER => BrokerConfig::load(&raw).err(),
+        _ => ControllerConfig::load(&raw).err(),
+    };
+    let mut keys = Vec::new();
+    for error in errors.map_or(Vec::new(), |errors| errors.0) {
+        let key = error.key.unwrap();
+        assert!(error.message.contains(&key), "{key}: {}", error.message);
+        keys.push(key);
+    }
+    keys.sort();
+    keys
+}
+
+#[test]
+fn all_problems_of_a_file_are_reported_at_once() {
+    // (a valid file, lines added to it, the keys that are rejected)
+    let rows = [
+        (
+            BROKER,
+            "node.id=one\nlog.dir=/x\nbroker.rack=\\uzz\nhttp.listener=9\nlog.dirs=/a,/a\n\
+             broker.session.timeout.ms=500",
+            "broker.heartbeat.interval.ms broker.rack http.listener log.dir log.dirs node.id",
+        ),
+        (
+            BROKER,
+            "controller.quorum.voters=a,1@h:1,b\nlisteners=x,SSL://h:1",
+            "controller.quorum.voters controller.quorum.voters listeners listeners",
+        ),
+        (
+            CONTROLLER,
+            "node.id=7\nmetadata.log.dir=\nadmin.listener=0.0.0.0:1\nnum.partitions=0",
+            "admin.listener controller.quorum.voters metadata.log.dir num.partitions",
+        ),
+        // A rule that involves a rejected key adds no problem of its own.
+        (CONTROLLER, "node.id=two", "node.id"),
+        (CONTROLLER, "admin.listener=9", "admin.listener"),
+        (
+            CONTROLLER,
+            "quorum.election.timeout.min.ms=900\nquorum.election.timeout.max.ms=2s",
+            "quorum.election.timeout.max.ms",
+        ),
+        (
+            BROKER,
+            "listeners=CLIENT://0.0.0.0:1,INTERNAL://h:2\nadvertised.listeners=CLIENT://h",
+            "advertised.listeners",
+        ),
+    ];
+    for (valid, more, expected) in rows {
+        let keys = rejected(valid, &format!("{valid}\n{more}"));
+        assert_eq!(keys.join(" "), expected, "{more}");
+    }
+    assert_eq!(
+        rejected(BROKER, "").join(" "),
+        "controller.quorum.voters http.listener listeners log.dirs node.id"
     );
+    assert_eq!(
+        controller("num.partitions=\nzookeeper.connect=x").unwrap_err(),
+        "2 problems:\n  num.partitions has no value: set one, or remove the line to use 1\n  \
+         unknown configuration key zookeeper.connect"
+    );
+}
+
+#[test]
+fn an_empty_value_is_accepted_or_reported_once_with_its_key() {
+    for key in KEYS.iter().filter(|key| key.scope != Scope::Topic) {
+        let [of_broker, of_controller] =
+            [BROKER, CONTROLLER].map(|valid| rejected(valid, &format!("{valid}\n{}= ", key.name)));
+        for keys in [&of_broker, &of_controller] {
+            assert!(
+                keys.is_empty() || keys == &[key.name],
+                "{}: {keys:?}",
+                key.name
+            );
+        }
+        if key.default == KeyDefault::Required {
+            assert!(of_broker.len() + of_controller.len() > 0, "{}", key.name);
+        }
+    }
+    assert_eq!(broker("broker.rack=").unwrap().rack, None);
 }
 
 #[test]
