@@ -34,6 +34,7 @@ use kuorum_transport::Clock;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
+use crate::coordinator_topics::Demand;
 use crate::office_metrics::{Elections, OfficeMetrics};
 use crate::quorum::{Outcome, ProposeError, Quorum, Term};
 
@@ -85,6 +86,7 @@ struct Inner {
     stream_ended: Notify,
     office: watch::Sender<Option<ControllerEpoch>>,
     metrics: OfficeMetrics,
+    demand: Demand,
     /// Set when this process is going down: it takes no office any more.
     retired: Mutex<bool>,
 }
@@ -161,6 +163,7 @@ impl Active {
                 stream_ended: Notify::new(),
                 office: watch::channel(None).0,
                 metrics: OfficeMetrics::default(),
+                demand: Demand::default(),
                 retired: Mutex::new(false),
             }),
         }
@@ -885,6 +888,8 @@ impl Active {
     /// # Errors
     /// NOT_CONTROLLER, busy, or no majority.
     pub async fn command(&self, command: Command) -> Result<(CommandReply, Option<i64>), RpcError> {
+        let now = self.inner.clock.now().monotonic;
+        self.inner.demand.observe(&command, now);
         let decided = self
             .decide(|image, heartbeats, now, random| {
                 Ok(control::decide(image, heartbeats, &command, now, random))
@@ -898,6 +903,11 @@ impl Active {
     /// What this controller has counted while it was active.
     pub fn metrics(&self) -> &OfficeMetrics {
         &self.inner.metrics
+    }
+
+    /// Which coordinator topics clients have asked this controller for.
+    pub(crate) fn demand(&self) -> &Demand {
+        &self.inner.demand
     }
 }
 

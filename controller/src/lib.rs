@@ -13,6 +13,7 @@ mod probe;
 pub mod quorum;
 
 pub mod active;
+mod coordinator_topics;
 pub mod events;
 pub mod feed;
 pub mod office_metrics;

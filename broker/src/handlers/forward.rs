@@ -113,7 +113,7 @@ pub async fn create_missing_topics(
             warn!(
                 topic = %result.name,
                 cause = result.outcome.message.as_deref().unwrap_or("unknown"),
-                "a topic could not be made on the way"
+                "a client needs a topic that cannot be created"
             );
             let code = match result.outcome.code() {
                 ErrorCode::InvalidTopicException => ErrorCode::InvalidTopicException,

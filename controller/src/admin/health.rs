@@ -13,7 +13,6 @@ use kuorum_metadata::config_def::Durability;
 use kuorum_metadata::control::election::{effective_min_isr, heir_by_hand};
 use kuorum_metadata::control::features::{FEATURES, Feature};
 use kuorum_metadata::image::METADATA_VERSION;
-use kuorum_metadata::image::configs::CONSUMER_OFFSETS;
 use kuorum_metadata::{MetadataImage, PartitionImage};
 use kuorum_protocol::{BrokerId, DirectoryId, PartitionIndex, Timestamp, TopicId};
 
@@ -49,7 +48,10 @@ pub(super) async fn get(State(admin): State<Admin>, _: Query<Nothing>) -> Json<H
     reasons.extend(of_image(&image));
     reasons.extend(of_logs(&image, admin.fleet.damaged(&image)));
     reasons.extend(of_transactions(&hanging.items));
-    let mut notes = notes(&image);
+    let now = admin.clock.now().monotonic;
+    let (clients_wait, mut notes) = admin.active.demand().health(&image, now);
+    reasons.extend(clients_wait);
+    notes.extend(self::notes(&image));
     notes.extend(odd_times(&image, admin.fleet.odd_times(&image)));
     notes.extend(of_groups(stuck));
     Json(Health {
@@ -296,7 +298,6 @@ fn notes(image: &MetadataImage) -> Vec<HealthNote> {
     nearly_full(image)
         .into_iter()
         .chain(relaxed_durability(image))
-        .chain(no_groups_yet(image))
         .chain(older_features(image))
         .collect()
 }
@@ -323,23 +324,6 @@ fn older_features(image: &MetadataImage) -> Option<HealthNote> {
             "the cluster keeps to what an earlier version understands. When all controllers and brokers run this one, \
              raise it: kafka-features.sh --bootstrap-server BROKER upgrade {}",
             wanted.join(" ")
-        ),
-    })
-}
-
-/// Fewer brokers than the topic of consumer groups is to have replicas: whoever subscribes waits
-/// until there are more.
-fn no_groups_yet(image: &MetadataImage) -> Option<HealthNote> {
-    const FACTOR: &str = "offsets.topic.replication.factor";
-    let (brokers, wanted) = (image.brokers().count(), image.cluster_number(FACTOR));
-    let is_possible = image.topic(CONSUMER_OFFSETS).is_some() || brokers as i64 >= wanted;
-    (!is_possible && brokers > 0).then(|| HealthNote {
-        code: "TOO_FEW_BROKERS_FOR_GROUPS".to_owned(),
-        count: 1,
-        sample: vec![CONSUMER_OFFSETS.to_owned()],
-        meaning: format!(
-            "consumers that subscribe with a group.id wait for ever: {CONSUMER_OFFSETS} cannot be made with {wanted} replicas \
-             ({FACTOR}) on {brokers} broker(s). Add brokers, or set {FACTOR}={brokers} in the controllers' files and restart them"
         ),
     })
 }
@@ -669,14 +653,18 @@ fn list(brokers: &[BrokerId]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use kuorum_metadata::MetadataDelta;
+    use kuorum_metadata::control::command::{Command, CreateTopics, NewTopic};
     use kuorum_metadata::record::{
         ConfigResource, MetadataRecord, PartitionRecord, RegisterBroker,
     };
-    use kuorum_protocol::IncarnationId;
+    use kuorum_protocol::{IncarnationId, Monotonic};
     use uuid::Uuid;
 
     use super::*;
+    use crate::coordinator_topics::Demand;
 
     fn ids(text: &str) -> Vec<BrokerId> {
         let ids = text.split(',').filter(|id| !id.is_empty());
@@ -894,30 +882,56 @@ mod tests {
     }
 
     #[test]
-    fn too_few_brokers_for_groups_are_told_of_until_there_is_the_topic() {
-        let set = |image: &MetadataImage, factor: &str| {
-            let mut image = image.clone();
+    fn too_few_brokers_are_a_note_until_a_client_waits() {
+        let rows = [
+            ("__consumer_offsets", "offsets.topic.replication.factor"),
+            (
+                "__transaction_state",
+                "transaction.state.log.replication.factor",
+            ),
+        ];
+        let minute = |minutes: u64| Monotonic::default() + Duration::from_secs(minutes * 60);
+        for (topic, key) in rows {
+            let demand = Demand::default();
+            // The numbers of reasons and notes.
+            let found = |image: &MetadataImage, minutes| {
+                let (reasons, notes) = demand.health(image, minute(minutes));
+                let causes = reasons.iter().map(|reason| &reason.cause);
+                for text in causes.chain(notes.iter().map(|note| &note.meaning)) {
+                    let expected = format!("5 replicas ({key}) on 3 broker(s)");
+                    assert!(text.contains(&expected), "{text}");
+                }
+                (reasons.len(), notes.len())
+            };
+            let mut image = image("alive=1,2,3 leader=1 isr=1,2,3");
+            assert_eq!(found(&image, 0), (0, 0));
             let record = MetadataRecord::Config {
                 resource: ConfigResource::ControllerFile,
-                name: "offsets.topic.replication.factor".to_owned(),
-                value: Some(factor.to_owned()),
+                name: key.to_owned(),
+                value: Some("5".to_owned()),
             };
             image.apply(9, &record, &mut MetadataDelta::default());
-            image
-        };
-        let three = image("alive=1,2,3 leader=1 isr=1,2,3");
-        assert_eq!(no_groups_yet(&set(&three, "3")), None);
-        let too_few = set(&three, "5");
-        let note = no_groups_yet(&too_few).expect("a note");
-        assert!(note.meaning.contains("5 replicas"), "{note:?}");
-        assert!(note.meaning.contains("on 3 broker(s)"), "{note:?}");
-        let mut made = too_few;
-        let topic = MetadataRecord::Topic {
-            name: CONSUMER_OFFSETS.to_owned(),
-            topic_id: TopicId(Uuid::from_u128(99)),
-        };
-        made.apply(10, &topic, &mut MetadataDelta::default());
-        assert_eq!(no_groups_yet(&made), None);
+            assert_eq!(found(&image, 0), (0, 1));
+            let create = CreateTopics {
+                topics: vec![NewTopic {
+                    name: topic.to_owned(),
+                    num_partitions: -1,
+                    replication_factor: -1,
+                    assignments: Vec::new(),
+                    configs: Vec::new(),
+                }],
+                validate_only: false,
+            };
+            demand.observe(&Command::CreateTopics(create), minute(1));
+            assert_eq!(found(&image, 5), (1, 0));
+            assert_eq!(found(&image, 6), (0, 1), "the client has given up");
+            let created = MetadataRecord::Topic {
+                name: topic.to_owned(),
+                topic_id: TopicId(Uuid::from_u128(99)),
+            };
+            image.apply(10, &created, &mut MetadataDelta::default());
+            assert_eq!(found(&image, 2), (0, 0));
+        }
     }
 
     #[test]

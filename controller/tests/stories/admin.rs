@@ -31,6 +31,23 @@ pub(crate) async fn get(cluster: &Cluster, to: u64, path: &str) -> reqwest::Resp
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_waits_for_a_coordinator_topic_makes_the_cluster_unhealthy() {
+    let key = "transaction.state.log.replication.factor";
+    let cluster = Cluster::start(1).await;
+    cluster.join(1).await;
+    let refusal = cluster.create_topic("__transaction_state", -1, -1).await;
+    assert!(format!("{refusal:?}").contains(key), "{refusal:?}");
+    let health = get(&cluster, 1, "/api/v1/cluster/health").await;
+    let health: Health = health.json().await.unwrap();
+    let mut reasons = health.reasons.iter();
+    assert!(
+        reasons.any(|reason| reason.cause.contains(key)),
+        "{health:?}"
+    );
+    assert!(!health.healthy);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_controller_answers_and_the_active_one_decides() {
     let mut cluster = Cluster::start(3).await;
     let active = cluster.active().await;

@@ -14,7 +14,7 @@ use super::configs;
 use super::placement::Placer;
 use super::reassignment;
 use super::{Decision, Random, Refusal};
-use crate::image::configs::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use crate::image::configs::{CONSUMER_OFFSETS, TRANSACTION_STATE, replication_factor_key};
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::record::{ConfigResource, MetadataRecord, PartitionRecord};
 
@@ -200,11 +200,7 @@ fn automatic(
     placer: &mut Placer,
     budget: usize,
 ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
-    let factor_key = match topic.name.as_str() {
-        CONSUMER_OFFSETS => "offsets.topic.replication.factor",
-        TRANSACTION_STATE => "transaction.state.log.replication.factor",
-        _ => "default.replication.factor",
-    };
+    let factor_key = replication_factor_key(&topic.name);
     let partitions = match topic.num_partitions {
         -1 => image.cluster_number(partitions_key(&topic.name)),
         partitions if partitions > 0 => i64::from(partitions),
@@ -227,7 +223,14 @@ fn automatic(
     };
     check_budget(partitions as usize, budget)?;
     let mut trial = placer.trial(&topic.name);
-    let replicas = trial.place_all(partitions as usize, factor as usize)?;
+    let mut placed = trial.place_all(partitions as usize, factor as usize);
+    if let Err(refusal) = &mut placed
+        && refusal.code == ErrorCode::InvalidReplicationFactor
+        && topic.replication_factor == -1
+    {
+        refusal.message = format!("{} ({factor_key}={factor})", refusal.message);
+    }
+    let replicas = placed?;
     *placer = trial;
     Ok(replicas)
 }

@@ -28,6 +28,15 @@ pub fn is_internal_topic(name: &str) -> bool {
     name == CONSUMER_OFFSETS || name == TRANSACTION_STATE
 }
 
+/// The setting that gives a new topic its replication factor, unless the request has one.
+pub fn replication_factor_key(topic: &str) -> &'static str {
+    match topic {
+        CONSUMER_OFFSETS => "offsets.topic.replication.factor",
+        TRANSACTION_STATE => "transaction.state.log.replication.factor",
+        _ => "default.replication.factor",
+    }
+}
+
 /// Where a value comes from. The numbers are those of DescribeConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigSource {
