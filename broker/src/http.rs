@@ -6,22 +6,20 @@
 use std::sync::Weak;
 
 use axum::extract::{Query, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use axum::{Router, routing::get};
 use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, Reply, RpcError};
 use kuorum_storage::Dirt;
 use kuorum_transport::Accepting;
 use kuorum_transport::http::{self, ReadyQuery};
+use kuorum_transport::metrics::MetricsFormat;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use crate::context::Rooms;
 use crate::metrics::partitions as partition_metrics;
 use crate::transaction_watch::producers::SilentTransaction;
-
-/// As Prometheus asks for it.
-const METRICS_CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// So many connections are open at once; the next wait. Controllers, Prometheus and people need
 /// few.
@@ -104,12 +102,12 @@ async fn ready(State(rooms): Visit, Query(query): Query<ReadyQuery>) -> Response
     ])
 }
 
-async fn metrics(State(rooms): Visit) -> Response {
+async fn metrics(State(rooms): Visit, headers: HeaderMap) -> Response {
     let Some(rooms) = rooms.upgrade() else {
         return going_down();
     };
-    let text = rooms.metrics.scrape(&rooms);
-    ([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], text).into_response()
+    let format = MetricsFormat::accepted(&headers);
+    format.response(rooms.metrics.scrape(&rooms, format))
 }
 
 /// What would be too many series for every scrape: one set for each replica here, of one topic or
@@ -117,13 +115,15 @@ async fn metrics(State(rooms): Visit) -> Response {
 async fn metrics_of_partitions(
     State(rooms): Visit,
     Query(query): Query<PartitionsQuery>,
+    headers: HeaderMap,
 ) -> Response {
     let Some(rooms) = rooms.upgrade() else {
         return going_down();
     };
     let groups = rooms.group_watch.survey().await;
-    let text = partition_metrics::scrape(&rooms, query.topic.as_deref(), groups.as_deref());
-    ([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], text).into_response()
+    let format = MetricsFormat::accepted(&headers);
+    let text = partition_metrics::scrape(&rooms, query.topic.as_deref(), groups.as_deref(), format);
+    format.response(text)
 }
 
 #[derive(Debug, Deserialize)]

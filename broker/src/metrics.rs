@@ -18,10 +18,10 @@ use kuorum_metadata::PartitionImage;
 use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
+use kuorum_transport::metrics::MetricsFormat;
 use kuorum_transport::process::Process;
 use kuorum_transport::{Instant, Outcome};
 use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -300,17 +300,14 @@ impl Metrics {
     }
 
     /// Everything but what each partition has, as Prometheus reads it.
-    pub fn scrape(&self, rooms: &Rooms) -> String {
+    pub fn scrape(&self, rooms: &Rooms, format: MetricsFormat) -> String {
         self.gauges.look(rooms);
         let copy = |from: &Counter, to: &Gauge| to.set(from.get().cast_signed());
         copy(&self.isr_shrinks, &self.gauges.isr_shrinks);
         copy(&self.isr_expands, &self.gauges.isr_expands);
         let groups = &self.gauges.groups;
         groups.look(&rooms.coordinators, &self.rebalances);
-        let mut text = String::with_capacity(32 * 1024);
-        // Writing to a string does not fail.
-        let _ = encode(&mut text, &self.registry);
-        text
+        format.encode(&self.registry)
     }
 }
 

@@ -15,6 +15,7 @@ use kuorum_protocol::messages::end_txn::EndTxnRequest;
 use kuorum_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use kuorum_protocol::messages::metadata::MetadataRequest;
 use kuorum_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use kuorum_transport::metrics::MetricsFormat::Prometheus;
 use kuorum_transport::tcp::{self, TcpStream};
 use kuorum_transport::{Connection, Instant, Peer, Service};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -225,7 +226,7 @@ async fn a_client_from_the_future_learns_what_is_spoken_here() {
         .await
         .expect("sent on the same connection");
     assert!(answer(&mut stream).await.is_some());
-    let scraped = door.desk.rooms.metrics.scrape(&door.desk.rooms);
+    let scraped = door.desk.rooms.metrics.scrape(&door.desk.rooms, Prometheus);
     let counted = "{clientSoftwareName=\"test\",clientSoftwareVersion=\"1.0\"} 1";
     assert!(scraped.contains(counted), "{scraped}");
 }
@@ -286,7 +287,7 @@ async fn produces_overlap_and_are_answered_in_order() {
     };
     stream.write_all(&encoded(12, &fetch)).await.expect("sent");
     answer(&mut stream).await.expect("answered");
-    let scraped = door.desk.rooms.metrics.scrape(&door.desk.rooms);
+    let scraped = door.desk.rooms.metrics.scrape(&door.desk.rooms, Prometheus);
     for line in [
         "kafka_server_socketservermetrics_connections{clientSoftwareName=\"unknown\",clientSoftwareVersion=\"unknown\"} 1",
         "kafka_network_requestmetrics_requests_total{request=\"Produce\"} 6",
@@ -316,7 +317,8 @@ async fn produces_overlap_and_are_answered_in_order() {
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
         assert!(value > Some(0.0), "{name} is {value:?} in\n{scraped}");
     }
-    let by_partition = crate::metrics::partitions::scrape(&door.desk.rooms, Some("orders"), None);
+    let by_partition =
+        crate::metrics::partitions::scrape(&door.desk.rooms, Some("orders"), None, Prometheus);
     let of = "{topic=\"orders\",partition=\"0\"}";
     for line in [
         "kafka_server_brokertopicmetrics_messagesin_total{topic=\"orders\"} 5".to_owned(),
@@ -334,7 +336,8 @@ async fn produces_overlap_and_are_answered_in_order() {
         assert!(by_partition.contains(&line), "{line} in\n{by_partition}");
     }
     assert!(by_partition.contains(&format!("kafka_log_log_size{of} ")));
-    let none = crate::metrics::partitions::scrape(&door.desk.rooms, Some("nowhere"), None);
+    let none =
+        crate::metrics::partitions::scrape(&door.desk.rooms, Some("nowhere"), None, Prometheus);
     assert!(
         !none.contains("nowhere") && !none.contains("orders"),
         "{none}"

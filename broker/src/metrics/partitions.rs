@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use prometheus_client::encoding::text::encode;
+use kuorum_transport::metrics::MetricsFormat;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -47,7 +47,12 @@ impl Page {
 
 /// The page, of one topic's replicas here or of all, with what the groups that are coordinated here
 /// read of them.
-pub fn scrape(rooms: &Rooms, topic: Option<&str>, groups: Option<&Survey>) -> String {
+pub fn scrape(
+    rooms: &Rooms,
+    topic: Option<&str>,
+    groups: Option<&Survey>,
+    format: MetricsFormat,
+) -> String {
     let image = rooms.metadata.image();
     let me = rooms.membership.id;
     let mut page = Page::default();
@@ -149,10 +154,7 @@ pub fn scrape(rooms: &Rooms, topic: Option<&str>, groups: Option<&Survey>) -> St
     if let Some(groups) = groups {
         super::groups::tell(&mut page.registry, groups, topic);
     }
-    let mut text = String::with_capacity(8 * 1024);
-    // Writing to a string does not fail.
-    let _ = encode(&mut text, &page.registry);
-    text
+    format.encode(&page.registry)
 }
 
 /// What clients have written to these topics here, and read from them.

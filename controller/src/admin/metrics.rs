@@ -3,14 +3,14 @@
 use std::sync::atomic::{AtomicI64, AtomicU64};
 
 use axum::extract::{Query, State};
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::HeaderMap;
+use axum::response::Response;
 use kuorum_admin_api::durability;
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::config_def::Durability;
 use kuorum_transport::http::ReadyQuery;
+use kuorum_transport::metrics::MetricsFormat;
 use kuorum_transport::process::Process;
-use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -52,7 +52,7 @@ fn waiting(status: &Status) -> i64 {
 }
 
 /// The names that dashboards for Kafka know.
-pub(super) async fn metrics(State(admin): State<Admin>) -> Response {
+pub(super) async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Response {
     let status = admin.quorum.status();
     let published = admin.quorum.published();
     let image = published.image();
@@ -204,18 +204,8 @@ pub(super) async fn metrics(State(admin): State<Admin>) -> Response {
     admin.active.metrics().register(&mut registry);
     register_durability(&mut registry, &image);
     register_process(&mut registry);
-    let mut text = String::new();
-    match encode(&mut text, &registry) {
-        Ok(()) => (
-            [(
-                header::CONTENT_TYPE,
-                "application/openmetrics-text; version=1.0.0; charset=utf-8",
-            )],
-            text,
-        )
-            .into_response(),
-        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
-    }
+    let format = MetricsFormat::accepted(&headers);
+    format.response(format.encode(&registry))
 }
 
 /// How many topics and partitions have which durability.
