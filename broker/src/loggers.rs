@@ -44,6 +44,7 @@ const LISTED: &[&str] = &[
     "kuorum_transport",
     "kuorum_transport::descriptors",
     "kuorum_transport::http",
+    "kuorum_transport::logging",
     "kuorum_transport::server",
     "kuorum_transport::supervisor",
 ];

@@ -1,6 +1,6 @@
 //! `kuorum-broker format` gives log directories their identity, `kuorum-broker run` is a broker.
-//! Law: what is wrong is said in one line that says what to do; SIGTERM and SIGINT are the one way
-//! down.
+//! Law: each problem is reported in one line that says what to do; SIGTERM and SIGINT are the
+//! one way down.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -13,9 +13,8 @@ use kuorum_broker::config;
 use kuorum_broker::disk_threads;
 use kuorum_broker::loggers::Loggers;
 use kuorum_metadata::config_def::LogFormat;
-use kuorum_transport::{Clock, descriptors};
+use kuorum_transport::{Clock, descriptors, logging};
 use tokio::signal::unix::{SignalKind, signal};
-use tracing_subscriber::EnvFilter;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -67,6 +66,7 @@ fn main() -> ExitCode {
         Command::Format { config, cluster_id } => format(&config, &cluster_id),
         Command::Run { config } => run(&config),
     };
+    logging::flush();
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -102,7 +102,9 @@ fn format(path: &Path, cluster_id: &str) -> Result<()> {
 
 fn run(path: &Path) -> Result<()> {
     let values = config::load(path)?;
-    let loggers = start_logging(values.log_format);
+    let is_json = values.log_format == LogFormat::Json;
+    let (levels, set_filter) = logging::start("info", is_json).context("cannot start logging")?;
+    let loggers = Loggers::new(&levels, set_filter);
     descriptors::raise();
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -158,29 +160,4 @@ async fn serve(values: kuorum_metadata::config_def::BrokerConfig, loggers: Logge
     }
     tracing::info!(node_id, "down");
     failure.map_or(Ok(()), |failure| bail!(failure))
-}
-
-/// Levels come from KUORUM_LOG, as in `info,kuorum_broker=debug`, until they are changed live.
-fn start_logging(format: LogFormat) -> Loggers {
-    let said = std::env::var("KUORUM_LOG").unwrap_or_default();
-    let is_valid = !said.is_empty() && EnvFilter::try_new(&said).is_ok();
-    let first = if is_valid { said.as_str() } else { "info" };
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(first))
-        .with_writer(std::io::stderr);
-    // It fails only when the process is over.
-    match format {
-        LogFormat::Json => {
-            let builder = builder.json().flatten_event(true).with_filter_reloading();
-            let filter = builder.reload_handle();
-            builder.init();
-            Loggers::new(first, move |changed| drop(filter.reload(changed)))
-        }
-        LogFormat::Text => {
-            let builder = builder.with_ansi(false).with_filter_reloading();
-            let filter = builder.reload_handle();
-            builder.init();
-            Loggers::new(first, move |changed| drop(filter.reload(changed)))
-        }
-    }
 }

@@ -1,7 +1,7 @@
 //! `kuorum-controller format` gives a directory its identity, `kuorum-controller run` is a
 //! controller.
-//! Law: what is wrong is said in one line that says what to do; SIGTERM and SIGINT are the one way
-//! down.
+//! Law: each problem is reported in one line that says what to do; SIGTERM and SIGINT are the
+//! one way down.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -12,9 +12,8 @@ use clap::{Args, Parser, Subcommand};
 use kuorum_controller::controller::Controller;
 use kuorum_controller::identity;
 use kuorum_metadata::config_def::{ControllerConfig, LogFormat, read_properties};
-use kuorum_transport::{Clock, descriptors};
+use kuorum_transport::{Clock, descriptors, logging};
 use tokio::signal::unix::{SignalKind, signal};
-use tracing_subscriber::EnvFilter;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -63,6 +62,7 @@ fn main() -> ExitCode {
         Command::Format(format) => format_directory(&format),
         Command::Run { config } => run(&config),
     };
+    logging::flush();
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -104,7 +104,9 @@ fn format_directory(format: &Format) -> Result<()> {
 
 fn run(path: &Path) -> Result<()> {
     let config = load(path)?;
-    start_logging(config.log_format);
+    let is_json = config.log_format == LogFormat::Json;
+    // openraft logs every failed request to a peer. What stops it is reported by `Failure`.
+    drop(logging::start("info,openraft=off", is_json).context("cannot start logging")?);
     descriptors::raise();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -149,24 +151,10 @@ async fn serve(config: ControllerConfig) -> Result<()> {
 /// fails.
 fn start_anew(why: &str) -> anyhow::Error {
     tracing::warn!("starting anew, as nothing is wrong with the directory");
+    logging::flush();
     let mut arguments = std::env::args_os();
     let program = arguments.next().unwrap_or_default();
     let program = std::env::current_exe().unwrap_or_else(|_| program.into());
     let cause = std::process::Command::new(program).args(arguments).exec();
     anyhow::anyhow!("{why}; it could not be started anew ({cause}): start this controller again")
-}
-
-/// Levels come from KUORUM_LOG, as in `info,kuorum_controller=debug`. openraft is silent unless
-/// asked: to it every peer that is down is an error, many times a second, and what ends it is
-/// reported by `Failure`.
-fn start_logging(format: LogFormat) {
-    let filter = EnvFilter::try_from_env("KUORUM_LOG")
-        .unwrap_or_else(|_| EnvFilter::new("info,openraft=off"));
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr);
-    match format {
-        LogFormat::Json => builder.json().flatten_event(true).init(),
-        LogFormat::Text => builder.with_ansi(false).init(),
-    }
 }

@@ -10,6 +10,8 @@ pub mod descriptors;
 pub mod framed;
 #[cfg(feature = "http")]
 pub mod http;
+#[cfg(feature = "logging")]
+pub mod logging;
 #[cfg(feature = "http")]
 pub mod metrics;
 pub mod process;

@@ -1,0 +1,206 @@
+//! The log of a broker or controller: its filter, its format, and the folding of repeated warnings.
+//! Law: the first occurrence of a line is written at once. Only exact repetitions are held back,
+//! and their number is reported.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tracing::{Level, Metadata};
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::MakeWriter;
+
+/// How often repetitions are reported.
+const FOLD_INTERVAL: Duration = Duration::from_secs(10);
+/// How many distinct warnings are tracked at once. Further ones are written every time.
+const MAX_LINES: usize = 1024;
+/// Longer warnings are written every time.
+const MAX_LINE_BYTES: usize = 4096;
+
+static REPEATS: Mutex<Repeats> = Mutex::new(Repeats(BTreeMap::new()));
+
+/// Replaces the filter of the running log.
+pub type SetFilter = Box<dyn Fn(EnvFilter) + Send + Sync>;
+
+/// Starts logging to stderr, at the levels of `KUORUM_LOG` or else `default`. Returns the levels in
+/// force, and a way to change them. Call [`flush`] before the process ends.
+///
+/// # Errors
+/// If the system gives no thread.
+pub fn start(default: &str, json: bool) -> io::Result<(String, SetFilter)> {
+    let requested = std::env::var("KUORUM_LOG").unwrap_or_default();
+    let invalid = EnvFilter::try_new(&requested).err();
+    let levels = match requested.is_empty() || invalid.is_some() {
+        true => default.to_owned(),
+        false => requested,
+    };
+    let builder = tracing_subscriber::fmt()
+        .with_env_filter(EnvFilter::new(&levels))
+        .with_writer(Stderr { folds: false });
+    // Reloading fails only when the subscriber is gone.
+    let set_filter: SetFilter = if json {
+        let builder = builder.json().flatten_event(true).with_filter_reloading();
+        let handle = builder.reload_handle();
+        builder.init();
+        Box::new(move |filter| drop(handle.reload(filter)))
+    } else {
+        let builder = builder.with_ansi(false).with_filter_reloading();
+        let handle = builder.reload_handle();
+        builder.init();
+        Box::new(move |filter| drop(handle.reload(filter)))
+    };
+    if let Some(cause) = invalid {
+        tracing::warn!(%cause, "KUORUM_LOG is invalid; using {default}");
+    }
+    let thread = std::thread::Builder::new().name("log-repeats".to_owned());
+    thread.spawn(|| {
+        loop {
+            std::thread::sleep(FOLD_INTERVAL);
+            flush();
+        }
+    })?;
+    Ok((levels, set_filter))
+}
+
+/// Reports the repetitions that have been held back.
+pub fn flush() {
+    let summary = repeats().summarize();
+    // There is nowhere to report a failure of stderr.
+    let _ = io::stderr().write_all(summary.as_bytes());
+}
+
+fn repeats() -> MutexGuard<'static, Repeats> {
+    REPEATS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Receives each formatted event in one write.
+#[derive(Clone, Copy)]
+struct Stderr {
+    folds: bool,
+}
+
+impl MakeWriter<'_> for Stderr {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        *self
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Self {
+        Self {
+            folds: matches!(*event.level(), Level::WARN | Level::ERROR),
+        }
+    }
+}
+
+impl Write for Stderr {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        if !self.folds || repeats().admit(&String::from_utf8_lossy(line)) {
+            io::stderr().write_all(line)?;
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Recent warnings by their text after the timestamp.
+#[derive(Debug, Default)]
+struct Repeats(BTreeMap<String, Repeat>);
+
+#[derive(Debug, Default)]
+struct Repeat {
+    count: u64,
+    last_timestamp: String,
+}
+
+impl Repeats {
+    /// Whether to write a line now. Otherwise it is counted.
+    fn admit(&mut self, line: &str) -> bool {
+        // In both formats the timestamp comes first.
+        let (timestamp, text) = line.split_at(line.find([' ', ',']).unwrap_or(0));
+        if let Some(repeat) = self.0.get_mut(text) {
+            repeat.count += 1;
+            timestamp.clone_into(&mut repeat.last_timestamp);
+            return false;
+        }
+        if self.0.len() < MAX_LINES && line.len() <= MAX_LINE_BYTES {
+            self.0.insert(text.to_owned(), Repeat::default());
+        }
+        true
+    }
+
+    /// The last occurrence of each repeated line, with a field `repeated`. Lines that were not
+    /// repeated are forgotten.
+    fn summarize(&mut self) -> String {
+        self.0.retain(|_, repeat| repeat.count > 0);
+        let lines = self.0.iter_mut().map(|(text, repeat)| {
+            let (count, timestamp) = (std::mem::take(&mut repeat.count), &repeat.last_timestamp);
+            let text = text.trim_end();
+            match text
+                .strip_suffix('}')
+                .filter(|_| timestamp.starts_with('{'))
+            {
+                Some(fields) => format!("{timestamp}{fields},\"repeated\":{count}}}\n"),
+                None => format!("{timestamp}{text} repeated={count}\n"),
+            }
+        });
+        lines.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repetitions_are_counted_and_distinct_lines_pass() {
+        let mut repeats = Repeats::default();
+        let rows = [
+            ("T1  WARN a: refused peer=1\n", true),
+            ("T2  WARN a: refused peer=2\n", true),
+            ("T3  WARN a: refused peer=1\n", false),
+            ("T4 ERROR a: refused peer=1\n", true),
+            ("T5  WARN a: refused peer=1\n", false),
+        ];
+        for (line, is_written) in rows {
+            assert_eq!(repeats.admit(line), is_written, "{line}");
+        }
+        assert_eq!(
+            repeats.summarize(),
+            "T5  WARN a: refused peer=1 repeated=2\n"
+        );
+        assert!(repeats.admit("T6  WARN a: refused peer=2\n"));
+        assert!(!repeats.admit("T7  WARN a: refused peer=1\n"));
+        assert_eq!(
+            repeats.summarize(),
+            "T7  WARN a: refused peer=1 repeated=1\n"
+        );
+        assert_eq!(repeats.summarize(), "");
+        assert!(repeats.admit("T8  WARN a: refused peer=1\n"));
+    }
+
+    #[test]
+    fn a_json_summary_is_json() {
+        let line = |time| format!("{{\"timestamp\":\"{time}\",\"message\":\"a, b\"}}\n");
+        let mut repeats = Repeats::default();
+        assert!(repeats.admit(&line(1)) && !repeats.admit(&line(2)));
+        let expected = "{\"timestamp\":\"2\",\"message\":\"a, b\",\"repeated\":1}\n";
+        assert_eq!(repeats.summarize(), expected);
+    }
+
+    #[test]
+    fn a_full_table_hides_nothing() {
+        let mut repeats = Repeats::default();
+        let long = format!("T WARN {}\n", "x".repeat(MAX_LINE_BYTES));
+        assert!(repeats.admit(&long) && repeats.admit(&long));
+        for number in 0..2 * MAX_LINES {
+            assert!(repeats.admit(&format!("T WARN {number}\n")));
+        }
+        assert_eq!(repeats.0.len(), MAX_LINES);
+        assert!(!repeats.admit("T WARN 0\n"));
+    }
+}
