@@ -8,7 +8,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use kuorum_coordinator::group::consumer::assignor::Assignor;
-use kuorum_coordinator::{ConsumerSettings, Settings, transaction};
+use kuorum_coordinator::{ConsumerSettings, MigrationPolicy, Settings, transaction};
 use kuorum_metadata::config_def;
 
 /// Everything the broker's file and its directories say.
@@ -50,6 +50,10 @@ impl BrokerConfig {
                     .iter()
                     .filter_map(|name| Assignor::find(name))
                     .collect(),
+                migration_policy: MigrationPolicy::find(&self.group_consumer_migration_policy)
+                    .unwrap_or_default(),
+                // Each shard takes this from the metadata before it acts.
+                mixed_groups: false,
             },
         }
     }

@@ -380,8 +380,8 @@ impl GroupConsumer {
                 }
                 ErrorCode::FencedInstanceId => "another consumer has taken this group.instance.id",
                 ErrorCode::InconsistentGroupProtocol => {
-                    "the other members share partitions out by none of \
-                     partition.assignment.strategy, or have group.protocol=consumer"
+                    "the other members use none of partition.assignment.strategy, or have \
+                     group.protocol=consumer and the brokers do not allow a migration"
                 }
                 ErrorCode::GroupIdNotFound => "the group is gone, or has another group.protocol",
                 ErrorCode::UnreleasedInstanceId => {

@@ -143,6 +143,7 @@ mod tests {
             instance_id: None,
             client_id: String::new(),
             client_host: String::new(),
+            kind: Kind::Classic,
             session_timeout: Duration::ZERO,
             metadata: Bytes::new(),
             // Version 0, one topic, "t", one partition.

@@ -34,6 +34,44 @@ pub struct ConsumerSettings {
     pub max_size: usize,
     /// `group.consumer.assignors`: the first is the one for members that wish for none.
     pub assignors: Vec<Assignor>,
+    /// `group.consumer.migration.policy`
+    pub migration_policy: MigrationPolicy,
+    /// Whether the cluster's feature level allows storing classic members in such a group.
+    pub mixed_groups: bool,
+}
+
+/// In which directions a group with members may change its protocol.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MigrationPolicy {
+    #[default]
+    Bidirectional,
+    /// From the classic protocol to KIP-848 only.
+    Upgrade,
+    /// From KIP-848 to the classic protocol only.
+    Downgrade,
+    Disabled,
+}
+
+impl MigrationPolicy {
+    /// The policy with this name in Kafka's settings.
+    #[must_use]
+    pub fn find(name: &str) -> Option<Self> {
+        match name {
+            "bidirectional" => Some(Self::Bidirectional),
+            "upgrade" => Some(Self::Upgrade),
+            "downgrade" => Some(Self::Downgrade),
+            "disabled" => Some(Self::Disabled),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn allows_upgrade(self) -> bool {
+        matches!(self, Self::Bidirectional | Self::Upgrade)
+    }
+
+    pub(crate) fn allows_downgrade(self) -> bool {
+        matches!(self, Self::Bidirectional | Self::Downgrade)
+    }
 }
 
 impl Default for ConsumerSettings {
@@ -43,6 +81,8 @@ impl Default for ConsumerSettings {
             heartbeat_interval: Duration::from_secs(5),
             max_size: i32::MAX as usize,
             assignors: Assignor::ALL.to_vec(),
+            migration_policy: MigrationPolicy::default(),
+            mixed_groups: true,
         }
     }
 }

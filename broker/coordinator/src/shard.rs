@@ -17,6 +17,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Monotonic, Now, ProducerId};
 
 use crate::group::classic::{Join, Leaving, State, Sync};
+use crate::group::consumer::Changes;
 use crate::group::consumer::topics::Topics;
 use crate::group::members::{Kind, Members};
 use crate::group::{Committer, Group};
@@ -56,6 +57,8 @@ pub struct MemberDescription {
     pub instance_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
+    /// Its own protocol, which differs from the group's during a migration.
+    pub kind: Kind,
     /// So long it counts after it was last heard of.
     pub session_timeout: Duration,
     pub metadata: Bytes,
@@ -213,7 +216,7 @@ impl<T> Shard<T> {
         if entries.is_empty() {
             match then {
                 Then::Answer(token) => fx.answers.push((token, Ok(Answer::Done))),
-                Then::Tell { answers, .. } => tell(answers, fx),
+                Then::Tell { answers, .. } => self.tell_in_order(id, answers, fx),
                 Then::Find { .. } | Then::Assign { .. } | Then::Return { .. } | Then::Nothing => {}
             }
             return;
@@ -270,11 +273,9 @@ impl<T> Shard<T> {
             return fx.answers.push((token, Err(error)));
         }
         self.group(group, now);
+        let topics = Arc::clone(&self.topics);
         self.act(group, fx, |group, settings, step| {
-            match group.speak_classic(now, step) {
-                Some(members) => members.join(join, token, now, settings, step),
-                None => step.answer(token, Err(ErrorCode::InconsistentGroupProtocol)),
-            }
+            group.join(join, token, &*topics, now, settings, step);
         });
     }
 
@@ -284,9 +285,17 @@ impl<T> Shard<T> {
         if !self.groups.contains_key(group) {
             return fx.answers.push((token, Err(ErrorCode::UnknownMemberId)));
         }
-        self.act(group, fx, |group, _, step| match group.members.classic() {
-            Some(members) => members.sync(sync, token, now, step),
-            None => step.answer(token, Err(ErrorCode::UnknownMemberId)),
+        let topics = Arc::clone(&self.topics);
+        self.act(group, fx, |group, _, step| match &mut group.members {
+            Members::Classic(members) => members.sync(sync, token, now, step),
+            Members::Consumer(members) => match members.classic_sync(sync, &*topics, now.monotonic)
+            {
+                Ok(synced) => {
+                    let answer = (token, Answer::Synced(synced));
+                    step.tell(&group.id, Changes::default(), Some(answer));
+                }
+                Err(error) => step.answer(token, Err(error)),
+            },
         });
     }
 
@@ -296,11 +305,15 @@ impl<T> Shard<T> {
     /// What it has to do about it: join again, or give up.
     pub fn heartbeat(&mut self, group: &str, who: &Committer, now: Now) -> Result<(), ErrorCode> {
         let now = self.awake(now);
-        let group = self.groups.get_mut(group);
-        let members = group.and_then(|group| group.members.classic());
-        members
-            .ok_or(ErrorCode::UnknownMemberId)?
-            .heartbeat(who, now)
+        match self.groups.get_mut(group).map(|group| &mut group.members) {
+            None => Err(ErrorCode::UnknownMemberId),
+            Some(Members::Classic(members)) => members.heartbeat(who, now),
+            Some(Members::Consumer(members)) => {
+                let result = members.classic_heartbeat(who, &*self.topics, now.monotonic);
+                self.schedule(group);
+                result
+            }
+        }
     }
 
     /// Members leave, or are removed. One result for each.
@@ -314,10 +327,7 @@ impl<T> Shard<T> {
         let now = self.awake(now);
         let topics = Arc::clone(&self.topics);
         let left = self.act(group, fx, |group, settings, step| {
-            match &mut group.members {
-                Members::Classic(members) => members.leave(leaving, now, settings, step),
-                Members::Consumer(_) => group.remove(leaving, &*topics, now, step),
-            }
+            group.leave(leaving, &*topics, now, settings, step)
         });
         left.unwrap_or_else(|| vec![Err(ErrorCode::UnknownMemberId); leaving.len()])
     }
@@ -355,6 +365,11 @@ impl<T> Shard<T> {
         })
     }
 
+    /// The protocol of a group, if it is here.
+    pub fn kind(&self, group: &str) -> Option<Kind> {
+        self.groups.get(group).map(|group| group.members.kind())
+    }
+
     /// One group, if it is here.
     pub fn describe(&self, group: &str) -> Option<GroupDescription> {
         let members = match &self.groups.get(group)?.members {
@@ -375,6 +390,7 @@ impl<T> Shard<T> {
                     instance_id: member.instance_id.clone(),
                     client_id: member.client_id.clone(),
                     client_host: member.client_host.clone(),
+                    kind: Kind::Classic,
                     session_timeout: member.session_timeout,
                     metadata: member.metadata(protocol),
                     assignment: match is_stable {

@@ -5,6 +5,7 @@ use kuorum_protocol::error_code::ErrorCode;
 
 use crate::group::classic::{Joined, Synced};
 use crate::group::consumer::{Changes, Standing};
+use crate::group::members::Members;
 use crate::group::offsets::CommittedOffset;
 use crate::group::rebalance_history::Rebalance;
 use crate::machine;
@@ -65,6 +66,8 @@ pub(crate) enum Then<T> {
     Tell {
         answers: Vec<(T, Answer)>,
         undo: Vec<ConsumerRecord>,
+        /// The group before this write changed its protocol. `undo` applies to that.
+        previous: Option<Box<Members<T>>>,
     },
     /// Nobody waits.
     Nothing,
@@ -96,15 +99,23 @@ impl<T> Step<T> {
     /// Writes what members of KIP-848 know already.
     pub fn tell(&mut self, group: &str, changes: Changes, answer: Option<(T, Answer)>) {
         self.rebalances.extend(changes.rebalance);
-        let records = changes.records.into_iter();
-        let entries = records.map(|record| Entry::Consumer {
-            group: group.to_owned(),
-            record,
-        });
         let then = Then::Tell {
             answers: answer.into_iter().collect(),
             undo: changes.undo,
+            previous: None,
         };
-        self.writes.push((entries.collect(), then));
+        self.writes
+            .push((entries(group, changes.records).collect(), then));
     }
+}
+
+/// The records of a KIP-848 group as entries of the log.
+pub(crate) fn entries(
+    group: &str,
+    records: impl IntoIterator<Item = ConsumerRecord>,
+) -> impl Iterator<Item = Entry> {
+    records.into_iter().map(move |record| Entry::Consumer {
+        group: group.to_owned(),
+        record,
+    })
 }

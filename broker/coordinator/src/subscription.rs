@@ -1,7 +1,7 @@
 //! What consumers say when they join, and what they are told: the topics that they subscribe to,
 //! the partitions that they get.
-//! Law: the brokers only relay it. They look into it for two questions: is this topic still wanted,
-//! and who reads what?
+//! In a classic group the coordinator only relays these bytes. In a KIP-848 group it reads and
+//! writes them for its classic members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,28 +12,78 @@ use kuorum_protocol::wire::{Decoder, Encoder, WireError};
 /// The protocol type of consumers.
 pub const CONSUMER: &str = "consumer";
 
+/// The newest version of the embedded protocol that is known here.
+const NEWEST: i16 = 3;
+
+/// Partitions by topic name.
+pub type NamedPartitions = BTreeMap<String, Vec<i32>>;
+
+/// What a classic consumer sends with JoinGroup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Subscription {
+    pub version: i16,
+    pub topics: BTreeSet<String>,
+    /// What it goes on reading during the rebalance. An eager consumer has released everything.
+    pub owned: NamedPartitions,
+    pub rack_id: Option<String>,
+}
+
+impl Subscription {
+    /// Reads a consumer's metadata; `None` if it is malformed.
+    pub fn parse(metadata: &Bytes) -> Option<Self> {
+        let mut input = Decoder::new(metadata.clone());
+        let (version, topics) = get_topics(&mut input)?;
+        input.get_bytes().ok()?; // the assignor's own data
+        let mut this = Self {
+            version,
+            topics,
+            ..Self::default()
+        };
+        // kafka-go announces version 1 and sends only the fields of version 0.
+        if version >= 1 && input.remaining() > 0 {
+            this.owned = get_partitions(&mut input)?;
+        }
+        if version >= 3 {
+            input.get_i32().ok()?; // the generation
+            this.rack_id = input.get_string().ok()?.filter(|rack| !rack.is_empty());
+        }
+        Some(this)
+    }
+}
+
 /// The topics in a consumer's metadata; `None` if it cannot be read.
 pub fn topics(metadata: &Bytes) -> Option<BTreeSet<String>> {
-    let mut input = Decoder::new(metadata.clone());
-    let version = input.get_i16().ok()?;
-    if version < 0 {
-        return None;
-    }
+    get_topics(&mut Decoder::new(metadata.clone())).map(|(_, topics)| topics)
+}
+
+/// The version and the topics with which a subscription begins.
+fn get_topics(input: &mut Decoder) -> Option<(i16, BTreeSet<String>)> {
+    let version = input.get_i16().ok().filter(|version| *version >= 0)?;
     let count = input.get_count(2, size_of::<String>()).ok()??;
-    (0..count)
-        .map(|_| input.get_string().ok().flatten())
-        .collect()
+    let topics = (0..count).map(|_| input.get_string().ok().flatten());
+    Some((version, topics.collect::<Option<_>>()?))
 }
 
 /// The partitions that a consumer was assigned, by topic; `None` if it cannot be read. Between two
 /// generations it has none.
-pub fn assigned(assignment: &Bytes) -> Option<BTreeMap<String, Vec<i32>>> {
-    let mut topics = BTreeMap::<String, Vec<i32>>::new();
+pub fn assigned(assignment: &Bytes) -> Option<NamedPartitions> {
+    parse_assignment(assignment).map(|(partitions, _)| partitions)
+}
+
+/// The partitions of an assignment, and whether its assignor added data of its own.
+pub(crate) fn parse_assignment(assignment: &Bytes) -> Option<(NamedPartitions, bool)> {
     if assignment.is_empty() {
-        return Some(topics);
+        return Some((NamedPartitions::new(), false));
     }
     let mut input = Decoder::new(assignment.clone());
     input.get_i16().ok()?;
+    let partitions = get_partitions(&mut input)?;
+    let user_data = input.get_bytes().ok().flatten();
+    Some((partitions, user_data.is_some_and(|data| !data.is_empty())))
+}
+
+fn get_partitions(input: &mut Decoder) -> Option<NamedPartitions> {
+    let mut topics = NamedPartitions::new();
     let count = input.get_count(6, size_of::<(String, Vec<i32>)>()).ok()??;
     for _ in 0..count {
         let topic = input.get_string().ok()??;
@@ -64,16 +114,17 @@ pub fn of_topics<'a>(
     Ok(out.finish())
 }
 
-/// An assignment as the members of the classic protocol tell it each other, in the first version of
-/// its form.
+/// An assignment for a classic consumer whose subscription has this version. All versions have the
+/// same fields.
 ///
 /// # Errors
 /// If a name is too long.
 pub fn assignment<'a>(
+    version: i16,
     topics: &[(&'a str, &'a BTreeSet<PartitionIndex>)],
 ) -> Result<Bytes, WireError> {
     let mut out = Encoder::new();
-    out.put_i16(0);
+    out.put_i16(version.min(NEWEST));
     out.put_count(Some(topics.len()))?;
     for (topic, partitions) in topics {
         out.put_string(Some(topic))?;
@@ -89,6 +140,32 @@ pub fn assignment<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_subscription_has_the_fields_of_its_version() {
+        let topics: &[u8] = b"\0\0\0\x01\0\x01t\xff\xff\xff\xff";
+        let owned: &[u8] = b"\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x02";
+        let rack: &[u8] = b"\0\0\0\x07\0\x02eu";
+        // The version and what follows it; how many topics are owned, and the rack.
+        let rows = [
+            (0, vec![topics], Some((0, None))),
+            (1, vec![topics], Some((0, None))),
+            (1, vec![topics, owned], Some((1, None))),
+            (3, vec![topics, owned, rack], Some((1, Some("eu")))),
+            (4, vec![topics, owned, rack, rack], Some((1, Some("eu")))),
+            (3, vec![topics, owned], None),
+            (1, vec![topics, &owned[..9]], None),
+            (0, vec![&topics[..7]], None),
+            (-1, vec![topics], None),
+        ];
+        for (version, fields, expected) in rows {
+            let bytes = [&i16::to_be_bytes(version)[..], &fields.concat()].concat();
+            let parsed = Subscription::parse(&bytes.into());
+            let found = parsed.as_ref();
+            let found = found.map(|found| (found.owned.len(), found.rack_id.as_deref()));
+            assert_eq!(found, expected, "{version} {fields:?}");
+        }
+    }
 
     #[test]
     fn an_assignment_names_partitions_by_topic() {

@@ -8,8 +8,8 @@ use kuorum_coordinator::{
     Answer, Commit, Committer, Effects, Overview, Rebalance, Settings, Shard,
 };
 use kuorum_metadata::control::reports::WORDS_MOST;
-use kuorum_metadata::image::MetadataImage;
 use kuorum_metadata::image::configs::CONSUMER_OFFSETS;
+use kuorum_metadata::image::{KUORUM_VERSION, MetadataImage};
 use kuorum_metadata::record::GroupRebalance;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::TransactionEnd;
@@ -42,6 +42,7 @@ impl Coordinated for Groups {
     }
 
     fn learn(&self, shard: &mut Shard<Token>, image: Arc<MetadataImage>) {
+        shard.allow_mixed_groups(image.feature(KUORUM_VERSION) >= 1);
         shard.learn(Arc::new(KnownTopics(image)));
     }
 

@@ -182,6 +182,8 @@ pub struct Member {
     pub instance_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
+    #[serde(rename = "type")]
+    pub kind: &'static str,
     /// By topic; `None` if it shares out something else than partitions, in a form of its own.
     pub assignment: Option<Vec<Assigned>>,
 }
@@ -221,6 +223,7 @@ impl Detail {
             instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
             client_host: host(member).to_owned(),
+            kind: member.kind.name(),
             assignment: assignment(member),
         });
         let member_details = member_details.collect();
@@ -384,6 +387,7 @@ mod tests {
             instance_id: None,
             client_id: "reader".to_owned(),
             client_host: "/10.0.0.1".to_owned(),
+            kind: Kind::Classic,
             session_timeout: Duration::from_secs(45),
             metadata: Bytes::new(),
             // Topic "t", partition 2, of which nothing is committed.

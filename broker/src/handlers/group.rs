@@ -20,6 +20,7 @@ pub mod txn_offset_commit;
 use std::time::Duration;
 
 use kuorum_protocol::error_code::ErrorCode;
+use tracing::warn;
 
 use crate::authorizer::{Operation, Resource};
 use crate::context::Context;
@@ -45,6 +46,19 @@ fn allowed_in_named(cx: &Context, operation: Operation, group: &str) -> Result<(
         true => Err(ErrorCode::InvalidGroupId),
         false => Ok(()),
     }
+}
+
+/// Why the group refuses a member of the other protocol, if it does. It is also logged, because
+/// JoinGroup has no error message and librdkafka shows none.
+fn explain_protocol_refusal(cx: &Context, group: &str) -> Option<String> {
+    let obstacle = cx
+        .coordinators
+        .act(group, |shard, now, _| shard.migration_obstacle(group, now));
+    let cause = obstacle.ok()??;
+    warn!(group, %cause, "a group refuses a member of the other protocol");
+    Some(format!(
+        "Group {group} cannot change its protocol: {cause}."
+    ))
 }
 
 /// 0, or the error's number.

@@ -75,6 +75,10 @@ pub struct GroupMember {
     pub instance_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
+    /// Its own protocol, `classic` or `consumer`. During a migration a `consumer` group has members of both; `null` if the
+    /// coordinator is of a version that does not say.
+    #[serde(default, rename = "type")]
+    pub kind: Option<String>,
     /// What it reads; empty during a rebalance, `null` if its group shares out something else than partitions.
     pub assignment: Option<Vec<AssignedTopic>>,
 }

@@ -187,6 +187,38 @@ impl<T> Classic<T> {
         }
     }
 
+    /// A stable group whose assignment the coordinator computed under KIP-848, and its record. It
+    /// has no leader until its next generation.
+    pub(crate) fn without_leader(
+        group: &str,
+        generation: i32,
+        members: BTreeMap<String, Member<T>>,
+        rebalances: Rebalances,
+        now: Now,
+    ) -> (Self, Entry) {
+        let statics = members.iter().filter_map(|(id, member)| {
+            let instance = member.instance_id.clone()?;
+            Some((instance, id.clone()))
+        });
+        let mut this = Self {
+            phase: Phase::Stable,
+            generation,
+            protocol_type: Some(subscription::CONSUMER.to_owned()),
+            statics: statics.collect(),
+            members,
+            rebalances,
+            ..Self::new(group, now)
+        };
+        this.protocol = this.select_protocol();
+        let entry = this.record(now.wall, |_, member| member.assignment.clone());
+        (this, entry)
+    }
+
+    /// Whether one of the members computes the assignment.
+    pub(crate) fn has_leader(&self) -> bool {
+        self.leader.is_some()
+    }
+
     #[must_use]
     pub fn state(&self) -> State {
         match self.phase {
@@ -368,13 +400,13 @@ impl<T> Classic<T> {
     ) {
         if self.members.is_empty() {
             self.protocol_type = Some(join.protocol_type.clone());
+            self.leader = Some(member_id.clone());
         }
         if let Some(instance) = &join.instance_id {
             self.statics.insert(instance.clone(), member_id.clone());
         }
         let until = Some(now.monotonic + NEW_MEMBER_PATIENCE);
         let member = member_of(join, Waiting::Join { token, until }, now);
-        self.leader.get_or_insert_with(|| member_id.clone());
         self.rebalances.note(&member_id, Change::Joined);
         self.members.insert(member_id, member);
         if let Phase::Preparing {
@@ -481,7 +513,7 @@ impl<T> Classic<T> {
     }
 
     /// Begins a rebalance unless one is being prepared; ends that if all are there.
-    fn rebalance(&mut self, now: Now, settings: &Settings, step: &mut Step<T>) {
+    pub(crate) fn rebalance(&mut self, now: Now, settings: &Settings, step: &mut Step<T>) {
         let patience = self.rebalance_timeout();
         let at = now.monotonic;
         match self.phase {
@@ -652,7 +684,10 @@ impl<T> Classic<T> {
             return step.answer(token, Err(error));
         }
         let stable = matches!(self.phase, Phase::Stable);
-        let synced = self.synced(&sync.member_id);
+        let mut synced = self.synced(&sync.member_id);
+        if !self.has_leader() {
+            synced.protocol = sync.protocol;
+        }
         let member = self.members.get_mut(&sync.member_id).expect("it may sync");
         member.seen(now.monotonic);
         if stable {
@@ -681,8 +716,9 @@ impl<T> Classic<T> {
             return Err(ErrorCode::IllegalGeneration);
         }
         let differs = |told: &Option<String>, own: &Option<String>| told.is_some() && told != own;
+        // Without a leader, the member joined under KIP-848 and was told its own first protocol.
         if differs(&sync.protocol_type, &self.protocol_type)
-            || differs(&sync.protocol, &self.protocol)
+            || self.has_leader() && differs(&sync.protocol, &self.protocol)
         {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }

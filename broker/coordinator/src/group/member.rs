@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kuorum_protocol::Monotonic;
 
-use super::ELSEWHERE;
 use super::classic::Protocol;
+use super::{ELSEWHERE, from_millis, to_millis};
 use crate::records::MemberValue;
 
 /// What a member waits for.
@@ -44,6 +44,11 @@ pub(crate) struct Member<T> {
 impl<T> Member<T> {
     pub fn is_joining(&self) -> bool {
         matches!(self.waiting, Waiting::Join { .. })
+    }
+
+    /// Whether it waits for its first generation, and so has never owned a partition.
+    pub fn is_new(&self) -> bool {
+        matches!(self.waiting, Waiting::Join { until: Some(_), .. })
     }
 
     pub fn is_syncing(&self) -> bool {
@@ -87,14 +92,13 @@ impl<T> Member<T> {
 
     /// A member as the log knows it; it has a full session to be heard of.
     pub fn of_record(value: &MemberValue, protocol: Option<&str>, now: Monotonic) -> Self {
-        let millis = |value: i32| Duration::from_millis(u64::try_from(value).unwrap_or(0));
-        let session_timeout = millis(value.session_timeout_ms);
+        let session_timeout = from_millis(value.session_timeout_ms);
         Self {
             instance_id: value.instance_id.clone(),
             client_id: value.client_id.clone(),
             client_host: value.client_host.clone(),
             session_timeout,
-            rebalance_timeout: millis(value.rebalance_timeout_ms),
+            rebalance_timeout: from_millis(value.rebalance_timeout_ms),
             protocols: vec![Protocol {
                 name: protocol.unwrap_or_default().to_owned(),
                 metadata: value.subscription.clone(),
@@ -113,14 +117,13 @@ impl<T> Member<T> {
         protocol: Option<&str>,
         assignment: Bytes,
     ) -> MemberValue {
-        let millis = |value: Duration| i32::try_from(value.as_millis()).unwrap_or(i32::MAX);
         MemberValue {
             member_id: member_id.to_owned(),
             instance_id: self.instance_id.clone(),
             client_id: self.client_id.clone(),
             client_host: self.client_host.clone(),
-            rebalance_timeout_ms: millis(self.rebalance_timeout),
-            session_timeout_ms: millis(self.session_timeout),
+            rebalance_timeout_ms: to_millis(self.rebalance_timeout),
+            session_timeout_ms: to_millis(self.session_timeout),
             subscription: self.metadata(protocol),
             assignment,
         }

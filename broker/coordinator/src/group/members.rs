@@ -1,5 +1,5 @@
 //! The members of a group, in one of the two protocols.
-//! Law: a group speaks one protocol at a time. One without members may change it.
+//! Law: a group is of one protocol at a time. A KIP-848 group may have classic members.
 
 use std::collections::BTreeSet;
 

@@ -4,6 +4,7 @@ pub mod classic;
 pub mod consumer;
 pub mod member;
 pub mod members;
+pub mod migration;
 pub mod offsets;
 pub mod rebalance_history;
 
@@ -13,12 +14,12 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Monotonic, Now, Timestamp};
 
 use crate::records::Entry;
+use crate::settings::Settings;
 use crate::step::{Step, Then};
 use crate::subscription::CONSUMER;
-use classic::{Classic, Leaving, State};
-use consumer::Consumer;
+use classic::{Leaving, State};
 use consumer::topics::Topics;
-use members::{Kind, Members};
+use members::Members;
 use offsets::{Commit, CommittedOffset, Offsets};
 
 /// Who commits.
@@ -46,6 +47,16 @@ impl Committer {
 /// coordinator: any that comes here may be one that it has given up.
 pub(crate) const ELSEWHERE: u64 = u64::MAX;
 
+/// A timeout from a record.
+fn from_millis(millis: i32) -> Duration {
+    Duration::from_millis(u64::try_from(millis).unwrap_or(0))
+}
+
+/// A timeout for a record.
+fn to_millis(timeout: Duration) -> i32 {
+    i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
+}
+
 /// One group.
 #[derive(Clone, Debug)]
 pub struct Group<T> {
@@ -71,61 +82,25 @@ impl<T> Group<T> {
         self.offsets.is_empty() && self.members.is_idle()
     }
 
-    /// Lets members of the classic protocol in, unless others are there.
-    pub(crate) fn speak_classic(
-        &mut self,
-        now: Now,
-        step: &mut Step<T>,
-    ) -> Option<&mut Classic<T>> {
-        if let Some(members) = self.members.consumer() {
-            if !members.is_empty() {
-                return None;
-            }
-            let changes = members.forget();
-            step.tell(&self.id, changes, None);
-            self.members = Members::new(&self.id, now);
-        }
-        self.members.classic()
-    }
-
-    /// Lets members of KIP-848 in, unless others are there.
-    pub(crate) fn speak_consumer(&mut self, step: &mut Step<T>) -> Option<&mut Consumer> {
-        if self.members.kind() == Kind::Classic {
-            if !self.members.is_idle() {
-                return None;
-            }
-            if self.members.protocol_type().is_some() {
-                let tombstone = self.members.tombstone(&self.id);
-                step.writes
-                    .push((tombstone.into_iter().collect(), Then::Nothing));
-            }
-            self.members = Members::Consumer(Consumer::default());
-        }
-        self.members.consumer()
-    }
-
-    /// Removes members of KIP-848. Each is named by its id, or by its instance id.
-    pub(crate) fn remove(
+    /// Removes members. Each is named by its id, or by its instance id.
+    pub(crate) fn leave(
         &mut self,
         leaving: &[Leaving],
         topics: &dyn Topics,
         now: Now,
+        settings: &Settings,
         step: &mut Step<T>,
     ) -> Vec<Result<(), ErrorCode>> {
-        let Some(members) = self.members.consumer() else {
-            return vec![Err(ErrorCode::UnknownMemberId); leaving.len()];
+        let members = match &mut self.members {
+            Members::Classic(members) => return members.leave(leaving, now, settings, step),
+            Members::Consumer(members) => members,
         };
-        let found: Vec<_> = leaving
-            .iter()
-            .map(|who| members.find(&who.member_id, who.instance_id.as_deref()))
-            .collect();
+        let find = |who: &Leaving| members.find(&who.member_id, who.instance_id.as_deref());
+        let found: Vec<_> = leaving.iter().map(|who| find(who).cloned()).collect();
         let ids: Vec<_> = found.iter().flatten().cloned().collect();
         let changes = members.remove(&ids, topics, now);
-        step.tell(&self.id, changes, None);
-        let known = found.into_iter();
-        known
-            .map(|id| id.map(drop).ok_or(ErrorCode::UnknownMemberId))
-            .collect()
+        self.record(changes, None, topics, now, settings, step);
+        found.into_iter().map(|id| id.map(drop)).collect()
     }
 
     /// Commits offsets, if the one who asks may.

@@ -9,6 +9,7 @@ use kuorum_protocol::wire::{Decoder, Encoder, Tagged, WireError};
 use kuorum_protocol::{PartitionIndex, Timestamp, TopicId};
 
 use super::string;
+use crate::group::classic::Protocol;
 
 /// The version of a key says what it is the key of.
 const GROUP_KEY: i16 = 3;
@@ -22,6 +23,8 @@ const VALUE: i16 = 0;
 /// The tag of the assignment epochs beside a topic's partitions. Versions that do not know it skip
 /// it, so it is written at every feature level.
 const ASSIGNMENT_EPOCHS: u32 = 0;
+/// The tag of a member's [`ClassicMetadata`].
+const CLASSIC_METADATA: u32 = 0;
 
 /// Partitions by topic. No topic is without any.
 pub type Partitions = BTreeMap<TopicId, BTreeSet<PartitionIndex>>;
@@ -76,6 +79,16 @@ pub struct MemberValue {
     pub rebalance_timeout_ms: i32,
     /// The name of the assignor that it wishes for.
     pub assignor: Option<String>,
+    /// Present if the member uses the classic protocol.
+    pub classic: Option<ClassicMetadata>,
+}
+
+/// What a classic member sent with its last JoinGroup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClassicMetadata {
+    pub session_timeout_ms: i32,
+    /// In the order of its preference.
+    pub protocols: Vec<Protocol>,
 }
 
 /// Where a member stands.
@@ -165,7 +178,7 @@ impl ConsumerRecord {
                     Ok(())
                 })?;
             }
-            Self::Member(_, value) => put_member(value.as_ref(), &mut out)?,
+            Self::Member(_, value) => put_member(value.as_ref(), &mut out, &mut tagged)?,
             Self::Target(_, value) => put_partitions(value.as_ref(), None, &mut out)?,
             Self::Current(_, value) => put_current(value.as_ref(), &mut out)?,
             Self::Expression(_, value) => {
@@ -241,7 +254,11 @@ fn get_target_epoch(mut input: Decoder) -> Result<TargetEpoch, WireError> {
     Ok(TargetEpoch { epoch, at })
 }
 
-fn put_member(value: Option<&MemberValue>, out: &mut Encoder) -> Result<(), WireError> {
+fn put_member(
+    value: Option<&MemberValue>,
+    out: &mut Encoder,
+    tagged: &mut Tagged,
+) -> Result<(), WireError> {
     let Some(member) = value else {
         return Ok(());
     };
@@ -252,11 +269,47 @@ fn put_member(value: Option<&MemberValue>, out: &mut Encoder) -> Result<(), Wire
     put_strings(member.topics.iter(), member.topics.len(), out)?;
     out.put_string(member.expression.as_deref())?;
     out.put_i32(member.rebalance_timeout_ms);
+    if let Some(classic) = &member.classic {
+        tagged.add(CLASSIC_METADATA, |out| put_classic(classic, out))?;
+    }
     out.put_string(member.assignor.as_deref())
 }
 
+fn put_classic(classic: &ClassicMetadata, out: &mut Encoder) -> Result<(), WireError> {
+    out.put_unsigned_varint(1); // not null
+    out.put_i32(classic.session_timeout_ms);
+    out.put_count(Some(classic.protocols.len()))?;
+    for protocol in &classic.protocols {
+        out.put_string(Some(&protocol.name))?;
+        out.put_bytes(Some(&protocol.metadata))?;
+        Tagged::new().write(out);
+    }
+    Tagged::new().write(out);
+    Ok(())
+}
+
+fn get_classic(input: &mut Decoder) -> Result<Option<ClassicMetadata>, WireError> {
+    if input.get_unsigned_varint()? == 0 {
+        return Ok(None);
+    }
+    let session_timeout_ms = input.get_i32()?;
+    let mut protocols = Vec::new();
+    for _ in 0..input.get_count(3, size_of::<Protocol>())?.unwrap_or(0) {
+        protocols.push(Protocol {
+            name: string(input)?,
+            metadata: input.get_bytes()?.unwrap_or_default(),
+        });
+        input.get_tagged(|_, _| Ok(false))?;
+    }
+    input.get_tagged(|_, _| Ok(false))?;
+    Ok(Some(ClassicMetadata {
+        session_timeout_ms,
+        protocols,
+    }))
+}
+
 fn get_member(mut input: Decoder) -> Result<MemberValue, WireError> {
-    Ok(MemberValue {
+    let mut member = MemberValue {
         instance_id: input.get_string()?,
         rack_id: input.get_string()?,
         client_id: string(&mut input)?,
@@ -265,7 +318,15 @@ fn get_member(mut input: Decoder) -> Result<MemberValue, WireError> {
         expression: input.get_string()?,
         rebalance_timeout_ms: input.get_i32()?,
         assignor: input.get_string()?,
-    })
+        classic: None,
+    };
+    input.get_tagged(|tag, input| {
+        if tag == CLASSIC_METADATA {
+            member.classic = get_classic(input)?;
+        }
+        Ok(tag == CLASSIC_METADATA)
+    })?;
+    Ok(member)
 }
 
 fn put_current(value: Option<&Current>, out: &mut Encoder) -> Result<(), WireError> {

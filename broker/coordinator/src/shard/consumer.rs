@@ -13,6 +13,7 @@ use crate::group::consumer::assignor::Assignor;
 use crate::group::consumer::topics::Topics;
 use crate::group::consumer::{Consumer, Heartbeat, JOINS, Member, is_blank};
 use crate::group::members::{Kind, Members};
+use crate::group::migration::Obstacle;
 use crate::records::consumer::{ConsumerRecord, MemberValue, Partitions};
 use crate::step::{Answer, Effects, Then};
 use crate::subscription;
@@ -34,6 +35,7 @@ pub struct ConsumerMember {
     pub member_id: String,
     pub epoch: i32,
     pub value: MemberValue,
+    /// What it owns, including what it has not revoked yet.
     pub assigned: Partitions,
     /// What it is to have.
     pub target: Partitions,
@@ -43,6 +45,11 @@ impl<T> Shard<T> {
     /// The topics as they are now. Groups look at them with the next heartbeat.
     pub fn learn(&mut self, topics: Arc<dyn Topics>) {
         self.topics = topics;
+    }
+
+    /// Whether the cluster's feature level allows classic members in groups of KIP-848.
+    pub fn allow_mixed_groups(&mut self, allowed: bool) {
+        self.settings.consumer.mixed_groups = allowed;
     }
 
     /// A member of KIP-848 joins, stays or leaves.
@@ -58,38 +65,34 @@ impl<T> Shard<T> {
         let members = self.groups.get(group).map(|group| &group.members);
         let refused = match members {
             _ if is_blank(group) => Some(ErrorCode::InvalidRequest),
-            Some(members) if members.kind() == Kind::Classic && !members.is_idle() => {
-                Some(ErrorCode::GroupIdNotFound)
-            }
+            _ if beat.epoch == JOINS => None,
             Some(Members::Consumer(_)) => None,
-            _ => (beat.epoch != JOINS).then_some(ErrorCode::UnknownMemberId),
+            Some(members) if !members.is_idle() => Some(ErrorCode::GroupIdNotFound),
+            _ => Some(ErrorCode::UnknownMemberId),
         };
         if let Some(error) = refused {
             return fx.answers.push((token, Err(error)));
         }
         self.group(group, now);
         let topics = Arc::clone(&self.topics);
-        let unchanged = self.act(group, fx, |group, settings, step| {
-            let members = group.speak_consumer(step).expect("no others are there");
-            match members.heartbeat(beat, &*topics, now, &settings.consumer) {
-                Err(error) => step.answer(token, Err(error)),
-                Ok((standing, changes)) => {
-                    let answer = (token, Answer::Stands(standing));
-                    if changes.records.is_empty() {
-                        return Some(answer);
-                    }
-                    step.tell(&group.id, changes, Some(answer));
-                }
-            }
-            None
+        self.act(group, fx, |group, settings, step| {
+            group.consumer_heartbeat(beat, token, &*topics, now, settings, step);
         });
-        if let Some(answer) = unchanged.flatten() {
-            self.tell_in_order(group, answer, fx);
-        }
     }
 
-    /// An answer that rests on what is not committed yet waits for it.
-    fn tell_in_order(&mut self, group: &str, answer: (T, Answer), fx: &mut Effects<T>) {
+    /// Why a member of the other protocol cannot join this group now.
+    pub fn migration_obstacle(&self, group: &str, now: Now) -> Option<Obstacle> {
+        let group = self.groups.get(group)?;
+        group.migration_obstacle(&*self.topics, now, &self.settings.consumer)
+    }
+
+    /// Answers that rest on what is not committed yet wait for it.
+    pub(super) fn tell_in_order(
+        &mut self,
+        group: &str,
+        answers: Vec<(T, Answer)>,
+        fx: &mut Effects<T>,
+    ) {
         let of_group = self.pending.iter_mut().rev();
         let mut of_group = of_group.filter(|pending| pending.group == group);
         let last = of_group.find_map(|pending| match &mut pending.then {
@@ -97,8 +100,8 @@ impl<T> Shard<T> {
             _ => None,
         });
         match last {
-            Some(answers) => answers.push(answer),
-            None => tell(vec![answer], fx),
+            Some(waiting) => waiting.extend(answers),
+            None => tell(answers, fx),
         }
     }
 
@@ -117,9 +120,17 @@ impl<T> Shard<T> {
     }
 
     /// Nothing of a decision was written. It is as if it had not been taken.
-    pub(super) fn take_back(&mut self, id: &str, undo: Vec<ConsumerRecord>, now: Now) {
+    pub(super) fn take_back(
+        &mut self,
+        id: &str,
+        undo: Vec<ConsumerRecord>,
+        previous: Option<Box<Members<T>>>,
+        now: Now,
+    ) {
         let members = &mut self.group(id, now).members;
-        if members.kind() == Kind::Classic && members.is_idle() {
+        if let Some(previous) = previous {
+            *members = *previous;
+        } else if members.kind() == Kind::Classic && members.is_idle() {
             *members = Members::Consumer(Consumer::default());
         }
         if let Some(consumer) = members.consumer() {
@@ -158,7 +169,7 @@ impl<T> Shard<T> {
             member_id: member.id.to_owned(),
             epoch: member.current.epoch,
             value: member.value.clone(),
-            assigned: member.current.assigned.clone(),
+            assigned: member.owned(),
             target: member.target.clone(),
         });
         Some(ConsumerDescription {
@@ -185,19 +196,19 @@ impl<T> Shard<T> {
     }
 
     fn member_as_classic(&self, member: Member<'_>) -> MemberDescription {
-        let assigned = member.current.assigned.iter();
-        let named: Vec<_> = assigned
-            .filter_map(|(id, partitions)| Some((self.topics.name(*id)?, partitions)))
-            .collect();
         // Names that came over the wire fit into it.
         MemberDescription {
             member_id: member.id.to_owned(),
             instance_id: member.value.instance_id.clone(),
             client_id: member.value.client_id.clone(),
             client_host: member.value.client_host.clone(),
-            session_timeout: self.settings.consumer.session_timeout,
+            kind: match member.value.classic {
+                Some(_) => Kind::Classic,
+                None => Kind::Consumer,
+            },
+            session_timeout: member.value.session_timeout(&self.settings.consumer),
             metadata: subscription::of_topics(member.value.topics.iter()).unwrap_or_default(),
-            assignment: subscription::assignment(&named).unwrap_or_default(),
+            assignment: member.classic_assignment(&*self.topics),
         }
     }
 }

@@ -112,16 +112,17 @@ impl<T> Machine for Shard<T> {
                     }
                 });
             }
-            (Then::Tell { answers, undo }, Err(error)) => {
-                self.take_back(&group, undo, now);
-                refuse(
-                    Then::Tell {
-                        answers,
-                        undo: Vec::new(),
-                    },
-                    error,
-                    fx,
-                );
+            (
+                Then::Tell {
+                    answers,
+                    undo,
+                    previous,
+                },
+                Err(error),
+            ) => {
+                self.take_back(&group, undo, previous, now);
+                let tokens = answers.into_iter().map(|(token, _)| token);
+                fx.answers.extend(tokens.map(|token| (token, Err(error))));
             }
             (then, Err(error)) => refuse(then, error, fx),
             (Then::Answer(token), Ok(())) => fx.answers.push((token, Ok(Answer::Done))),
@@ -156,12 +157,8 @@ impl<T> Machine for Shard<T> {
             }
             group.due = None;
             let topics = Arc::clone(&self.topics);
-            self.act(&id, fx, |group, settings, step| match &mut group.members {
-                Members::Classic(members) => members.tick(now, settings, step),
-                Members::Consumer(members) => {
-                    let changes = members.tick(&*topics, now, &settings.consumer);
-                    step.tell(&group.id, changes, None);
-                }
+            self.act(&id, fx, |group, settings, step| {
+                group.tick(&*topics, now, settings, step);
             });
         }
         if self.next_expiry <= now.monotonic {

@@ -396,8 +396,9 @@ fn new_topics_and_partitions_are_shared_out_with_the_next_heartbeat() {
 }
 
 #[test]
-fn a_group_speaks_one_protocol_at_a_time() {
+fn without_migration_only_an_empty_group_changes_its_protocol() {
     let (mut world, _) = world();
+    world.shard.allow_mixed_groups(false);
     let (_, ids) = world.stable(1);
     assert_eq!(world.stand(joins("a")), Err(ErrorCode::GroupIdNotFound));
     world.leave(&ids[0]);

@@ -1,18 +1,17 @@
-//! Members of KIP-848 in every short order of events, and in long orders from seeds: answers are
-//! lost, members die, give back late or never, topics grow, the coordinator moves. The real shard
-//! is driven.
+//! Members of KIP-848, alone and with classic members, in every short order of events and in long
+//! orders from seeds: answers are lost, members die, give back late or never, change their
+//! protocol, topics grow, the coordinator moves. The real shard is driven.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kuorum_protocol::TopicId;
-
-use super::world::{GROUP, World};
-use crate::{Heartbeat, Partitions, State};
+use super::clients::{Client, Style};
+use super::world::{GROUP, World, commit};
+use crate::{Commit, Kind, State};
 
 /// What can happen next.
 #[derive(Clone, Copy, Debug)]
-enum Event {
+pub enum Event {
     /// A member is heard of, and hears the answer.
     Beat(usize),
     /// A member is heard of, and its answer is lost.
@@ -23,6 +22,8 @@ enum Event {
     Die(usize),
     /// A member leaves.
     Leave(usize),
+    /// A member closes and starts again in this style.
+    Restart(usize, Style),
     /// Another broker takes over.
     FailOver,
     /// Longer than a session passes.
@@ -31,52 +32,48 @@ enum Event {
     Grow,
 }
 
-#[derive(Clone, Debug, Default)]
-struct Client {
-    member_id: String,
-    epoch: i32,
-    /// What it reads.
-    owned: Partitions,
-    /// What it was told to read.
-    told: Partitions,
-    /// The last answer did not come: it says everything again.
-    unsure: bool,
-}
-
-struct Run {
-    world: World,
-    clients: Vec<Client>,
+pub struct Run {
+    pub world: World,
+    pub clients: Vec<Client>,
     next_id: u32,
     partitions: i32,
 }
 
 impl Run {
-    fn new(clients: usize) -> Self {
-        let mut run = Self {
-            world: World::new(),
-            clients: vec![Client::default(); clients],
+    pub fn new(clients: Vec<Client>, partitions: i32) -> Self {
+        let mut world = World::new();
+        world.topic("t", 1, partitions);
+        world.learn();
+        Self {
+            world,
+            clients,
             next_id: 0,
-            partitions: 2,
-        };
-        run.world.topic("t", 1, run.partitions);
-        run
+            partitions,
+        }
     }
 
-    fn step(&mut self, event: Event) {
+    pub fn step(&mut self, event: Event) {
         match event {
-            Event::Beat(n) => self.beat(n, true),
-            Event::Unheard(n) => self.beat(n, false),
-            Event::Settle(n) => self.clients[n].owned = self.clients[n].told.clone(),
-            Event::Die(n) => self.clients[n] = Client::default(),
+            Event::Beat(n) | Event::Unheard(n) => {
+                self.next_id += 1;
+                let (unique, is_heard) = (
+                    format!("m{}", self.next_id),
+                    matches!(event, Event::Beat(_)),
+                );
+                self.clients[n].step(&mut self.world, unique, is_heard);
+            }
+            Event::Settle(n) => self.clients[n].settle(),
+            Event::Die(n) => {
+                let client = &mut self.clients[n];
+                *client = Client::new(client.style, client.instance_id.take());
+            }
             Event::Leave(n) => {
-                let client = std::mem::take(&mut self.clients[n]);
-                if !client.member_id.is_empty() {
-                    let _ = self.world.stand(Heartbeat {
-                        member_id: client.member_id,
-                        epoch: -1,
-                        ..Heartbeat::default()
-                    });
-                }
+                self.clients[n].close(&mut self.world);
+                self.step(Event::Die(n));
+            }
+            Event::Restart(n, style) => {
+                self.step(Event::Leave(n));
+                self.clients[n].style = style;
             }
             Event::FailOver => self.world.fail_over(),
             Event::Wait => self.world.pass(Duration::from_secs(46)),
@@ -85,53 +82,31 @@ impl Run {
                 self.world.topic("t", 1, self.partitions);
             }
         }
+        self.world.learn();
     }
 
-    fn beat(&mut self, n: usize, is_heard: bool) {
-        let client = &mut self.clients[n];
-        if client.member_id.is_empty() {
-            self.next_id += 1;
-            client.member_id = format!("m{}", self.next_id);
-        }
-        let is_full = client.epoch == 0 || client.unsure;
-        let answer = self.world.stand(Heartbeat {
-            member_id: client.member_id.clone(),
-            epoch: client.epoch,
-            rebalance_timeout_ms: is_full.then_some(30_000),
-            topics: is_full.then(|| vec!["t".to_owned()]),
-            owned: Some(client.owned.clone()),
-            ..Heartbeat::default()
-        });
-        client.unsure = !is_heard;
-        match answer {
-            _ if !is_heard => {}
-            Ok(standing) => {
-                client.epoch = standing.epoch;
-                if let Some(assignment) = standing.assignment {
-                    client.told = assignment;
-                }
-            }
-            // It gives everything up and joins again, under the same id.
-            Err(_) => {
-                *client = Client {
-                    member_id: std::mem::take(&mut client.member_id),
-                    ..Client::default()
-                };
-            }
-        }
+    /// Whether a client's transactions may commit a partition.
+    pub fn may_commit(&self, client: &Client, partition: i32) -> bool {
+        let commits = [Commit {
+            partition,
+            ..commit(0)
+        }];
+        self.world.shard.groups.get(GROUP).is_some_and(|group| {
+            let (who, topics) = (client.committer(), &self.world.topics);
+            let members = &group.members;
+            members
+                .may_commit_in_transaction(&who, &commits, topics)
+                .is_ok()
+        })
     }
 
     /// Each partition by the number of those who read it and whose commits are taken.
-    fn owners(&self) -> BTreeMap<(TopicId, i32), usize> {
+    fn owners(&self) -> BTreeMap<i32, usize> {
         let mut owners = BTreeMap::new();
         for client in &self.clients {
-            let id = Some(client.member_id.as_str());
-            let shard = &self.world.shard;
-            if client.epoch > 0 && shard.may_fetch_offsets(GROUP, id, client.epoch).is_ok() {
-                for (topic, partitions) in &client.owned {
-                    for partition in partitions {
-                        *owners.entry((*topic, *partition)).or_default() += 1;
-                    }
+            for partition in &client.owned {
+                if self.may_commit(client, *partition) {
+                    *owners.entry(*partition).or_default() += 1;
                 }
             }
         }
@@ -143,30 +118,53 @@ impl Run {
         assert_eq!(shared, None, "read by two after {events:?}");
     }
 
-    /// Everybody who is there goes on without a fault: in the end each partition is read once.
-    fn finish(mut self, events: &[Event]) {
-        for _ in 0..12 {
-            for n in 0..self.clients.len() {
-                self.beat(n, true);
-                self.step(Event::Settle(n));
-                self.check(events);
-            }
-            self.world.pass(Duration::from_secs(10));
+    /// Everybody takes a step without a fault.
+    pub fn round(&mut self, events: &[Event]) {
+        for n in 0..self.clients.len() {
+            self.step(Event::Beat(n));
+            self.step(Event::Settle(n));
+            self.check(events);
         }
-        let owners = self.owners();
-        assert_eq!(owners.len(), self.partitions as usize, "after {events:?}");
-        let state = self.world.shard.describe(GROUP).map(|group| group.state);
-        assert_eq!(state, Some(State::Stable), "after {events:?}");
     }
 
-    fn of(clients: usize, events: &[Event]) {
-        let mut run = Self::new(clients);
+    /// Whether the group has these clients only, is of the right protocol, and reads everything.
+    pub fn has_converged(&self) -> bool {
+        let is_classic = |client: &Client| client.style != Style::Consumer;
+        let kind = match self.clients.iter().all(is_classic) {
+            true => Kind::Classic,
+            false => Kind::Consumer,
+        };
+        self.world.shard.groups.get(GROUP).is_some_and(|group| {
+            let members = &group.members;
+            let is_current = |client: &Client| client.epoch == members.generation();
+            (members.kind(), members.state()) == (kind, State::Stable)
+                && members.len() == self.clients.len()
+                && self.clients.iter().all(is_current)
+                && self.owners().len() == self.partitions as usize
+        })
+    }
+
+    /// Everybody goes on without a fault: in the end each partition is read once.
+    pub fn finish(&mut self, events: &[Event]) {
+        for _ in 0..60 {
+            self.round(events);
+            if self.has_converged() {
+                return;
+            }
+            self.world.pass(Duration::from_secs(5));
+        }
+        let group = self.world.shard.describe(GROUP);
+        panic!("after {events:?}: {group:?} with {:?}", self.clients);
+    }
+
+    fn of(clients: Vec<Client>, events: &[Event]) {
+        let mut run = Self::new(clients, 2);
         for (place, event) in events.iter().enumerate() {
             run.step(*event);
             run.check(&events[..=place]);
         }
         let replayed = run.world.shard.describe_consumer(GROUP);
-        run.world.fail_over();
+        run.step(Event::FailOver);
         assert_eq!(
             run.world.shard.describe_consumer(GROUP),
             replayed,
@@ -192,21 +190,14 @@ fn no_short_order_of_events_gives_a_partition_to_two_or_to_nobody() {
     for number in 0..EVENTS.len().pow(STEPS) {
         let place = |step| number / EVENTS.len().pow(step) % EVENTS.len();
         let events: Vec<_> = (0..STEPS).map(|step| EVENTS[place(step)]).collect();
-        Run::of(2, &events);
+        Run::of(vec![Client::default(); 2], &events);
     }
 }
 
 #[test]
 fn no_long_order_of_events_does_so_either() {
     for seed in 0..1500u64 {
-        let mut state = seed;
-        let mut random = |below: u64| {
-            // SplitMix64
-            state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-            let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-            (mixed ^ (mixed >> 31)) % below
-        };
+        let mut random = random(seed);
         let events: Vec<_> = (0..60)
             .map(|_| {
                 let n = random(4) as usize;
@@ -223,6 +214,47 @@ fn no_long_order_of_events_does_so_either() {
                 }
             })
             .collect();
-        Run::of(4, &events);
+        Run::of(vec![Client::default(); 4], &events);
+    }
+}
+
+#[test]
+fn no_order_of_events_does_so_while_members_change_their_protocol() {
+    const STYLES: [Style; 3] = [Style::Consumer, Style::Eager, Style::Cooperative];
+    let fails = |seed: &u64| {
+        let mut random = random(*seed);
+        let clients = (0..3).map(|n| {
+            let instance = (random(3) == 0).then(|| format!("i{n}"));
+            Client::new(STYLES[random(3) as usize], instance)
+        });
+        let clients: Vec<_> = clients.collect();
+        let events: Vec<_> = (0..150)
+            .map(|_| {
+                let n = random(3) as usize;
+                match random(100) {
+                    0..=69 => Event::Beat(n),
+                    70..=73 => Event::Unheard(n),
+                    74..=90 => Event::Settle(n),
+                    91..=95 => Event::Restart(n, STYLES[random(3) as usize]),
+                    96 => Event::Die(n),
+                    97 => Event::FailOver,
+                    98 => Event::Wait,
+                    _ => Event::Grow,
+                }
+            })
+            .collect();
+        std::panic::catch_unwind(|| Run::of(clients, &events)).is_err()
+    };
+    let failed: Vec<_> = (0..500).filter(fails).take(10).collect();
+    assert!(failed.is_empty(), "seeds {failed:?}");
+}
+
+/// Numbers below a bound, by SplitMix64.
+fn random(mut state: u64) -> impl FnMut(u64) -> u64 {
+    move |below| {
+        state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        (mixed ^ (mixed >> 31)) % below
     }
 }

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use kuorum_protocol::{LeaderEpoch, Offset, Timestamp, TopicId};
 use uuid::Uuid;
 
-use crate::CommittedOffset;
 use crate::records::Entry;
-use crate::records::consumer::{ConsumerRecord, Current};
+use crate::records::consumer::{ClassicMetadata, ConsumerRecord, Current, MemberValue};
+use crate::{CommittedOffset, Protocol};
 
 const KEY: &[u8] = b"\0\x01\0\x01g\0\x01t\0\0\0\0";
 /// 42 in epoch 3, with a note, at 1234.
@@ -79,4 +79,30 @@ fn assignment_epochs_are_a_tagged_field_and_default_to_the_member_epoch() {
         assert_eq!(read, Some(entry(since)));
     }
     assert_eq!(entry(3).encode().unwrap(), (key, Some(with_epochs)));
+}
+
+#[test]
+fn a_classic_member_of_a_consumer_group_is_written_as_kafka_does() {
+    let range = Protocol {
+        name: "range".to_owned(),
+        metadata: Bytes::from_static(b"xy"),
+    };
+    let member = MemberValue {
+        classic: Some(ClassicMetadata {
+            session_timeout_ms: 7,
+            protocols: vec![range],
+        }),
+        ..MemberValue::default()
+    };
+    let entry = Entry::Consumer {
+        group: "g".to_owned(),
+        record: ConsumerRecord::Member("a".to_owned(), Some(member)),
+    };
+    let key = Bytes::from_static(b"\0\x05\0\x01g\0\x01a");
+    let value = Bytes::from_static(
+        b"\0\0\0\0\x01\x01\x01\0\0\0\0\0\0\x01\0\x11\x01\0\0\0\x07\x02\x06range\x03xy\0\0",
+    );
+    let read = Entry::decode(&key, Some(&value)).unwrap();
+    assert_eq!(read.as_ref(), Some(&entry));
+    assert_eq!(entry.encode().unwrap(), (key, Some(value)));
 }

@@ -13,7 +13,8 @@ use super::{GROUP_OPERATIONS, allowed_in_named};
 use crate::authorizer::Operation;
 use crate::context::Context;
 
-/// The type of members that speak this protocol (KIP-1099).
+/// The types of members (KIP-1099).
+const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
 /// Describes each group. Of one that speaks the classic protocol clients ask DescribeGroups next.
@@ -79,7 +80,7 @@ fn describe_member(image: &MetadataImage, member: ConsumerMember) -> Member {
         subscribed_topic_regex: member.value.expression,
         assignment: named(image, member.assigned),
         target_assignment: named(image, member.target),
-        member_type: CONSUMER,
+        member_type: member.value.classic.map_or(CONSUMER, |_| CLASSIC),
     }
 }
 

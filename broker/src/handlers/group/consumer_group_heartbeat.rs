@@ -24,6 +24,7 @@ pub async fn consumer_group_heartbeat(
     version: i16,
 ) -> ConsumerGroupHeartbeatResponse {
     let group = request.group_id.clone();
+    let joins = request.member_epoch == JOINS;
     let beat = read(cx, request, version);
     let outcome = match beat.check() {
         Err(words) => return refusal(ErrorCode::InvalidRequest, words),
@@ -43,6 +44,10 @@ pub async fn consumer_group_heartbeat(
             ..ConsumerGroupHeartbeatResponse::default()
         },
         Ok(_) => refusal(ErrorCode::UnknownServerError, "an answer to something else"),
+        Err(error @ ErrorCode::GroupIdNotFound) if joins => {
+            let cause = super::explain_protocol_refusal(cx, &group);
+            refusal(error, cause.as_deref().unwrap_or(words(error)))
+        }
         Err(error) => refusal(error, words(error)),
     }
 }
@@ -127,9 +132,7 @@ fn words(error: ErrorCode) -> &'static str {
         }
         ErrorCode::InvalidRegularExpression => "The regular expression cannot be understood.",
         ErrorCode::GroupMaxSizeReached => "The group has group.consumer.max.size members.",
-        ErrorCode::GroupIdNotFound => {
-            "The group has members of the classic protocol. It can change when they have left."
-        }
+        ErrorCode::GroupIdNotFound => "The group uses the classic protocol.",
         ErrorCode::UnsupportedVersion => {
             "group.coordinator.rebalance.protocols of the broker does not have the consumer protocol."
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kuorum_coordinator::{Answer, Join, Joined, Outcome, Protocol};
+use kuorum_coordinator::{Answer, Join, Joined, Kind, Outcome, Protocol};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::join_group::{
     JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember,
@@ -55,11 +55,16 @@ async fn ask(cx: &Context, request: JoinGroupRequest, version: i16) -> Outcome {
         unique: Uuid::from_u128(cx.clock.random_u128()).to_string(),
     };
     let group = request.group_id;
-    cx.coordinators
-        .ask(&group, None, |shard, token, now, fx| {
-            shard.join(&group, join, token, now, fx);
-        })
-        .await
+    let mut kind = None;
+    let asked = cx.coordinators.ask(&group, None, |shard, token, now, fx| {
+        kind = shard.kind(&group);
+        shard.join(&group, join, token, now, fx);
+    });
+    let outcome = asked.await;
+    if kind == Some(Kind::Consumer) && outcome == Err(ErrorCode::InconsistentGroupProtocol) {
+        super::explain_protocol_refusal(cx, &group);
+    }
+    outcome
 }
 
 fn answer(outcome: Outcome, asked_as: String, version: i16) -> JoinGroupResponse {

@@ -293,7 +293,7 @@ pub static KEYS: &[ConfigKey] = &[
     key("group.consumer.max.heartbeat.interval.ms", Broker, int(1), Is("15000"), "The longest value of group.consumer.heartbeat.interval.ms."),
     key("group.consumer.max.size", Broker, int(1), Is("2147483647"), "How many members a group of KIP-848 may have."),
     key("group.consumer.assignors", Broker, ListOf(&["uniform", "range"]), Is("uniform,range"), "The assignors that members of KIP-848 may wish for; the first is for those that do not say."),
-    key("group.consumer.migration.policy", Broker, Choice(&["disabled"]), Is("disabled"), "A group with members keeps its protocol. An empty one may change it."),
+    key("group.consumer.migration.policy", Broker, Choice(&["bidirectional", "upgrade", "downgrade", "disabled"]), Is("bidirectional"), "Whether a group with members may move from the classic protocol to KIP-848 (upgrade), back (downgrade), or both. An empty group always may."),
     key("offset.metadata.max.bytes", Broker, int(0), Is("4096"), "How long the note beside a committed offset may be."),
     key("offsets.retention.minutes", Broker, int(1), Is("10080"), "How long offsets outlive the last member of their group."),
     key("offsets.retention.check.interval.ms", Broker, long(1), Is("600000"), "How often it is looked for offsets that have expired."),

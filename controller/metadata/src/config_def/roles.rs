@@ -338,6 +338,7 @@ pub struct BrokerConfig {
     pub group_consumer_max_size: usize,
     /// By name; the first is the one for members that wish for none.
     pub group_consumer_assignors: Vec<String>,
+    pub group_consumer_migration_policy: String,
     pub offset_metadata_max_bytes: usize,
     pub offsets_retention: Duration,
     pub offsets_retention_check_interval: Duration,
@@ -442,6 +443,9 @@ impl BrokerConfig {
             group_consumer_assignors: items(values.text("group.consumer.assignors"))
                 .map(str::to_owned)
                 .collect(),
+            group_consumer_migration_policy: values
+                .text("group.consumer.migration.policy")
+                .to_owned(),
             offset_metadata_max_bytes: values.number("offset.metadata.max.bytes"),
             offsets_retention: Duration::from_secs(
                 60 * values.number::<u64>("offsets.retention.minutes"),

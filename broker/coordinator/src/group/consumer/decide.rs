@@ -14,7 +14,8 @@ use super::table::{Draft, Table};
 use super::topics::{self, Topics};
 use super::{Heartbeat, JOINS, LEAVES, LEAVES_FOR_A_MOMENT, Standing};
 use crate::records::consumer::{
-    ConsumerRecord, Current, GroupEpoch, MemberValue, Partitions, TargetEpoch, flatten,
+    ClassicMetadata, ConsumerRecord, Current, GroupEpoch, MemberValue, Partitions, TargetEpoch,
+    flatten,
 };
 use crate::settings::ConsumerSettings;
 
@@ -35,11 +36,24 @@ pub(super) fn stay(
     settings: &ConsumerSettings,
 ) -> Result<Standing, ErrorCode> {
     admit(draft, &beat, settings)?;
+    advance(draft, beat, None, topics, look_up, now, settings)
+}
+
+/// Records the subscription of an admitted member of either protocol, and reconciles it.
+pub(super) fn advance(
+    draft: &mut Draft<'_>,
+    beat: Heartbeat,
+    classic: Option<ClassicMetadata>,
+    topics: &dyn Topics,
+    look_up: bool,
+    now: Now,
+    settings: &ConsumerSettings,
+) -> Result<Standing, ErrorCode> {
     let id = beat.member_id.clone();
     let is_full = beat.is_full();
     let owned = beat.owned.clone();
     let known = draft.table.members.get(&id).cloned();
-    let member = updated(known.clone().unwrap_or_default(), beat, settings)?;
+    let member = updated(known.clone().unwrap_or_default(), beat, classic, settings)?;
     let reads_others = known.is_none_or(|known| !known.reads_as(&member));
     draft.put(ConsumerRecord::Member(id.clone(), Some(member)));
     look_up_expressions(draft, topics, look_up)?;
@@ -54,16 +68,7 @@ pub(super) fn stay(
         epoch(draft.table),
         &target,
         owned.as_ref(),
-        |free| {
-            for (_, other) in draft
-                .table
-                .current
-                .iter()
-                .filter(|(other, _)| **other != id)
-            {
-                *free = without(&without(free, &other.assigned), &other.to_give_back);
-            }
-        },
+        |wanted| released(draft.table, &id, wanted),
     );
     let tell = is_full || next.assigned != before.assigned;
     let standing = Standing {
@@ -73,6 +78,14 @@ pub(super) fn stay(
     };
     draft.put(ConsumerRecord::Current(id, Some(next)));
     Ok(standing)
+}
+
+/// Those of `wanted` that no other member than `id` owns or still has to revoke.
+pub(super) fn released(table: &Table, id: &str, mut wanted: Partitions) -> Partitions {
+    for (_, other) in table.current.iter().filter(|(other, _)| *other != id) {
+        wanted = without(&without(&wanted, &other.assigned), &other.to_give_back);
+    }
+    wanted
 }
 
 /// Whether somebody with this name and epoch may speak. A static member that comes back takes over
@@ -89,7 +102,8 @@ fn admit(
         let current = draft.table.current.get(&holder);
         let is_away = current.is_some_and(|current| current.epoch == LEAVES_FOR_A_MOMENT);
         match beat.epoch {
-            JOINS if is_away => {
+            // A static classic member never announces that it stops.
+            JOINS if is_away || draft.table.classic(&holder).is_some() => {
                 take_over(draft, &holder, id);
                 return Ok(());
             }
@@ -126,7 +140,7 @@ fn admit(
 }
 
 /// The static member `old` is now called `new`, and begins with the partitions that it left.
-fn take_over(draft: &mut Draft<'_>, old: &str, new: &str) {
+pub(super) fn take_over(draft: &mut Draft<'_>, old: &str, new: &str) {
     let member = draft.table.members.get(old).cloned();
     let target = draft.table.targets.get(old).cloned();
     let current = draft.table.current.get(old).map(|current| Current {
@@ -152,6 +166,7 @@ fn take_out(draft: &mut Draft<'_>, id: &str) {
 fn updated(
     known: MemberValue,
     beat: Heartbeat,
+    classic: Option<ClassicMetadata>,
     settings: &ConsumerSettings,
 ) -> Result<MemberValue, ErrorCode> {
     if let Some(name) = &beat.assignor
@@ -176,6 +191,7 @@ fn updated(
             .rebalance_timeout_ms
             .unwrap_or(known.rebalance_timeout_ms),
         assignor: beat.assignor.or(known.assignor),
+        classic,
     })
 }
 
@@ -208,6 +224,11 @@ pub(super) fn subscriptions(table: &Table) -> BTreeSet<&String> {
     named.chain(table.expressions.values().flatten()).collect()
 }
 
+/// A number that changes with the subscribed topics and their partition counts.
+pub(super) fn fingerprint(table: &Table, topics: &dyn Topics) -> i64 {
+    topics::fingerprint(subscriptions(table).into_iter(), topics)
+}
+
 fn epoch(table: &Table) -> i32 {
     table.epoch.map_or(0, |epoch| epoch.epoch)
 }
@@ -215,7 +236,7 @@ fn epoch(table: &Table) -> i32 {
 /// The group's epoch grows if it has to, or if the topics are not what they were.
 fn move_on(draft: &mut Draft<'_>, topics: &dyn Topics, has_to: bool) {
     let before = draft.table.epoch.unwrap_or_default();
-    let now = topics::fingerprint(subscriptions(draft.table).into_iter(), topics);
+    let now = fingerprint(draft.table, topics);
     if has_to || now != before.topics {
         draft.put(ConsumerRecord::Epoch(Some(GroupEpoch {
             epoch: before.epoch + 1,

@@ -10,6 +10,8 @@
 //! when its records are committed.
 
 pub mod assignor;
+mod classic_members;
+mod conversion;
 mod decide;
 mod expression;
 mod reconcile;
@@ -19,20 +21,23 @@ pub mod topics;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Monotonic, Now, Timestamp};
 
 use super::classic::State;
 use super::offsets::Commit;
 use super::rebalance_history::{Change, Rebalances};
-use super::{Committer, ELSEWHERE};
-use crate::records::consumer::{ConsumerRecord, Current, MemberValue, Partitions};
+use super::{Committer, ELSEWHERE, from_millis};
+use crate::records::consumer::{ClassicMetadata, ConsumerRecord, Current, MemberValue, Partitions};
 use crate::settings::ConsumerSettings;
+use crate::subscription;
 use assignor::Assignor;
 use decide::{leave, of_instance, preferred, remove, stay, subscriptions};
 use table::{Draft, Table};
 use topics::Topics;
 
+pub(crate) use conversion::is_fully_assigned;
 pub(crate) use table::Changes;
 
 /// The epoch with which a member joins.
@@ -77,7 +82,7 @@ pub struct Standing {
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     last: Monotonic,
-    /// Since when it is to give partitions back.
+    /// Since when it is to give partitions back or, if it is classic, to rejoin or sync.
     asked: Option<Monotonic>,
     /// The latest connection over which it has committed.
     commits_over: u64,
@@ -88,6 +93,8 @@ struct Heard {
 pub struct Consumer {
     table: Table,
     heard: BTreeMap<String, Heard>,
+    /// Ids that were given to classic members and not used yet, and until when.
+    promised: BTreeMap<String, Monotonic>,
     looked_up: Monotonic,
     rebalances: Rebalances,
 }
@@ -154,7 +161,7 @@ impl Consumer {
     fn listen(&mut self, now: Monotonic) {
         let table = &self.table;
         self.heard.retain(|id, _| table.members.contains_key(id));
-        for id in table.members.keys() {
+        for (id, member) in &table.members {
             let gives_back = table.current.get(id);
             let gives_back = gives_back.is_some_and(|current| !current.to_give_back.is_empty());
             let heard = self.heard.entry(id.clone()).or_insert(Heard {
@@ -162,7 +169,9 @@ impl Consumer {
                 asked: None,
                 commits_over: 0,
             });
-            heard.asked = heard.asked.or(Some(now)).filter(|_| gives_back);
+            if member.classic.is_none() {
+                heard.asked = heard.asked.or(Some(now)).filter(|_| gives_back);
+            }
         }
     }
 
@@ -263,12 +272,17 @@ impl Consumer {
 
     /// Everybody.
     pub fn members(&self) -> impl Iterator<Item = Member<'_>> {
-        self.table.members.iter().map(|(id, value)| Member {
+        let members = self.table.members.iter();
+        members.map(|(id, value)| self.member(id, value))
+    }
+
+    fn member<'a>(&'a self, id: &'a str, value: &'a MemberValue) -> Member<'a> {
+        Member {
             id,
             value,
             current: self.table.current.get(id).unwrap_or(&NO_CURRENT),
             target: self.table.targets.get(id).unwrap_or(&NO_PARTITIONS),
-        })
+        }
     }
 
     /// The topics that somebody reads.
@@ -292,14 +306,23 @@ impl Consumer {
         now: Now,
         settings: &ConsumerSettings,
     ) -> Result<(Standing, Changes), ErrorCode> {
+        self.decide(now, |draft, look_up| match beat.epoch {
+            LEAVES | LEAVES_FOR_A_MOMENT => leave(draft, beat, topics, now),
+            _ => stay(draft, beat, topics, look_up, now, settings),
+        })
+    }
+
+    /// Applies a member's request to the table, or nothing of it. `request` is told whether the
+    /// expressions are due to be looked up again.
+    fn decide(
+        &mut self,
+        now: Now,
+        request: impl FnOnce(&mut Draft<'_>, bool) -> Result<Standing, ErrorCode>,
+    ) -> Result<(Standing, Changes), ErrorCode> {
         let at = now.monotonic;
-        let member_id = beat.member_id.clone();
         let look_up = at.since(self.looked_up) >= LOOK_UP_EVERY;
         let mut draft = Draft::new(&mut self.table);
-        let standing = match beat.epoch {
-            LEAVES | LEAVES_FOR_A_MOMENT => leave(&mut draft, beat, topics, now),
-            _ => stay(&mut draft, beat, topics, look_up, now, settings),
-        };
+        let standing = request(&mut draft, look_up);
         let mut changes = draft.changes;
         let standing = match standing {
             Ok(standing) => standing,
@@ -315,7 +338,7 @@ impl Consumer {
             self.listen(at);
             self.explain(&mut changes, |_| Change::Left, now.wall);
         }
-        if let Some(heard) = self.heard.get_mut(&member_id) {
+        if let Some(heard) = self.heard.get_mut(&standing.member_id) {
             heard.last = at;
         }
         Ok((standing, changes))
@@ -349,16 +372,23 @@ impl Consumer {
         changes
     }
 
-    /// The member that has this name, if it has one.
-    pub(crate) fn find(&self, member_id: &str, instance_id: Option<&str>) -> Option<String> {
-        match instance_id {
-            Some(instance) => of_instance(&self.table, instance)
-                .filter(|id| member_id.is_empty() || *id == member_id)
-                .cloned(),
-            None => {
-                let known = self.table.members.contains_key(member_id);
-                known.then(|| member_id.to_owned())
-            }
+    /// The id of the member that a classic request names. An instance id alone is enough.
+    pub(crate) fn find(
+        &self,
+        member_id: &str,
+        instance_id: Option<&str>,
+    ) -> Result<&String, ErrorCode> {
+        let found = match instance_id {
+            Some(instance) => of_instance(&self.table, instance),
+            None => self
+                .table
+                .members
+                .get_key_value(member_id)
+                .map(|(id, _)| id),
+        };
+        match found.ok_or(ErrorCode::UnknownMemberId)? {
+            id if member_id.is_empty() || id == member_id => Ok(id),
+            _ => Err(ErrorCode::FencedInstanceId),
         }
     }
 
@@ -381,15 +411,14 @@ impl Consumer {
     }
 
     fn expires(&self, id: &str, heard: &Heard, settings: &ConsumerSettings) -> Monotonic {
-        let session = heard.last + settings.session_timeout;
-        let patience = self.table.members.get(id).map(|member| {
-            let millis = u64::try_from(member.rebalance_timeout_ms).unwrap_or(0);
-            Duration::from_millis(millis)
-        });
-        let asked = heard
+        let Some(member) = self.table.members.get(id) else {
+            return heard.last;
+        };
+        let session = heard.last + member.session_timeout(settings);
+        let timeout = from_millis(member.rebalance_timeout_ms);
+        heard
             .asked
-            .map(|asked| asked + patience.unwrap_or_default());
-        asked.map_or(session, |asked| asked.min(session))
+            .map_or(session, |asked| session.min(asked + timeout))
     }
 
     /// Removes members that were not heard of, or that kept too long what they had to give back.
@@ -399,21 +428,25 @@ impl Consumer {
         now: Now,
         settings: &ConsumerSettings,
     ) -> Changes {
-        let members = self.heard.iter();
-        let dead: Vec<_> = members
-            .filter(|(id, heard)| self.expires(id, heard, settings) <= now.monotonic)
-            .map(|(id, _)| id.clone())
-            .collect();
-        let silent: BTreeSet<_> = dead
-            .iter()
-            .filter(|id| self.heard[*id].last + settings.session_timeout <= now.monotonic)
-            .cloned()
-            .collect();
-        let why = |id: &str| match silent.contains(id) {
-            true => Change::NotHeardOf,
-            false => Change::GaveNothingBack,
-        };
-        self.take_out(&dead, why, topics, now)
+        let mut expired = BTreeMap::new();
+        for (id, member) in &self.table.members {
+            let Some(heard) = self.heard.get(id) else {
+                continue;
+            };
+            if self.expires(id, heard, settings) > now.monotonic {
+                continue;
+            }
+            let why = if heard.last + member.session_timeout(settings) <= now.monotonic {
+                Change::NotHeardOf
+            } else if member.classic.is_some() {
+                Change::DidNotRejoin
+            } else {
+                Change::GaveNothingBack
+            };
+            expired.insert(id.clone(), why);
+        }
+        let ids: Vec<_> = expired.keys().cloned().collect();
+        self.take_out(&ids, |id| expired[id], topics, now)
     }
 
     /// The latest connection over which a member has committed.
@@ -436,7 +469,7 @@ impl Consumer {
         }
         let current = self.table.current.get(&who.member_id);
         let current = current.ok_or(ErrorCode::UnknownMemberId)?;
-        if who.classic_only {
+        if who.classic_only && self.table.classic(&who.member_id).is_none() {
             return Err(ErrorCode::UnsupportedVersion);
         }
         let owned_since = |commit: &Commit| {
@@ -455,6 +488,7 @@ impl Consumer {
         let current = self.table.current.get(member_id);
         match current.ok_or(ErrorCode::UnknownMemberId)?.epoch == epoch {
             true => Ok(()),
+            false if self.table.classic(member_id).is_some() => Err(ErrorCode::IllegalGeneration),
             false => Err(ErrorCode::StaleMemberEpoch),
         }
     }
@@ -468,6 +502,40 @@ pub struct Member<'a> {
     pub current: &'a Current,
     /// What it is to have.
     pub target: &'a Partitions,
+}
+
+impl Member<'_> {
+    /// Its partitions, including those that it has not revoked yet.
+    pub(crate) fn owned(&self) -> Partitions {
+        let mut owned = self.current.assigned.clone();
+        for (topic, partitions) in &self.current.to_give_back {
+            owned.entry(*topic).or_default().extend(partitions);
+        }
+        owned
+    }
+
+    /// Its partitions in the encoding of the classic protocol.
+    pub(crate) fn classic_assignment(&self, topics: &dyn Topics) -> Bytes {
+        let classic = self.value.classic.as_ref();
+        let subscription = classic.and_then(ClassicMetadata::subscription);
+        let version = subscription.map_or(0, |subscription| subscription.version);
+        let assigned = self.current.assigned.iter();
+        let named: Vec<_> = assigned
+            .filter_map(|(id, partitions)| Some((topics.name(*id)?, partitions)))
+            .collect();
+        // Topic names always fit.
+        subscription::assignment(version, &named).unwrap_or_default()
+    }
+}
+
+impl MemberValue {
+    /// A classic member chooses its own session timeout.
+    pub(crate) fn session_timeout(&self, settings: &ConsumerSettings) -> Duration {
+        match &self.classic {
+            Some(classic) => from_millis(classic.session_timeout_ms),
+            None => settings.session_timeout,
+        }
+    }
 }
 
 static NO_PARTITIONS: Partitions = Partitions::new();

@@ -11,14 +11,14 @@ use kuorum_protocol::{PartitionIndex, TopicId};
 
 use crate::records::consumer::{Current, Partitions, flatten};
 
-/// What a member has from now on. `owned` is what it says that it has; `take_out` removes what
+/// What a member has from now on. `owned` is what it says that it has; `released` leaves out what
 /// others have.
 pub(super) fn reconcile(
     current: &Current,
     epoch: i32,
     target: &Partitions,
     owned: Option<&Partitions>,
-    take_out: impl FnOnce(&mut Partitions),
+    released: impl FnOnce(Partitions) -> Partitions,
 ) -> Current {
     let has_none_of =
         |partitions: &Partitions| owned.is_some_and(|owned| common(owned, partitions).is_empty());
@@ -41,8 +41,7 @@ pub(super) fn reconcile(
             to_give_back: too_many,
         }
     } else {
-        let mut free = without(target, &kept);
-        take_out(&mut free);
+        let free = released(without(target, &kept));
         let mut assignment_epochs = current.assignment_epochs.clone();
         assignment_epochs.retain(|(topic, index), _| has(&kept, *topic, *index));
         assignment_epochs.extend(flatten(&free).map(|partition| (partition, epoch)));

@@ -7,7 +7,7 @@ use std::mem::replace;
 
 use crate::group::rebalance_history::Rebalance;
 use crate::records::consumer::{
-    ConsumerRecord, Current, GroupEpoch, MemberValue, Partitions, TargetEpoch,
+    ClassicMetadata, ConsumerRecord, Current, GroupEpoch, MemberValue, Partitions, TargetEpoch,
 };
 
 /// A group as its records make it.
@@ -72,6 +72,11 @@ impl Table {
         all.extend(self.target_epoch.map(|_| ConsumerRecord::TargetEpoch(None)));
         all.extend(self.epoch.map(|_| ConsumerRecord::Epoch(None)));
         all
+    }
+
+    /// The metadata of a member that uses the classic protocol.
+    pub fn classic(&self, id: &str) -> Option<&ClassicMetadata> {
+        self.members.get(id)?.classic.as_ref()
     }
 
     pub fn is_empty(&self) -> bool {

@@ -1,5 +1,9 @@
 //! The same for groups whose partitions the coordinator assigns (KIP-848).
 
+use std::collections::BTreeMap;
+
+use kuorum_coordinator::subscription;
+use kuorum_metadata::image::KUORUM_VERSION;
 use kuorum_protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
@@ -194,24 +198,45 @@ async fn who_may_not_speak_is_told_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_with_members_keeps_its_protocol() {
+async fn protocols_mix_once_the_feature_level_allows_it() {
     let office = Office::open().await;
-    let classic = office.member().await;
+    let level = |level| {
+        let name = KUORUM_VERSION.to_owned();
+        vec![MetadataRecord::FeatureLevel { name, level }]
+    };
+    office.desk.learn(level(0)).await;
+    let epoch = office.beat(joins("a")).await.member_epoch;
+    let mut request = joining("");
+    request.protocols[0].metadata = subscription::of_topics(["orders".to_owned()].iter()).unwrap();
+    let refused = join_group(&office.client(), request.clone(), 3).await;
+    let inconsistent = ErrorCode::InconsistentGroupProtocol;
+    assert_eq!(ErrorCode::from(refused.error_code), inconsistent);
+    assert_eq!(office.beat(stays("a", epoch)).await.error_code, 0);
+    assert_eq!(office.beat(stays("a", -1)).await.error_code, 0);
+    let classic = join_group(&office.client(), request, 3).await;
+    assert_eq!(classic.error_code, 0);
     let refused = office.beat(joins("a")).await;
-    assert_eq!(
-        ErrorCode::from(refused.error_code),
-        ErrorCode::GroupIdNotFound
-    );
-    let request = leaving(&classic.member_id);
-    assert_eq!(
-        leave_group(&office.client(), request, 1).await.error_code,
-        0
-    );
+    assert_eq!(refused.error_code, ErrorCode::GroupIdNotFound.code());
+    let message = refused.error_message.unwrap();
+    assert!(message.contains("kuorum features upgrade"), "{message}");
+
+    office.desk.learn(level(1)).await;
     assert_eq!(office.beat(joins("a")).await.error_code, 0);
-    assert_eq!(
-        ErrorCode::from(office.join("").await.error_code),
-        ErrorCode::InconsistentGroupProtocol
-    );
+    let request = ConsumerGroupDescribeRequest {
+        group_ids: vec![GROUP.to_owned()],
+        ..ConsumerGroupDescribeRequest::default()
+    };
+    let described = consumer_group_describe(&office.client(), request, 1).await;
+    let members = described.groups[0].members.iter();
+    let types: BTreeMap<_, _> = members.map(|m| (&*m.member_id, m.member_type)).collect();
+    assert_eq!(types, BTreeMap::from([("a", 1), (&*classic.member_id, 0)]));
+    let listed = async || {
+        let mut answer = list_groups(&office.client(), ListGroupsRequest::default(), 5).await;
+        answer.groups.remove(0).group_type
+    };
+    assert_eq!(listed().await, "consumer");
+    assert_eq!(office.beat(stays("a", -1)).await.error_code, 0);
+    assert_eq!(listed().await, "classic");
 }
 
 /// Since version 10 topics go by their ids.

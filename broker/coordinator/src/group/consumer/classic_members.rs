@@ -1,0 +1,218 @@
+//! Classic members of a KIP-848 group. The coordinator takes the leader's place: JoinGroup
+//! reconciles the member, SyncGroup returns its partitions, and Heartbeat tells it when to rejoin.
+//! The generation of such a member is its member epoch.
+
+use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::{Monotonic, Now};
+
+use super::decide::{advance, fingerprint, of_instance, released, take_over};
+use super::reconcile::without;
+use super::topics::Topics;
+use super::{Changes, Consumer, Heartbeat, Member};
+use crate::group::classic::{Join, Joined, Protocol, Sync, Synced};
+use crate::group::{Committer, to_millis};
+use crate::records::consumer::{ClassicMetadata, Partitions};
+use crate::settings::ConsumerSettings;
+use crate::step::Answer;
+use crate::subscription::{CONSUMER, NamedPartitions, Subscription};
+
+impl ClassicMetadata {
+    /// The subscription of its first protocol. The others differ only in their assignors' data.
+    pub(super) fn subscription(&self) -> Option<Subscription> {
+        Subscription::parse(&self.protocols.first()?.metadata)
+    }
+
+    fn supports(&self, protocol: &str) -> bool {
+        self.protocols.iter().any(|own| own.name == protocol)
+    }
+}
+
+/// The same partitions by topic id, without those of unknown topics.
+pub(super) fn by_id(named: &NamedPartitions, topics: &dyn Topics) -> Partitions {
+    let named = named.iter().filter(|(_, indexes)| !indexes.is_empty());
+    named
+        .filter_map(|(name, indexes)| {
+            let (id, _) = topics.find(name)?;
+            Some((id, indexes.iter().copied().collect()))
+        })
+        .collect()
+}
+
+impl Consumer {
+    /// Whether the group has a classic member with this id.
+    pub(crate) fn has_classic_member(&self, member_id: &str) -> bool {
+        self.table.classic(member_id).is_some()
+    }
+
+    /// Handles JoinGroup, which does not wait for other members here.
+    pub(crate) fn classic_join(
+        &mut self,
+        join: Join,
+        topics: &dyn Topics,
+        now: Now,
+        settings: &ConsumerSettings,
+    ) -> Result<(Answer, Changes), ErrorCode> {
+        let classic = ClassicMetadata {
+            session_timeout_ms: to_millis(join.session_timeout),
+            protocols: join.protocols.clone(),
+        };
+        let subscription = classic.subscription();
+        let subscription = subscription.ok_or(ErrorCode::InconsistentGroupProtocol)?;
+        self.promised.retain(|_, until| *until > now.monotonic);
+        let replaced = self.admit_classic(&join, &subscription, settings)?;
+        let is_new = join.member_id.is_empty();
+        let id = if is_new { join.unique } else { join.member_id };
+        if is_new && join.id_required && join.instance_id.is_none() {
+            let until = now.monotonic + join.session_timeout;
+            self.promised.insert(id.clone(), until);
+            return Ok((Answer::JoinAs(id), Changes::default()));
+        }
+        self.promised.remove(&id);
+        let protocol = classic.protocols.first().map(|first| first.name.clone());
+        let beat = Heartbeat {
+            member_id: id.clone(),
+            instance_id: join.instance_id,
+            rack_id: subscription.rack_id,
+            client_id: join.client_id,
+            client_host: join.client_host,
+            rebalance_timeout_ms: Some(to_millis(join.rebalance_timeout)),
+            topics: Some(subscription.topics.into_iter().collect()),
+            expression: Some(String::new()),
+            owned: Some(by_id(&subscription.owned, topics)),
+            ..Heartbeat::default()
+        };
+        let (standing, changes) = self.decide(now, |draft, look_up| {
+            if let Some(replaced) = replaced {
+                take_over(draft, &replaced, &id);
+            }
+            advance(draft, beat, Some(classic), topics, look_up, now, settings)
+        })?;
+        // It has a rebalance timeout in which to sync.
+        if let Some(heard) = self.heard.get_mut(&id) {
+            heard.asked = Some(now.monotonic);
+        }
+        let joined = Joined {
+            member_id: id,
+            generation: standing.epoch,
+            protocol_type: Some(CONSUMER.to_owned()),
+            protocol,
+            ..Joined::default()
+        };
+        Ok((Answer::Joined(joined), changes))
+    }
+
+    /// Whether a classic member may join. Returns the static member that it replaces, if any.
+    fn admit_classic(
+        &self,
+        join: &Join,
+        subscription: &Subscription,
+        settings: &ConsumerSettings,
+    ) -> Result<Option<String>, ErrorCode> {
+        let id = &join.member_id;
+        let instance = join.instance_id.as_deref();
+        let holder = instance.and_then(|instance| of_instance(&self.table, instance));
+        let is_member = self.table.members.contains_key(id);
+        if holder.is_none() && !is_member && self.len() >= settings.max_size {
+            return Err(ErrorCode::GroupMaxSizeReached);
+        }
+        // The classic members need a common protocol for when the group is classic again.
+        let is_common = |protocol: &Protocol| {
+            let members = self.table.members.values();
+            let mut classic = members.filter_map(|member| member.classic.as_ref());
+            classic.all(|classic| classic.supports(&protocol.name))
+        };
+        if join.protocol_type != CONSUMER || !join.protocols.iter().any(is_common) {
+            return Err(ErrorCode::InconsistentGroupProtocol);
+        }
+        if id.is_empty() {
+            return Ok(holder.cloned());
+        }
+        // An evicted member has to learn that it lost its partitions. With a new generation it
+        // could commit them over the offsets of their new owners.
+        let claims_partitions = subscription.owned.values().any(|owned| !owned.is_empty());
+        if instance.is_some() || claims_partitions && !self.promised.contains_key(id) {
+            self.find(id, instance)?;
+        }
+        Ok(None)
+    }
+
+    /// Handles SyncGroup. Assignments in the request are ignored.
+    pub(crate) fn classic_sync(
+        &mut self,
+        sync: Sync,
+        topics: &dyn Topics,
+        now: Monotonic,
+    ) -> Result<Synced, ErrorCode> {
+        let instance = sync.instance_id.as_deref();
+        let (member, classic) = self.classic_member(&sync.member_id, instance, sync.generation)?;
+        let (protocol_type, protocol) = (sync.protocol_type.as_ref(), sync.protocol.as_ref());
+        // If it joined before an upgrade, it was told the group's protocol and not its first.
+        if protocol_type.is_some_and(|name| name != CONSUMER)
+            || protocol.is_some_and(|name| !classic.supports(name))
+        {
+            return Err(ErrorCode::InconsistentGroupProtocol);
+        }
+        // A member keeps its old epoch while it revokes, and this answer tells it what to revoke.
+        let is_outdated =
+            member.current.epoch < self.target_epoch() && member.current.to_give_back.is_empty();
+        let assignment = member.classic_assignment(topics);
+        if let Some(heard) = self.heard.get_mut(&sync.member_id) {
+            heard.last = now;
+            heard.asked = is_outdated.then_some(now);
+        }
+        if is_outdated {
+            return Err(ErrorCode::RebalanceInProgress);
+        }
+        Ok(Synced {
+            protocol_type: sync.protocol_type,
+            protocol: sync.protocol,
+            assignment,
+        })
+    }
+
+    /// Handles Heartbeat. REBALANCE_IN_PROGRESS starts the member's rebalance timeout.
+    pub(crate) fn classic_heartbeat(
+        &mut self,
+        who: &Committer,
+        topics: &dyn Topics,
+        now: Monotonic,
+    ) -> Result<(), ErrorCode> {
+        let instance = who.instance_id.as_deref();
+        let (member, _) = self.classic_member(&who.member_id, instance, who.generation)?;
+        let must_rejoin = self.must_rejoin(member, topics);
+        if let Some(heard) = self.heard.get_mut(&who.member_id) {
+            heard.last = now;
+            heard.asked = heard.asked.or(must_rejoin.then_some(now));
+        }
+        match must_rejoin {
+            true => Err(ErrorCode::RebalanceInProgress),
+            false => Ok(()),
+        }
+    }
+
+    fn must_rejoin(&self, member: Member<'_>, topics: &dyn Topics) -> bool {
+        // A rejoin stops an eager member, so it waits until all that it lacks has been released.
+        let missing = without(member.target, &member.current.assigned);
+        let known_topics = self.table.epoch.unwrap_or_default().topics;
+        member.current.epoch < self.epoch()
+            || !member.current.to_give_back.is_empty()
+            || !missing.is_empty() && released(&self.table, member.id, missing.clone()) == missing
+            || fingerprint(&self.table, topics) != known_topics
+    }
+
+    /// The classic member that sent a request, if it is in that generation.
+    fn classic_member(
+        &self,
+        member_id: &str,
+        instance_id: Option<&str>,
+        generation: i32,
+    ) -> Result<(Member<'_>, &ClassicMetadata), ErrorCode> {
+        self.find(member_id, instance_id)?;
+        let found = self.table.members.get_key_value(member_id);
+        // Only an instance id without its member id is found above and not here.
+        let (id, value) = found.ok_or(ErrorCode::FencedInstanceId)?;
+        let classic = value.classic.as_ref().ok_or(ErrorCode::UnknownMemberId)?;
+        self.is_member(id, generation)?;
+        Ok((self.member(id, value), classic))
+    }
+}

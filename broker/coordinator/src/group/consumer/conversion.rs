@@ -1,0 +1,173 @@
+//! Converts the members of a live group between the two protocols.
+//! Law: every member keeps its id, its generation and its partitions, so its commits stay valid.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kuorum_protocol::Now;
+
+use super::Consumer;
+use super::classic_members::by_id;
+use super::decide::fingerprint;
+use super::reconcile::without;
+use super::table::Draft;
+use super::topics::Topics;
+use crate::group::classic::{Classic, State};
+use crate::group::member::{Member, Waiting};
+use crate::group::migration::Obstacle;
+use crate::group::{from_millis, to_millis};
+use crate::records::Entry;
+use crate::records::consumer::{
+    ClassicMetadata, ConsumerRecord, Current, GroupEpoch, MemberValue, TargetEpoch, flatten,
+};
+use crate::subscription;
+
+/// Assignors that need no user data in their assignments. Some clients add it all the same:
+/// librdkafka's leader echoes that of each subscription.
+const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
+
+/// Whether each partition of each subscribed topic is assigned to a member.
+pub(crate) fn is_fully_assigned<T>(classic: &Classic<T>, topics: &dyn Topics) -> bool {
+    let mut assigned = BTreeMap::<String, BTreeSet<i32>>::new();
+    for (_, member) in classic.members() {
+        for (topic, partitions) in subscription::assigned(&member.assignment).unwrap_or_default() {
+            assigned.entry(topic).or_default().extend(partitions);
+        }
+    }
+    classic.subscriptions().into_iter().flatten().all(|topic| {
+        let count = topics.find(&topic).map_or(0, |(_, count)| count);
+        let assigned = assigned.get(&topic);
+        (0..count).all(|index| assigned.is_some_and(|assigned| assigned.contains(&index)))
+    })
+}
+
+impl Consumer {
+    /// The KIP-848 group with the members of a classic one, and the records that create it.
+    pub(crate) fn from_classic<T>(
+        classic: &Classic<T>,
+        topics: &dyn Topics,
+        now: Now,
+    ) -> Result<(Self, Vec<ConsumerRecord>), Obstacle> {
+        let generation = classic.generation();
+        let protocol = classic.protocol().unwrap_or_default();
+        let is_standard = STANDARD_ASSIGNORS.contains(&protocol);
+        let mut this = Self {
+            rebalances: classic.rebalances().clone(),
+            ..Self::default()
+        };
+        let mut draft = Draft::new(&mut this.table);
+        // A new member may not know its id yet. It owns nothing, and simply joins again.
+        for (id, member) in classic.members().filter(|(_, member)| !member.is_new()) {
+            let (value, current) = convert(member, generation, is_standard, topics)?;
+            let target = current.assigned.clone();
+            draft.put(ConsumerRecord::Member(id.to_owned(), Some(value)));
+            draft.put(ConsumerRecord::Target(id.to_owned(), Some(target)));
+            draft.put(ConsumerRecord::Current(id.to_owned(), Some(current)));
+        }
+        // The coordinator finishes a rebalance that was under way, or was about to begin.
+        let is_settled = classic.state() == State::Stable && is_fully_assigned(classic, topics);
+        draft.put(ConsumerRecord::Epoch(Some(GroupEpoch {
+            epoch: generation + i32::from(!is_settled),
+            topics: fingerprint(draft.table, topics),
+        })));
+        draft.put(ConsumerRecord::TargetEpoch(Some(TargetEpoch {
+            epoch: generation,
+            at: now.wall,
+        })));
+        let records = draft.changes.records;
+        this.listen(now.monotonic);
+        for (id, member) in classic.members() {
+            if let Some(connection) = this.commits_over(id) {
+                *connection = member.commits_over;
+            }
+        }
+        Ok((this, records))
+    }
+
+    /// The classic group with these members and its record, if all of them are classic. A classic
+    /// group has one generation, so this waits until they share an epoch and revoke nothing.
+    pub(crate) fn to_classic<T>(
+        &self,
+        group: &str,
+        topics: &dyn Topics,
+        now: Now,
+    ) -> Option<(Classic<T>, Entry)> {
+        let generation = self.members().next()?.current.epoch;
+        let is_ready = self.members().all(|member| {
+            member.value.classic.is_some()
+                && member.current.epoch == generation
+                && member.current.to_give_back.is_empty()
+        });
+        if !is_ready {
+            return None;
+        }
+        let mut members = BTreeMap::new();
+        for member in self.members() {
+            let (value, classic) = (member.value, member.value.classic.as_ref()?);
+            let session_timeout = from_millis(classic.session_timeout_ms);
+            let heard = self.heard.get(member.id)?;
+            let converted = Member {
+                instance_id: value.instance_id.clone(),
+                client_id: value.client_id.clone(),
+                client_host: value.client_host.clone(),
+                session_timeout,
+                rebalance_timeout: from_millis(value.rebalance_timeout_ms),
+                protocols: classic.protocols.clone(),
+                assignment: member.classic_assignment(topics),
+                waiting: Waiting::Nothing,
+                deadline: heard.last + session_timeout,
+                commits_over: heard.commits_over,
+            };
+            members.insert(member.id.to_owned(), converted);
+        }
+        let history = self.rebalances.clone();
+        Some(Classic::without_leader(
+            group, generation, members, history, now,
+        ))
+    }
+
+    /// The records that delete the group.
+    pub(crate) fn tombstones(&self) -> Vec<ConsumerRecord> {
+        self.table.tombstones()
+    }
+}
+
+fn convert<T>(
+    member: &Member<T>,
+    generation: i32,
+    is_standard: bool,
+    topics: &dyn Topics,
+) -> Result<(MemberValue, Current), Obstacle> {
+    let classic = ClassicMetadata {
+        session_timeout_ms: to_millis(member.session_timeout),
+        protocols: member.protocols.clone(),
+    };
+    let subscription = classic.subscription().ok_or(Obstacle::Malformed)?;
+    let assignment = subscription::parse_assignment(&member.assignment);
+    let (assigned, has_user_data) = assignment.ok_or(Obstacle::Malformed)?;
+    if has_user_data && !is_standard {
+        return Err(Obstacle::CustomAssignor);
+    }
+    let assigned = by_id(&assigned, topics);
+    // A cooperative member reads what its last assignment took away until it rejoins.
+    let to_give_back = without(&by_id(&subscription.owned, topics), &assigned);
+    let owned = flatten(&assigned).chain(flatten(&to_give_back));
+    let current = Current {
+        epoch: generation,
+        previous_epoch: generation,
+        assignment_epochs: owned.map(|partition| (partition, generation)).collect(),
+        assigned,
+        to_give_back,
+    };
+    let value = MemberValue {
+        instance_id: member.instance_id.clone(),
+        rack_id: subscription.rack_id,
+        client_id: member.client_id.clone(),
+        client_host: member.client_host.clone(),
+        topics: subscription.topics,
+        expression: None,
+        rebalance_timeout_ms: to_millis(member.rebalance_timeout),
+        assignor: None,
+        classic: Some(classic),
+    };
+    Ok((value, current))
+}

@@ -1,0 +1,225 @@
+//! When a group changes its protocol. The first KIP-848 member upgrades a classic group, and the
+//! group is downgraded when only classic members remain.
+//! Law: a conversion is one batch with the request that caused it. If the batch is refused, the
+//! group is as before.
+
+use std::mem::replace;
+
+use kuorum_protocol::Now;
+use kuorum_protocol::error_code::ErrorCode;
+
+use super::Group;
+use super::classic::{Classic, Join, State};
+use super::consumer::topics::Topics;
+use super::consumer::{Changes, Consumer, Heartbeat, is_fully_assigned};
+use super::members::Members;
+use crate::records::consumer::ConsumerRecord;
+use crate::settings::{ConsumerSettings, MigrationPolicy, Settings};
+use crate::step::{Answer, Step, Then, entries};
+use crate::subscription::CONSUMER;
+
+/// Why a group with members refuses a member of the other protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    #[error(
+        "mixing protocols needs kuorum.version 1; once every node is upgraded, run `kuorum \
+         features upgrade`"
+    )]
+    FeatureLevel,
+    #[error("group.consumer.migration.policy does not allow it")]
+    Policy,
+    #[error("its members are not consumers")]
+    ProtocolType,
+    #[error("it has more members than group.consumer.max.size")]
+    Size,
+    #[error("the subscription or assignment of a member is malformed")]
+    Malformed,
+    #[error("its assignor adds user data that would be lost; switch to a standard assignor first")]
+    CustomAssignor,
+}
+
+/// The KIP-848 group that replaces a classic one, and the records that create it.
+fn upgraded<T>(
+    classic: &Classic<T>,
+    topics: &dyn Topics,
+    now: Now,
+    settings: &ConsumerSettings,
+) -> Result<(Consumer, Vec<ConsumerRecord>), Obstacle> {
+    if classic.is_empty() {
+        Ok((Consumer::default(), Vec::new()))
+    } else if !settings.migration_policy.allows_upgrade() {
+        Err(Obstacle::Policy)
+    } else if classic.protocol_type() != Some(CONSUMER) {
+        Err(Obstacle::ProtocolType)
+    } else if !settings.mixed_groups {
+        Err(Obstacle::FeatureLevel)
+    } else if classic.len() > settings.max_size {
+        Err(Obstacle::Size)
+    } else {
+        Consumer::from_classic(classic, topics, now)
+    }
+}
+
+/// Why no classic member may enter a KIP-848 group.
+fn obstacle_to_classic_members(settings: &ConsumerSettings) -> Option<Obstacle> {
+    if settings.migration_policy == MigrationPolicy::Disabled {
+        Some(Obstacle::Policy)
+    } else {
+        (!settings.mixed_groups).then_some(Obstacle::FeatureLevel)
+    }
+}
+
+impl<T> Group<T> {
+    /// Why a member of the other protocol cannot join now.
+    pub(crate) fn migration_obstacle(
+        &self,
+        topics: &dyn Topics,
+        now: Now,
+        settings: &ConsumerSettings,
+    ) -> Option<Obstacle> {
+        match &self.members {
+            Members::Classic(classic) => upgraded(classic, topics, now, settings).err(),
+            Members::Consumer(members) if members.is_empty() => None,
+            Members::Consumer(_) => obstacle_to_classic_members(settings),
+        }
+    }
+
+    /// Handles JoinGroup in a group of either protocol.
+    pub(crate) fn join(
+        &mut self,
+        join: Join,
+        token: T,
+        topics: &dyn Topics,
+        now: Now,
+        settings: &Settings,
+        step: &mut Step<T>,
+    ) {
+        if let Some(members) = self.members.consumer()
+            && members.is_empty()
+        {
+            step.tell(&self.id, members.forget(), None);
+            self.members = Members::new(&self.id, now);
+        }
+        let members = match &mut self.members {
+            Members::Classic(members) => return members.join(join, token, now, settings, step),
+            Members::Consumer(members) => members,
+        };
+        let is_refused = obstacle_to_classic_members(&settings.consumer).is_some();
+        if is_refused && !members.has_classic_member(&join.member_id) {
+            return step.answer(token, Err(ErrorCode::InconsistentGroupProtocol));
+        }
+        match members.classic_join(join, topics, now, &settings.consumer) {
+            Ok((answer, changes)) => {
+                self.record(changes, Some((token, answer)), topics, now, settings, step);
+            }
+            Err(error) => step.answer(token, Err(error)),
+        }
+    }
+
+    /// Handles ConsumerGroupHeartbeat. A classic group is upgraded only if the request succeeds.
+    pub(crate) fn consumer_heartbeat(
+        &mut self,
+        beat: Heartbeat,
+        token: T,
+        topics: &dyn Topics,
+        now: Now,
+        settings: &Settings,
+        step: &mut Step<T>,
+    ) {
+        let classic = match &mut self.members {
+            Members::Classic(classic) => classic,
+            Members::Consumer(members) => {
+                return match members.heartbeat(beat, topics, now, &settings.consumer) {
+                    Ok((standing, changes)) => {
+                        let answer = Some((token, Answer::Stands(standing)));
+                        self.record(changes, answer, topics, now, settings, step);
+                    }
+                    Err(error) => step.answer(token, Err(error)),
+                };
+            }
+        };
+        let Ok((mut members, records)) = upgraded(classic, topics, now, &settings.consumer) else {
+            return step.answer(token, Err(ErrorCode::GroupIdNotFound));
+        };
+        let (standing, changes) = match members.heartbeat(beat, topics, now, &settings.consumer) {
+            Ok(decided) => decided,
+            Err(error) => return step.answer(token, Err(error)),
+        };
+        for waiting in classic.take_all_waiting() {
+            step.answer(waiting, Err(ErrorCode::RebalanceInProgress));
+        }
+        // Those that waited sent no heartbeats, and stay in this group if the write is refused.
+        classic.begin_sessions(now);
+        let previous = replace(&mut self.members, Members::Consumer(members));
+        let tombstone = previous.protocol_type().and(previous.tombstone(&self.id));
+        let records = entries(&self.id, records.into_iter().chain(changes.records));
+        let then = Then::Tell {
+            answers: vec![(token, Answer::Stands(standing))],
+            undo: Vec::new(),
+            previous: Some(Box::new(previous)),
+        };
+        step.rebalances.extend(changes.rebalance);
+        step.writes
+            .push((tombstone.into_iter().chain(records).collect(), then));
+    }
+
+    /// Writes a decision of a KIP-848 group, and downgrades the group if it is ready for that.
+    pub(super) fn record(
+        &mut self,
+        changes: Changes,
+        answer: Option<(T, Answer)>,
+        topics: &dyn Topics,
+        now: Now,
+        settings: &Settings,
+        step: &mut Step<T>,
+    ) {
+        let policy = settings.consumer.migration_policy;
+        let Members::Consumer(members) = &self.members else {
+            return;
+        };
+        let allowed = policy.allows_downgrade() && members.len() <= settings.max_size;
+        let converted = allowed.then(|| members.to_classic(&self.id, topics, now));
+        let Some((classic, entry)) = converted.flatten() else {
+            return step.tell(&self.id, changes, answer);
+        };
+        let is_settled = members.state() == State::Stable;
+        let records = changes.records.into_iter().chain(members.tombstones());
+        let batch = entries(&self.id, records).chain([entry]).collect();
+        let previous = replace(&mut self.members, Members::Classic(classic));
+        let then = Then::Tell {
+            answers: answer.into_iter().collect(),
+            undo: changes.undo,
+            previous: Some(Box::new(previous)),
+        };
+        step.rebalances.extend(changes.rebalance);
+        step.writes.push((batch, then));
+        if !is_settled && let Some(classic) = self.members.classic() {
+            classic.rebalance(now, settings, step);
+        }
+    }
+
+    /// Expires members and ends waits that are over.
+    pub(crate) fn tick(
+        &mut self,
+        topics: &dyn Topics,
+        now: Now,
+        settings: &Settings,
+        step: &mut Step<T>,
+    ) {
+        match &mut self.members {
+            Members::Classic(members) => {
+                members.tick(now, settings, step);
+                // After a downgrade no leader watches for new partitions, and a new coordinator
+                // does not know that a rebalance was due. Ticks come at least once a session.
+                let is_unwatched = members.state() == State::Stable && !members.has_leader();
+                if is_unwatched && !is_fully_assigned(members, topics) {
+                    members.rebalance(now, settings, step);
+                }
+            }
+            Members::Consumer(members) => {
+                let changes = members.tick(topics, now, &settings.consumer);
+                self.record(changes, None, topics, now, settings, step);
+            }
+        }
+    }
+}
