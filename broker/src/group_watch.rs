@@ -4,6 +4,7 @@
 //! ends and how old a record is. Leaders are asked only when somebody looks, each once for all
 //! groups; what is not answered in time is unknown and never nothing.
 
+mod backlogs;
 mod change;
 pub mod http;
 mod leaders;
@@ -37,8 +38,8 @@ const FRESH: Duration = Duration::from_secs(5);
 /// How long somebody waits for fresh numbers: longer than leaders have to answer, shorter than
 /// controllers wait.
 const PATIENCE: Duration = Duration::from_millis(800);
-/// Partitions of groups that are asked about at once. Beyond that the lag is unknown.
-const MOST_QUESTIONS: usize = 20_000;
+/// While a survey takes longer than that, the previous one is shown if it is younger than this.
+const STALE: Duration = Duration::from_secs(120);
 
 /// All groups that are coordinated here, as they were a moment ago.
 #[derive(Debug)]
@@ -80,6 +81,7 @@ impl GroupWatch {
                 metadata,
                 replicas,
                 carrier,
+                backlogs: Arc::default(),
             },
             clock,
             coordinators,
@@ -107,15 +109,17 @@ impl GroupWatch {
         }
     }
 
-    /// All groups here, as they were five seconds ago at most. `None` if looking takes too long.
+    /// All groups here, as they were five seconds ago at most. If that takes too long, the previous
+    /// survey, or `None` without a recent one.
     pub async fn survey(&self) -> Option<Arc<Survey>> {
         let now = self.clock.now().monotonic;
         let mut seen = self.last.subscribe();
         if !is_fresh(seen.borrow().as_ref(), now) {
             self.nudge.notify_one();
         }
-        let fresh = timeout(PATIENCE, seen.wait_for(|last| is_fresh(last.as_ref(), now))).await;
-        fresh.ok()?.ok()?.clone()
+        drop(timeout(PATIENCE, seen.wait_for(|last| is_fresh(last.as_ref(), now))).await);
+        let last = seen.borrow().clone();
+        last.filter(|last| now.since(last.at) < STALE)
     }
 
     /// Whoever has just changed a group sees that in the next list.
@@ -126,8 +130,7 @@ impl GroupWatch {
     async fn look(&self) -> Survey {
         let at = self.clock.now().monotonic;
         let (overviews, partitions) = self.coordinators.overview();
-        let questions = overviews.iter().flat_map(report::questions);
-        let questions: Vec<Question> = questions.take(MOST_QUESTIONS).collect();
+        let questions: Vec<Question> = overviews.iter().flat_map(report::questions).collect();
         let answers = self.leaders.ask(&questions).await;
         let now = self.clock.now().wall;
         // The answers are in the order of the questions.
@@ -150,8 +153,7 @@ impl GroupWatch {
     /// GROUP_ID_NOT_FOUND; NOT_COORDINATOR and the like if somebody else is to be asked, or later.
     pub async fn describe(&self, group: &str) -> Result<Detail, RpcError> {
         let (description, overview) = self.find(group)?;
-        let mut questions = report::questions(&overview);
-        questions.truncate(MOST_QUESTIONS);
+        let questions = report::questions(&overview);
         let answers = self.leaders.ask(&questions).await;
         let now = self.clock.now().wall;
         let mut places = answers.places.into_iter();

@@ -1,7 +1,7 @@
 //! The groups of a shard as an operator sees them, and which of them are stuck.
 //! Law: only looked at, never changed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kuorum_protocol::Timestamp;
@@ -34,6 +34,8 @@ pub struct Overview {
     pub members: usize,
     pub rebalances: Rebalances,
     pub offsets: Offsets,
+    /// The topics that its members subscribe to. `None` without members, or if they do not say.
+    pub subscriptions: Option<BTreeSet<String>>,
     /// Which member reads each partition.
     pub readers: BTreeMap<(String, i32), String>,
 }
@@ -67,6 +69,12 @@ impl<T> Shard<T> {
     fn look(&self, group: &Group<T>) -> Overview {
         let members = &group.members;
         let described = self.describe(&group.id);
+        let readers = described.as_ref().map(readers).unwrap_or_default();
+        let mut subscriptions = members.subscriptions().filter(|_| !members.is_empty());
+        if let Some(topics) = &mut subscriptions {
+            // An assignor may hand out topics that nobody subscribes to.
+            topics.extend(readers.keys().map(|(topic, _)| topic.clone()));
+        }
         Overview {
             group: group.id.clone(),
             state: members.state(),
@@ -77,7 +85,8 @@ impl<T> Shard<T> {
             members: members.len(),
             rebalances: members.rebalances().clone(),
             offsets: group.offsets.clone(),
-            readers: described.as_ref().map(readers).unwrap_or_default(),
+            subscriptions,
+            readers,
         }
     }
 }
@@ -104,6 +113,13 @@ fn readers(group: &GroupDescription) -> BTreeMap<(String, i32), String> {
 }
 
 impl Overview {
+    /// Whether its members are known not to read `topic`, although offsets of it may remain.
+    #[must_use]
+    pub fn has_left(&self, topic: &str) -> bool {
+        let subscriptions = self.subscriptions.as_ref();
+        subscriptions.is_some_and(|topics| !topics.contains(topic))
+    }
+
     /// Whether it is stuck. `unread` is the time of the oldest record that it has not read, if
     /// there is one.
     #[must_use]
@@ -221,6 +237,7 @@ mod tests {
                 members,
                 rebalances: history,
                 offsets,
+                subscriptions: None,
                 readers: BTreeMap::new(),
             };
             let found = overview.stuck(unread.map(ago), now);

@@ -212,14 +212,30 @@ impl GroupWatch {
                 partition,
                 committed_offset,
                 new_offset,
-                lag: new_offset.map(|offset| place.end.0 - offset),
+                lag: new_offset.map(|offset| place.unread_from(Offset(offset)).records),
                 remark,
             });
         }
+        self.count_unread(&mut steps).await;
         if !reset.dry_run {
             self.go_on(group, &steps).await?;
         }
         Ok(steps)
+    }
+
+    /// Replaces the distance to the end with the number of records, where the leader tells it.
+    async fn count_unread(&self, steps: &mut [Step]) {
+        let question = |step: &Step| Question {
+            next: step.new_offset.map(Offset),
+            ..Question::new(&step.topic, step.partition)
+        };
+        let questions: Vec<Question> = steps.iter().map(question).collect();
+        let answers = self.leaders.ask(&questions).await;
+        for (step, place) in steps.iter_mut().zip(answers.places) {
+            if let Some(unread) = place.and_then(|place| place.unread) {
+                step.lag = Some(unread.records);
+            }
+        }
     }
 
     async fn go_on(&self, group: &str, steps: &[Step]) -> Result<(), RpcError> {
@@ -327,6 +343,7 @@ mod tests {
         let place = |at_time: Option<i64>| Place {
             start: Offset(10),
             end: Offset(100),
+            unread: None,
             unread_since: None,
             at_time: at_time.map(Offset),
         };

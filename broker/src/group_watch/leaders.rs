@@ -1,19 +1,22 @@
-//! Asking the leaders of partitions where these begin and end, and how old a record is.
-//! Law: one request a leader, bounded in size and time. Whoever does not answer is named.
+//! Asking the leaders of partitions where these begin and end, and what is unread in them.
+//! Law: requests are bounded in size and time, their number is not. A leader that does not answer
+//! is named.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{Request, header};
-use futures_util::TryStreamExt;
 use futures_util::future::join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use kuorum_metadata::MetadataImage;
 use kuorum_protocol::{BrokerId, Offset, PartitionIndex, Timestamp};
+use kuorum_storage::Backlog;
 use kuorum_transport::Clock;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::backlogs::{Backlogs, Pending};
 use crate::cluster::MetadataCache;
 use crate::cluster::carrier::Carrier;
 use crate::partition::{Isolation, OffsetQuery, Reader};
@@ -23,20 +26,23 @@ use crate::replica_manager::ReplicaManager;
 pub(super) const PATH: &str = "/internal/v1/places";
 /// How long another broker has to answer.
 const DEADLINE: Duration = Duration::from_millis(600);
-/// How long times are looked up for one request: each may cost a look at the disk. After that they
-/// are unknown.
-const TIMES: Duration = Duration::from_millis(300);
+/// How much longer it has for each question.
+const PER_QUESTION: Duration = Duration::from_micros(100);
+/// Questions in one request.
+const PER_REQUEST: usize = 10_000;
+/// Requests in flight to one leader.
+const IN_FLIGHT: usize = 4;
 /// The largest answer taken.
 const ANSWER_BYTES: usize = 8 * 1024 * 1024;
 /// Others get their turn after so many partitions.
 const AT_A_TIME: usize = 64;
 
 /// What is asked of a partition's leader.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Question {
     pub topic: String,
     pub partition: PartitionIndex,
-    /// Somebody goes on reading here: since when does that record wait?
+    /// A committed offset, from which to count unread records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Offset>,
     /// Where is the first record from this time on?
@@ -62,10 +68,43 @@ pub(super) struct Place {
     pub start: Offset,
     /// Where consumers may read up to.
     pub end: Offset,
-    /// When the next record was written; `None` if there is none, or nobody knows.
+    /// The records from `next` on. Leaders of earlier versions do not count them.
+    #[serde(default)]
+    pub unread: Option<Unread>,
+    /// The timestamp of the first of them; `None` if there is none, or it is not known.
     pub unread_since: Option<Timestamp>,
     /// The first record from the time on that was asked for, if there is one.
     pub at_time: Option<Offset>,
+}
+
+impl Place {
+    /// The records from `next` on, which is the offset that was asked about.
+    pub fn unread_from(self, next: Offset) -> Unread {
+        let offsets = (self.end.0 - next.max(self.start).0).max(0);
+        self.unread.unwrap_or(Unread {
+            records: offsets,
+            estimated: offsets > 0,
+        })
+    }
+
+    fn with(self, backlog: Backlog, until: Offset) -> Self {
+        Self {
+            unread: Some(Unread {
+                records: backlog.records(until),
+                estimated: !backlog.is_complete(until),
+            }),
+            unread_since: backlog.first_timestamp(),
+            ..self
+        }
+    }
+}
+
+/// Records that a `read_committed` consumer would receive.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Unread {
+    pub records: i64,
+    /// The count is unfinished, and `records` is an upper bound.
+    pub estimated: bool,
 }
 
 /// What was learned.
@@ -85,55 +124,55 @@ pub(super) struct Leaders {
     pub metadata: Arc<MetadataCache>,
     pub replicas: Arc<ReplicaManager>,
     pub carrier: Arc<dyn Carrier>,
+    pub backlogs: Arc<Backlogs>,
 }
 
 impl Leaders {
-    /// Asks each leader once.
+    /// Asks the leaders, each distinct question once.
     pub async fn ask(&self, questions: &[Question]) -> Answers {
         let image = self.metadata.image();
-        let mut led: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
-        for (number, question) in questions.iter().enumerate() {
-            let topic = image.topic(&question.topic);
-            if let Some(leader) =
-                topic.and_then(|topic| topic.partition(question.partition)?.leader)
-            {
-                led.entry(leader).or_default().push(number);
-            }
+        let mut led: BTreeMap<BrokerId, Vec<&Question>> = BTreeMap::new();
+        // For each question its leader, and its position among that leader's.
+        let mut slots = HashMap::new();
+        let slots: Vec<Option<(BrokerId, usize)>> = questions
+            .iter()
+            .map(|question| {
+                *slots.entry(question).or_insert_with(|| {
+                    let topic = image.topic(&question.topic)?;
+                    let leader = topic.partition(question.partition)?.leader?;
+                    let theirs = led.entry(leader).or_default();
+                    theirs.push(question);
+                    Some((leader, theirs.len() - 1))
+                })
+            })
+            .collect();
+        let mut requests = Vec::new();
+        for (leader, theirs) in &led {
+            let chunks = theirs.chunks(PER_REQUEST);
+            let chunks: Vec<_> = chunks.map(|it| self.ask_one(&image, *leader, it)).collect();
+            requests.push(stream::iter(chunks).buffered(IN_FLIGHT).collect::<Vec<_>>());
         }
-        let asked = led.into_iter().map(|(leader, numbers)| {
-            let image = &image;
-            async move {
-                let theirs: Vec<&Question> = numbers.iter().map(|at| &questions[*at]).collect();
-                let answer = match leader == self.me {
-                    true => Some(self.answer(&theirs).await),
-                    false => self.ask_one(image, leader, &theirs).await,
-                };
-                let answer = answer.filter(|places| places.len() == numbers.len());
-                (leader, numbers, answer)
-            }
-        });
-        let mut answers = Answers {
-            places: vec![None; questions.len()],
-            silent: BTreeSet::new(),
+        let replies: BTreeMap<_, _> = led.keys().copied().zip(join_all(requests).await).collect();
+        let place = |(leader, at): (BrokerId, usize)| {
+            replies[&leader][at / PER_REQUEST].as_ref()?[at % PER_REQUEST]
         };
-        for (leader, numbers, answer) in join_all(asked).await {
-            let Some(places) = answer else {
-                answers.silent.insert(leader);
-                continue;
-            };
-            for (number, place) in numbers.into_iter().zip(places) {
-                answers.places[number] = place;
-            }
+        let silent = replies.iter().filter(|(_, it)| it.contains(&None));
+        Answers {
+            places: slots.into_iter().map(|slot| place(slot?)).collect(),
+            silent: silent.map(|(leader, _)| *leader).collect(),
         }
-        answers
     }
 
+    /// One answer for each question, or `None`.
     async fn ask_one(
         &self,
         image: &MetadataImage,
         leader: BrokerId,
         questions: &[&Question],
     ) -> Option<Vec<Option<Place>>> {
+        if leader == self.me {
+            return Some(self.answer(questions).await);
+        }
         let http = &image.broker(leader)?.http;
         let request = Request::post(format!("http://{http}{PATH}"))
             .header(header::CONTENT_TYPE, "application/json")
@@ -152,28 +191,44 @@ impl Leaders {
                 }
                 body.extend_from_slice(&piece);
             }
-            serde_json::from_slice(&body).ok()
+            let places: Vec<_> = serde_json::from_slice(&body).ok()?;
+            (places.len() == questions.len()).then_some(places)
         };
-        timeout(DEADLINE, exchange).await.ok()?
+        let deadline = DEADLINE + PER_QUESTION * questions.len() as u32;
+        timeout(deadline, exchange).await.ok()?
     }
 
     /// Answers for the partitions that this broker leads, in the order of the questions.
     pub async fn answer(&self, questions: &[&Question]) -> Vec<Option<Place>> {
         let image = self.metadata.image();
-        let began = self.clock.now().monotonic;
         let mut places = Vec::with_capacity(questions.len());
+        let (mut pending, mut awaited) = (Vec::new(), Vec::new());
         for some in questions.chunks(AT_A_TIME) {
-            let knows_times = self.clock.now().monotonic.since(began) < TIMES;
-            let answered = some
-                .iter()
-                .map(|question| self.place(&image, question, knows_times));
-            places.extend(answered);
+            for question in some {
+                let (place, count) = self.place(&image, question).unzip();
+                if let Some(count) = count.flatten() {
+                    awaited.push((places.len(), count.key, count.until));
+                    pending.push(count);
+                }
+                places.push(place);
+            }
             tokio::task::yield_now().await;
+        }
+        self.backlogs.count(pending, &self.clock).await;
+        for (at, key, until) in awaited {
+            if let Some(backlog) = self.backlogs.get(&key) {
+                places[at] = places[at].map(|place| place.with(backlog, until));
+            }
         }
         places
     }
 
-    fn place(&self, image: &MetadataImage, question: &Question, times: bool) -> Option<Place> {
+    /// The answer as far as it is known without counting, and what is left to count.
+    fn place(
+        &self,
+        image: &MetadataImage,
+        question: &Question,
+    ) -> Option<(Place, Option<Pending>)> {
         let topic = image.topic(&question.topic)?;
         let hosted = self.replicas.get(topic.id, question.partition)?;
         if hosted.hangs() {
@@ -185,22 +240,34 @@ impl Leaders {
         hosted.with(|partition, fx| {
             let mut find = |query| partition.list_offset(query, None, reader, fx);
             let start = find(OffsetQuery::Earliest).ok()??.offset;
-            let end = find(OffsetQuery::Latest).ok()??.offset;
+            let end = find(OffsetQuery::Latest).ok()??;
             let at_time = match question.time {
                 Some(time) => find(OffsetQuery::At(time)).ok()?.map(|found| found.offset),
                 None => None,
             };
-            let unread_since = match question.next.filter(|_| times) {
-                // Where the record cannot be read, it is known all the same how many there are.
-                Some(next) => partition.unread_since(next, fx).ok().flatten(),
-                None => None,
-            };
-            Some(Place {
+            let place = Place {
                 start,
-                end,
-                unread_since,
+                end: end.offset,
+                unread: None,
+                unread_since: None,
                 at_time,
-            })
+            };
+            let Some(next) = question.next else {
+                return Some((place, None));
+            };
+            let key = (hosted.key(), end.leader_epoch, next);
+            let until = partition.last_stable_offset();
+            let backlog = partition.log().backlog(next, self.backlogs.get(&key));
+            if next < until {
+                self.backlogs.put(key, backlog, self.clock.now().monotonic);
+            }
+            let pending = (!backlog.is_complete(until)).then(|| Pending {
+                hosted: Arc::clone(&hosted),
+                key,
+                backlog,
+                until,
+            });
+            Some((place.with(backlog, until), pending))
         })
     }
 }

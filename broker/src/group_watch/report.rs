@@ -9,8 +9,10 @@ use kuorum_coordinator::{CommittedOffset, GroupDescription, MemberDescription, O
 use kuorum_protocol::{BrokerId, PartitionIndex, Timestamp};
 use serde::Serialize;
 
-use super::MOST_QUESTIONS;
-use super::leaders::{Place, Question};
+use super::leaders::{Place, Question, Unread};
+
+/// Partitions that the description of a group lists. Its totals cover all of them.
+const MAX_LISTED: usize = 20_000;
 
 /// A group in a list. Its fields are those of the admin API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -25,6 +27,8 @@ pub struct Report {
     pub rebalances: u64,
     /// Records left to read, in all partitions of which that is known.
     pub lag: Option<i64>,
+    /// `lag` is an upper bound.
+    pub lag_estimated: bool,
     /// How old the oldest of them is, at most.
     pub lag_ms: Option<i64>,
     pub unknown_partitions: usize,
@@ -47,7 +51,12 @@ pub struct Reading {
     pub log_start_offset: Option<i64>,
     pub end_offset: Option<i64>,
     pub lag: Option<i64>,
+    pub lag_estimated: bool,
     pub lag_ms: Option<i64>,
+    /// Kafka's lag: the end offset minus the committed one.
+    pub offset_lag: Option<i64>,
+    /// The group has left the topic, so it has nothing to read there.
+    pub unsubscribed: bool,
     /// The log ends before what was read.
     pub past_end: bool,
     /// Who reads it.
@@ -66,14 +75,16 @@ fn partitions(group: &Overview) -> BTreeMap<(&str, PartitionIndex), Option<&Comm
 /// What the leaders are asked about it.
 pub(super) fn questions(group: &Overview) -> Vec<Question> {
     let question = |((topic, partition), committed): (_, Option<&CommittedOffset>)| Question {
-        next: committed.map(|committed| committed.offset),
+        next: committed
+            .filter(|_| !group.has_left(topic))
+            .map(|it| it.offset),
         ..Question::new(topic, partition)
     };
     partitions(group).into_iter().map(question).collect()
 }
 
-/// How many records are left to read, if anybody can tell.
-fn lag(committed: Option<&CommittedOffset>, place: Place) -> Option<i64> {
+/// The distance from the committed offset to the end, if it is known.
+fn offset_lag(committed: Option<&CommittedOffset>, place: Place) -> Option<i64> {
     match committed {
         // After an unclean election the log may end before what was read: nobody knows where its
         // reader goes on.
@@ -85,13 +96,22 @@ fn lag(committed: Option<&CommittedOffset>, place: Place) -> Option<i64> {
 
 impl Reading {
     fn new(
+        group: &Overview,
         topic: &str,
         partition: PartitionIndex,
         committed: Option<&CommittedOffset>,
         place: Option<Place>,
         now: Timestamp,
     ) -> Self {
-        let lag = place.and_then(|place| lag(committed, place));
+        let offset_lag = place.and_then(|place| offset_lag(committed, place));
+        let unsubscribed = group.has_left(topic);
+        let unread = match (offset_lag, committed.zip(place)) {
+            _ if unsubscribed => Some(Unread::default()),
+            (None, _) => None,
+            (Some(_), None) => Some(Unread::default()),
+            (Some(_), Some((committed, place))) => Some(place.unread_from(committed.offset)),
+        };
+        let lag = unread.map(|unread| unread.records);
         let waits = |since: Timestamp| now.millis_since(since).max(0);
         Self {
             topic: topic.to_owned(),
@@ -102,6 +122,9 @@ impl Reading {
             log_start_offset: place.map(|place| place.start.0),
             end_offset: place.map(|place| place.end.0),
             lag,
+            lag_estimated: unread.is_some_and(|unread| unread.estimated),
+            offset_lag,
+            unsubscribed,
             lag_ms: match lag {
                 Some(0) => Some(0),
                 Some(_) => place.and_then(|place| place.unread_since).map(waits),
@@ -110,7 +133,7 @@ impl Reading {
             past_end: committed
                 .zip(place)
                 .is_some_and(|(committed, place)| committed.offset > place.end),
-            member_id: None,
+            member_id: group.readers.get(&(topic.to_owned(), partition)).cloned(),
         }
     }
 }
@@ -122,20 +145,14 @@ impl Report {
         mut next: impl FnMut() -> Option<Place>,
         now: Timestamp,
     ) -> Self {
-        let mut unread: Option<Timestamp> = None;
         let readings: Vec<Reading> = partitions(group)
             .into_iter()
             .map(|((topic, partition), committed)| {
-                let place = next();
-                let since = place.and_then(|place| place.unread_since);
-                unread = unread.into_iter().chain(since).min();
-                let reader = group.readers.get(&(topic.to_owned(), partition));
-                Reading {
-                    member_id: reader.cloned(),
-                    ..Reading::new(topic, partition, committed, place, now)
-                }
+                Reading::new(group, topic, partition, committed, next(), now)
             })
             .collect();
+        let lag_ms = readings.iter().filter_map(|reading| reading.lag_ms).max();
+        let unread = lag_ms.map(|age| Timestamp(now.0 - age));
         let known = || readings.iter().filter_map(|reading| reading.lag);
         let committed = group.offsets.iter().map(|(_, _, committed)| committed);
         let last_commit = committed.map(|committed| committed.committed_at.0).max();
@@ -148,7 +165,8 @@ impl Report {
             generation: group.generation,
             rebalances: group.rebalances.count(),
             lag: known().next().map(|_| known().sum()),
-            lag_ms: readings.iter().filter_map(|reading| reading.lag_ms).max(),
+            lag_estimated: readings.iter().any(|reading| reading.lag_estimated),
+            lag_ms,
             unknown_partitions: readings.len() - known().count(),
             last_commit_ms: last_commit,
             stuck: group.stuck(unread, now).map(words),
@@ -228,7 +246,7 @@ impl Detail {
         });
         let member_details = member_details.collect();
         let mut partitions = std::mem::take(&mut report.readings);
-        partitions.truncate(MOST_QUESTIONS);
+        partitions.truncate(MAX_LISTED);
         Self {
             report,
             member_details,
@@ -287,6 +305,7 @@ mod tests {
             members: 1,
             rebalances: Rebalances::default(),
             offsets,
+            subscriptions: None,
             readers: read
                 .iter()
                 .map(|partition| (("t".to_owned(), *partition), "reader-1".to_owned()))
@@ -298,6 +317,7 @@ mod tests {
         Place {
             start: Offset(0),
             end: Offset(end),
+            unread: None,
             unread_since: unread_ms.map(|age| Timestamp(NOW.0 - age)),
             at_time: None,
         }
@@ -376,6 +396,40 @@ mod tests {
                 report.stuck.is_some(),
             );
             assert_eq!(found, expected, "{committed:?} {read:?} {places:?}");
+        }
+    }
+
+    #[test]
+    fn only_unread_records_of_subscribed_topics_count() {
+        let old = Some(600_000);
+        let counted = |records, estimated, age| Place {
+            unread: Some(Unread { records, estimated }),
+            ..place(9, age)
+        };
+        let deleted = Place {
+            start: Offset(7),
+            ..place(9, Some(1))
+        };
+        // The subscribed topic and the leader's answer; then lag, estimated, age and stuck.
+        let rows = [
+            ("t", counted(0, false, None), (0, false, Some(0), false)),
+            ("t", counted(2, false, old), (2, false, old, true)),
+            ("other", counted(2, false, old), (0, false, Some(0), false)),
+            // No record has been found so far, which is no reason for a verdict.
+            ("t", counted(3, true, None), (3, true, None, false)),
+            // A leader of an earlier version.
+            ("t", deleted, (2, true, Some(1), false)),
+        ];
+        for (topic, place, expected) in rows {
+            let overview = Overview {
+                subscriptions: Some(BTreeSet::from([topic.to_owned()])),
+                ..overview(&[5], &[])
+            };
+            let report = Report::new(&overview, || Some(place), NOW);
+            let (lag, stuck) = (report.lag.unwrap(), report.stuck.is_some());
+            let found = (lag, report.lag_estimated, report.lag_ms, stuck);
+            assert_eq!(found, expected, "{topic} {place:?}");
+            assert_eq!(report.readings[0].offset_lag, Some(4));
         }
     }
 

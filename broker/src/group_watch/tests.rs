@@ -97,13 +97,17 @@ impl Office {
 
     /// Commits for a group without members, as soon as it is loaded.
     async fn commit(&self, topic: &str, offset: i64) {
+        self.commit_partitions(GROUP, topic, 1, offset).await;
+    }
+
+    async fn commit_partitions(&self, group: &str, topic: &str, partitions: i32, offset: i64) {
         let nobody = Committer {
             generation: -1,
             ..Committer::default()
         };
-        let commit = Commit {
+        let commit = |partition| Commit {
             topic: topic.to_owned(),
-            partition: 0,
+            partition,
             offset: Offset(offset),
             leader_epoch: LeaderEpoch::UNKNOWN,
             metadata: String::new(),
@@ -111,10 +115,10 @@ impl Office {
         let coordinators = &self.desk.rooms.coordinators;
         let committed = async {
             loop {
-                let commits = vec![commit.clone()];
+                let commits = (0..partitions).map(commit).collect();
                 let committed = coordinators
-                    .ask(GROUP, Some(WRITE_PATIENCE), |shard, token, now, fx| {
-                        shard.commit(GROUP, &nobody, commits, token, now, fx);
+                    .ask(group, Some(WRITE_PATIENCE), |shard, token, now, fx| {
+                        shard.commit(group, &nobody, commits, token, now, fx);
                     })
                     .await;
                 if committed != Err(ErrorCode::CoordinatorLoadInProgress) {
@@ -233,6 +237,36 @@ async fn a_group_goes_on_elsewhere_unless_somebody_is_in_it() {
         assert!(refusal.message.ends_with("up to 10 s more"), "{refusal}");
     }
     assert_eq!(office.committed().await, Some(1), "nothing was changed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_group_gets_a_lag_however_many_partitions_come_before_it() {
+    let office = Office::open().await;
+    for number in 0..21 {
+        let group = format!("a{number}");
+        office.commit_partitions(&group, "far", 1_000, 0).await;
+    }
+    office.commit("orders", 1).await;
+    let survey = office.watch.look().await;
+    assert_eq!(survey.groups["a20"].readings.len(), 1_000);
+    assert_eq!(survey.groups[GROUP].lag, Some(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn answers_keep_their_order_across_requests_and_duplicates() {
+    let office = Office::open().await;
+    let numbers = (0..25_000).chain([0, 24_999]);
+    let questions: Vec<_> = numbers
+        .map(|number| Question {
+            next: Some(Offset(if number % 7 == 0 { -number } else { number })),
+            ..Question::new("orders", 0)
+        })
+        .collect();
+    let answers = office.watch.leaders.ask(&questions).await;
+    for (question, place) in questions.iter().zip(answers.places) {
+        let expected = 2 - question.next.unwrap().0.clamp(0, 2);
+        assert_eq!(place.unwrap().unread.unwrap().records, expected);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

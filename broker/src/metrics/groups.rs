@@ -11,10 +11,10 @@ use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
 use crate::group_watch::Survey;
 
-/// Partitions of groups with series of their own; the others are only counted.
+/// Partitions of groups with series of their own; the others are in the totals per topic.
 const MOST_PARTITIONS: usize = 10_000;
 /// Groups with series of their own.
-const MOST_GROUPS: usize = 2_000;
+const MOST_GROUPS: usize = 10_000;
 
 /// How many groups there are, by what they do.
 #[derive(Debug, Default)]
@@ -85,14 +85,26 @@ pub(super) fn tell(registry: &mut Registry, survey: &Survey, topic: Option<&str>
     );
     let lag = of_partitions(
         "kafka_consumergroup_lag",
-        "Records that the group has left to read",
+        "The end offset minus the committed offset, as in Kafka; not all offsets are records",
     );
     let lag_seconds = of_partitions(
         "kafka_consumergroup_lag_seconds",
-        "How old the oldest of them is, at most",
+        "The age of the oldest unread record, 0 if there is none",
     );
     let unknown = Family::<OfTopic, Gauge>::default();
     let untold = Gauge::<i64>::default();
+    let unread = Family::<OfTopic, Gauge>::default();
+    let unread_age = Family::<OfTopic, Gauge>::default();
+    registry.register(
+        "kuorum_consumergroup_unread_records",
+        "Records that the group has left to read in the partitions of the topic where that is known",
+        unread.clone(),
+    );
+    registry.register(
+        "kuorum_consumergroup_unread_age_seconds",
+        "The age of the oldest of them, 0 if there is none",
+        unread_age.clone(),
+    );
     registry.register("kafka_consumergroup_members", "Members", members.clone());
     registry.register(
         "kafka_consumergroup_rebalances",
@@ -101,7 +113,7 @@ pub(super) fn tell(registry: &mut Registry, survey: &Survey, topic: Option<&str>
     );
     registry.register(
         "kafka_consumergroup_lag_sum",
-        "Records that the group has left to read in all partitions of the topic of which that is known",
+        "The sum of kafka_consumergroup_lag over the partitions of the topic where it is known",
         sums.clone(),
     );
     registry.register(
@@ -128,27 +140,35 @@ pub(super) fn tell(registry: &mut Registry, survey: &Survey, topic: Option<&str>
             .iter()
             .filter(|reading| wanted(&reading.topic))
         {
-            if !has_series || told == MOST_PARTITIONS {
+            if !has_series {
+                untold.inc();
+                continue;
+            }
+            let [group] = labels.clone();
+            let of_topic = [group, ("topic", reading.topic.clone())];
+            match reading.offset_lag {
+                Some(offsets) => sums.get_or_create(&of_topic).inc_by(offsets),
+                None => unknown.get_or_create(&of_topic).inc(),
+            };
+            if let Some(records) = reading.lag {
+                unread.get_or_create(&of_topic).inc_by(records);
+            }
+            if let Some(age) = reading.lag_ms {
+                let oldest = unread_age.get_or_create(&of_topic);
+                oldest.set(oldest.get().max(age / 1_000));
+            }
+            if told == MOST_PARTITIONS {
                 untold.inc();
                 continue;
             }
             told += 1;
-            let [group] = labels.clone();
-            let topic = ("topic", reading.topic.clone());
-            let partition = ("partition", reading.partition.to_string());
-            let of_topic = [group.clone(), topic.clone()];
-            let labels = [group, topic, partition];
+            let [group, topic] = of_topic;
+            let labels = [group, topic, ("partition", reading.partition.to_string())];
             if let Some(committed) = reading.committed_offset {
                 offset.get_or_create(&labels).set(committed);
             }
-            match reading.lag {
-                Some(records) => {
-                    lag.get_or_create(&labels).set(records);
-                    sums.get_or_create(&of_topic).inc_by(records);
-                }
-                None => {
-                    unknown.get_or_create(&of_topic).inc();
-                }
+            if let Some(offsets) = reading.offset_lag {
+                lag.get_or_create(&labels).set(offsets);
             }
             if let Some(age) = reading.lag_ms {
                 lag_seconds.get_or_create(&labels).set(age / 1_000);

@@ -338,23 +338,6 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// When the first record was written that somebody has not read who goes on at `offset`; `None`
-    /// if all is read, or it has no time.
-    ///
-    /// # Errors
-    /// `NotLeader`, `Corrupt`, `Storage`.
-    pub fn unread_since(
-        &mut self,
-        offset: Offset,
-        fx: &mut Effects<T>,
-    ) -> Result<Option<Timestamp>, ReadError> {
-        self.check_leader(None)?;
-        match self.log.time_at(offset, self.high_watermark) {
-            Ok(found) => Ok(found),
-            Err(error) => Err(self.read_failed(error.into(), fx)),
-        }
-    }
-
     /// Answers OffsetsForLeaderEpoch: the newest epoch not above `epoch` and where it ends, `None`
     /// if unknown.
     ///

@@ -26,6 +26,7 @@ use crate::segments::Segments;
 use crate::unsynced::Unsynced;
 
 mod append;
+mod backlog;
 mod compaction;
 mod cut;
 mod epochs;
@@ -36,6 +37,7 @@ mod retention;
 mod transactions;
 
 pub use append::AppendInfo;
+pub use backlog::{Backlog, BacklogScan};
 pub use flush::RecoveryPoint;
 use producers::Producers;
 

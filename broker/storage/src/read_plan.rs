@@ -36,8 +36,8 @@ pub(crate) struct Wanted {
 #[derive(Debug)]
 pub(crate) struct PlannedSegment<D: Dir> {
     pub(crate) extent: Extent,
-    log: Arc<D::File>,
-    index: Arc<D::File>,
+    pub(crate) log: Arc<D::File>,
+    pub(crate) index: Arc<D::File>,
 }
 
 impl<D: Dir> PlannedSegment<D> {

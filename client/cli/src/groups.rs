@@ -17,6 +17,7 @@ use kuorum_protocol::messages::describe_groups::DescribedGroup;
 
 use self::asked::Brokers;
 use self::description::{Description, readings};
+use self::lag::Lag;
 use crate::failure::Failure;
 use crate::output::{Output, confirmed, counted, json, list, note, or_dash, say, table, visible};
 use crate::{Bootstrap, Global};
@@ -63,6 +64,8 @@ pub(crate) struct Delete {
 /// Why somebody is in a group whose process is not there any more. Members may ask for other
 /// sessions, and brokers do not tell clients.
 const ENDED: &str = "One that was killed counts until its session ends: for up to 45 s by default";
+
+const ESTIMATED: &str = "note: lag is an upper bound where offsets were counted instead of records";
 
 /// How many members are named in an error.
 const NAMED: usize = 10;
@@ -115,6 +118,7 @@ impl List {
                 }
             }
         }
+        let is_estimated = groups.iter().any(|group| group.lag.estimated);
         match global.output {
             Output::Json => json(&groups)?,
             Output::Table if groups.is_empty() && silent.is_empty() => note("there are no groups"),
@@ -142,6 +146,9 @@ impl List {
                     ]
                 }),
             )?,
+        }
+        if is_estimated {
+            note(ESTIMATED);
         }
         if let Err(failure) = watched {
             note(&format!(
@@ -183,23 +190,23 @@ impl Describe {
         let read = members.iter().flat_map(|member| &member.partitions);
         let all: BTreeSet<TopicPartition> = committed.keys().chain(read).cloned().collect();
         let (logs, missing) = brokers.logs(all).await?;
-        // One without members waits for them, and is not stuck.
-        let watched = match group.members.is_empty() {
-            true => Ok(None),
-            false => watched::one(global, &self.group)
-                .await
-                .and_then(|found| found.of(brokers.cluster_id()))
-                .map(|group| group.stuck),
+        let watched = watched::one(global, &self.group).await;
+        let watched = watched.and_then(|found| found.of(brokers.cluster_id()));
+        let detail = watched.as_ref().ok();
+        let counted = detail.map_or(&[][..], |detail| &detail.partitions);
+        let partitions = readings(&members, &committed, &logs, counted);
+        let lag = Lag {
+            estimated: partitions.iter().any(|reading| reading.lag_estimated),
+            ..partitions.iter().map(|reading| reading.lag).collect()
         };
-        let partitions = readings(&members, &committed, &logs);
         let description = Description {
             group: self.group.clone(),
             state: group.group_state,
             protocol_type: group.protocol_type,
             protocol: group.protocol_data,
             coordinator,
-            lag: partitions.iter().map(|reading| reading.lag).collect(),
-            stuck: watched.as_ref().ok().cloned().flatten(),
+            lag,
+            stuck: detail.and_then(|detail| detail.group.stuck.clone()),
             members,
             partitions,
         };
@@ -217,7 +224,13 @@ impl Describe {
                 }
             }
         }
-        if let Err(failure) = watched {
+        if lag.estimated {
+            note(ESTIMATED);
+        }
+        // A group without members is never stuck.
+        if let Err(failure) = watched
+            && !description.members.is_empty()
+        {
             note(&format!(
                 "note: whether it is stuck is not known: {}",
                 failure.message

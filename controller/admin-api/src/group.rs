@@ -40,8 +40,12 @@ pub struct Group {
     /// How many generations it has begun since this broker coordinates it.
     pub rebalances: u64,
     /// Records left to read, in all partitions of which that is known; `null` if of none. There may be more if `unknown_partitions`
-    /// is not 0.
+    /// is not 0. Transaction markers, aborted, undecided and deleted records, and topics that the
+    /// group has left do not count.
     pub lag: Option<i64>,
+    /// `lag` is an upper bound, because a long backlog has not been counted to its end yet.
+    #[serde(default)]
+    pub lag_estimated: bool,
     /// How old the oldest of them is at most, by its own timestamp: it waits for so long.
     pub lag_ms: Option<i64>,
     /// Partitions whose lag is not known and not in `lag`: the leader did not answer, nothing is committed yet of what there is to
@@ -105,6 +109,15 @@ pub struct GroupPartition {
     pub end_offset: Option<i64>,
     /// Records left to read; `null` if that is not known.
     pub lag: Option<i64>,
+    /// `lag` is an upper bound.
+    #[serde(default)]
+    pub lag_estimated: bool,
+    /// `end_offset` minus `committed_offset`, which Kafka's tools call lag.
+    #[serde(default)]
+    pub offset_lag: Option<i64>,
+    /// The group's members no longer subscribe to the topic, so `lag` is 0.
+    #[serde(default)]
+    pub unsubscribed: bool,
     /// How old the oldest of them is, at most.
     pub lag_ms: Option<i64>,
     /// The committed offset is past the end: the log was cut or made anew. Where its reader goes on is not known.

@@ -215,34 +215,6 @@ impl<D: Dir> Log<D> {
         Ok(None)
     }
 
-    /// How old the record at `offset` is, or the next one below `until`: the first time of its
-    /// batch, which costs one look at the index and one at a header. `None` if there is no such
-    /// record, or it has no time.
-    ///
-    /// # Errors
-    /// `Corrupt`, `Storage`.
-    pub fn time_at(&self, offset: Offset, until: Offset) -> Result<Option<Timestamp>, ReadError> {
-        self.usable()?;
-        let offset = offset.max(self.start.at);
-        if offset >= until {
-            return Ok(None);
-        }
-        for segment in self.segments.from(offset) {
-            let found = segment
-                .find(offset)
-                .map_err(|error| self.read_error("look for a time", error))?;
-            if let Some(header) = found {
-                let batch = header.view();
-                let time = match batch.is_log_append_time() {
-                    true => batch.max_timestamp(),
-                    false => batch.base_timestamp(),
-                };
-                return Ok(time.known());
-            }
-        }
-        Ok(None)
-    }
-
     /// The first record with the highest timestamp of those below `until`.
     ///
     /// # Errors

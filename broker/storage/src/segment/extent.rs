@@ -54,7 +54,7 @@ impl Extent {
     }
 
     /// The first batch that reaches `offset`, which the hint is for.
-    pub(super) fn find<F: DirFile>(
+    pub(crate) fn find<F: DirFile>(
         &self,
         log: &F,
         index: &F,

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use kuorum_admin_api::GroupPartition;
 use kuorum_client::TopicPartition;
 use serde::Serialize;
 
@@ -22,28 +23,39 @@ pub(super) struct Reading {
     end: Option<i64>,
     /// How many records are left to read, if that is known.
     pub(super) lag: Option<i64>,
+    /// `lag` is an upper bound: it may include offsets that hold no record.
+    pub(super) lag_estimated: bool,
+    /// The group has left the topic.
+    unsubscribed: bool,
     /// The log ends before what is committed: it was cut or made anew.
     past_end: bool,
     member_id: Option<String>,
 }
 
-/// How many records of a log are left to read, if that is known.
+/// How many offsets of a log are left to read, if that is known.
 fn left(log: &Range<i64>, committed: Option<i64>) -> Option<i64> {
     match committed {
         // Nobody knows where its reader goes on.
         Some(committed) if committed > log.end => None,
-        Some(committed) => Some(log.end - committed),
+        Some(committed) => Some(log.end - committed.max(log.start)),
         // Its reader may begin anywhere.
         None => log.is_empty().then_some(0),
     }
 }
 
-/// All partitions that the group has committed offsets of or reads, in order.
+/// All partitions that the group has committed offsets of or reads, in order. Where the
+/// coordinator has `counted` the unread records, its figures replace the difference of offsets.
 pub(super) fn readings(
     members: &[Member],
     committed: &BTreeMap<TopicPartition, i64>,
     logs: &BTreeMap<TopicPartition, Range<i64>>,
+    counted: &[GroupPartition],
 ) -> Vec<Reading> {
+    let counted: BTreeMap<_, _> = counted
+        .iter()
+        .filter(|it| it.lag.is_some())
+        .map(|it| ((it.topic.as_str(), it.partition), it))
+        .collect();
     let mut readers = BTreeMap::new();
     for member in members {
         for partition in &member.partitions {
@@ -53,16 +65,31 @@ pub(super) fn readings(
     let all: BTreeSet<&TopicPartition> = committed.keys().chain(readers.keys().copied()).collect();
     let reading = |at: &TopicPartition| {
         let (committed, log) = (committed.get(at).copied(), logs.get(at));
-        Reading {
+        let lag = log.and_then(|log| left(log, committed));
+        let reading = Reading {
             topic: at.topic.to_string(),
             partition: at.partition,
             committed,
             end: log.map(|log| log.end),
-            lag: log.and_then(|log| left(log, committed)),
+            lag,
+            lag_estimated: lag > Some(0),
+            unsubscribed: false,
             past_end: committed
                 .zip(log)
                 .is_some_and(|(committed, log)| committed > log.end),
             member_id: readers.get(at).map(|id| (*id).clone()),
+        };
+        match counted.get(&(&*at.topic, at.partition)) {
+            None => reading,
+            Some(counted) => Reading {
+                committed: counted.committed_offset,
+                end: counted.end_offset,
+                lag: counted.lag,
+                lag_estimated: counted.lag_estimated,
+                unsubscribed: counted.unsubscribed,
+                past_end: counted.past_end,
+                ..reading
+            },
         }
     };
     all.into_iter().map(reading).collect()
@@ -197,6 +224,20 @@ mod tests {
     }
 
     #[test]
+    fn the_coordinators_count_replaces_the_difference_of_offsets() {
+        let committed = BTreeMap::from([(at(0), 1), (at(1), 1)]);
+        let logs = BTreeMap::from([(at(0), 0..2), (at(1), 7..9)]);
+        let counted = serde_json::json!([
+            { "topic": "t", "partition": 0, "committed_offset": 1, "end_offset": 2, "lag": 0 },
+            { "topic": "t", "partition": 1, "committed_offset": 1 },
+        ]);
+        let counted: Vec<GroupPartition> = serde_json::from_value(counted).unwrap();
+        let found = readings(&[], &committed, &logs, &counted);
+        let found: Vec<_> = found.iter().map(|it| (it.lag, it.lag_estimated)).collect();
+        assert_eq!(found, [(Some(0), false), (Some(2), true)]);
+    }
+
+    #[test]
     fn a_partition_is_shown_if_it_is_read_or_was() {
         let members = [member("a", &[0, 1, 4, 5]), member("b", &[])];
         let committed = BTreeMap::from([(at(0), 7), (at(2), 9), (at(3), 5)]);
@@ -216,10 +257,12 @@ mod tests {
             committed,
             end,
             lag,
+            lag_estimated: partition == 0,
+            unsubscribed: false,
             past_end: partition == 2,
             member_id: member.map(str::to_owned),
         });
-        let partitions = readings(&members, &committed, &logs);
+        let partitions = readings(&members, &committed, &logs, &[]);
         assert_eq!(partitions, rows);
 
         let description = Description {
@@ -238,7 +281,7 @@ mod tests {
             "billing  Stable  2 members (range)  3+ records to read  coordinator 1"
         );
         let silent = Description {
-            partitions: readings(&members, &BTreeMap::new(), &logs),
+            partitions: readings(&members, &BTreeMap::new(), &logs, &[]),
             ..description.clone()
         };
         assert_eq!(

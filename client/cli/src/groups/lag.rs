@@ -13,6 +13,9 @@ pub(super) struct Lag {
     /// Records left to read, in all partitions of which that is known; none if it is known of none.
     #[serde(rename = "lag")]
     pub(super) records: Option<i64>,
+    /// `records` is an upper bound.
+    #[serde(rename = "lag_estimated")]
+    pub(super) estimated: bool,
     /// How many partitions are not in it; none if nobody could say.
     pub(super) unknown_partitions: Option<usize>,
 }
@@ -35,6 +38,7 @@ impl FromIterator<Option<i64>> for Lag {
         }
         Self {
             records,
+            estimated: false,
             unknown_partitions: Some(unknown),
         }
     }
@@ -44,6 +48,7 @@ impl From<&Group> for Lag {
     fn from(group: &Group) -> Self {
         Self {
             records: group.lag,
+            estimated: group.lag_estimated,
             unknown_partitions: Some(group.unknown_partitions),
         }
     }

@@ -61,13 +61,13 @@ pub(super) async fn all(global: &Global) -> Result<Found<BTreeMap<String, Group>
 }
 
 /// One group.
-pub(super) async fn one(global: &Global, group: &str) -> Result<Found<Group>, Failure> {
+pub(super) async fn one(global: &Global, group: &str) -> Result<Found<GroupDetail>, Failure> {
     let (admin, cluster_id) = ask(global).await?;
     let path = format!("/groups/{}", escaped(group));
     let detail: GroupDetail = admin.get_now(&path).await?;
     Ok(Found {
         cluster_id,
-        found: detail.group,
+        found: detail,
     })
 }
 

@@ -1,0 +1,112 @@
+//! A leader's counts of unread records, kept from one request to the next.
+//! Law: counting runs on disk threads and for a bounded time per request. A count that is cut short
+//! gives an upper bound, and the next request continues it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kuorum_protocol::{DirectoryId, LeaderEpoch, Monotonic, Offset};
+use kuorum_storage::Backlog;
+use kuorum_transport::Clock;
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use crate::replica_manager::{self, Hosted};
+
+/// How long one request counts in each log directory.
+const COUNT_TIME: Duration = Duration::from_millis(200);
+/// How long it waits for that; a disk may be slow or its threads busy.
+const COUNT_TIMEOUT: Duration = Duration::from_millis(300);
+/// Batches that one step examines however short its share of the time is.
+const MIN_BATCHES: usize = 8;
+/// Batches that one step examines at most.
+const MAX_BATCHES: usize = 10_000;
+/// The size and age at which the cache drops the entries that were not used since it last did.
+const GENERATION: (usize, Duration) = (100_000, Duration::from_secs(10 * 60));
+
+/// A partition, its leader epoch, and a committed offset.
+pub(super) type Key = (replica_manager::Key, LeaderEpoch, Offset);
+
+/// A count that has not reached `until`.
+#[derive(Debug)]
+pub(super) struct Pending {
+    pub hosted: Arc<Hosted>,
+    pub key: Key,
+    pub backlog: Backlog,
+    pub until: Offset,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Backlogs(Mutex<Cache>);
+
+#[derive(Debug, Default)]
+struct Cache {
+    current: HashMap<Key, Backlog>,
+    previous: HashMap<Key, Backlog>,
+    started: Monotonic,
+    /// Counts begin at a different place in each request, so that none is always left out.
+    steps: usize,
+}
+
+impl Backlogs {
+    pub fn get(&self, key: &Key) -> Option<Backlog> {
+        let cache = self.0.lock();
+        let found = cache.current.get(key).or_else(|| cache.previous.get(key));
+        found.copied()
+    }
+
+    pub fn put(&self, key: Key, backlog: Backlog, now: Monotonic) {
+        let mut cache = self.0.lock();
+        if cache.current.len() >= GENERATION.0 || now.since(cache.started) >= GENERATION.1 {
+            cache.previous = std::mem::take(&mut cache.current);
+            cache.started = now;
+        }
+        cache.current.insert(key, backlog);
+    }
+
+    /// Advances these counts as far as time allows.
+    pub async fn count(self: &Arc<Self>, mut pending: Vec<Pending>, clock: &Clock) {
+        let first = self.0.lock().steps.checked_rem(pending.len());
+        pending.rotate_left(first.unwrap_or(0));
+        let mut by_directory: BTreeMap<DirectoryId, Vec<Pending>> = BTreeMap::new();
+        for count in pending {
+            let directory = count.hosted.directory;
+            by_directory.entry(directory).or_default().push(count);
+        }
+        let jobs = by_directory.into_values().map(|pending| {
+            let threads = Arc::clone(pending[0].hosted.disk_threads());
+            let (backlogs, clock) = (Arc::clone(self), clock.clone());
+            async move {
+                threads
+                    .run(move || backlogs.advance(&pending, &clock))
+                    .await
+            }
+        });
+        // What is counted after the timeout serves the next request.
+        let _ = timeout(COUNT_TIMEOUT, join_all(jobs)).await;
+    }
+
+    /// Gives each count an equal share of the remaining time. Blocks.
+    fn advance(&self, pending: &[Pending], clock: &Clock) {
+        let now = || clock.now().monotonic;
+        let deadline = now() + COUNT_TIME;
+        for (done, count) in pending.iter().enumerate() {
+            let left = deadline.since(now());
+            if left.is_zero() {
+                return;
+            }
+            let step_ends = now() + left.div_f64((pending.len() - done) as f64);
+            let goes_on =
+                |batches| batches < MIN_BATCHES || (batches < MAX_BATCHES && now() < step_ends);
+            let scan = count
+                .hosted
+                .with(|partition, _| partition.log().plan_count(count.backlog, count.until));
+            if let Some(backlog) = scan.and_then(|scan| scan.run(goes_on)) {
+                self.put(count.key, backlog, now());
+            }
+            self.0.lock().steps += 1;
+        }
+    }
+}
