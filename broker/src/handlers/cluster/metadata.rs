@@ -2,7 +2,7 @@
 //! 3).
 //! Law: one answer shows one image, through the listener the question came in by.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -151,12 +151,15 @@ pub(super) struct Cluster<'a> {
 
 impl Question {
     pub(super) fn read(request: &MetadataRequest, version: i16) -> Self {
+        let mut seen = HashSet::new();
         let wanted = match &request.topics {
             None => Wanted::Everything,
             Some(topics) if topics.is_empty() && version == 0 => Wanted::Everything,
             Some(topics) => Wanted::These(
                 topics
                     .iter()
+                    // The controller would refuse to create a topic that is named twice.
+                    .filter(|topic| seen.insert((&topic.name, topic.topic_id)))
                     .map(|topic| {
                         let id = TopicId(topic.topic_id);
                         match &topic.name {
@@ -224,7 +227,7 @@ impl Question {
         version: i16,
     ) -> MetadataResponse {
         let nodes = view::nodes_in_service(image, cluster.listener);
-        let topics = match &self.wanted {
+        let topics: Vec<_> = match &self.wanted {
             Wanted::Everything => image
                 .topics()
                 .map(|topic| self.topic(image, topic, cluster, version))
@@ -234,6 +237,14 @@ impl Question {
                 .map(|subject| self.subject(image, subject, cluster, version))
                 .collect(),
         };
+        let is_invalid =
+            |topic: &MetadataResponseTopic| topic.error_code == ErrorCode::InvalidRequest.code();
+        if version < 12 && !topics.is_empty() && topics.iter().all(is_invalid) {
+            return MetadataResponse {
+                topics,
+                ..Default::default()
+            };
+        }
         MetadataResponse {
             controller_id: view::controller_id(&nodes, &cluster.who),
             cluster_id: Some(cluster.id.to_owned()),
@@ -280,7 +291,10 @@ impl Question {
                 name
             },
             topic_id: id.0,
-            topic_authorized_operations: view::OPERATIONS_NOT_ASKED,
+            topic_authorized_operations: match subject {
+                Subject::Name(_) if self.topic_operations => view::TOPIC_OPERATIONS,
+                _ => view::OPERATIONS_NOT_ASKED,
+            },
             ..Default::default()
         }
     }
