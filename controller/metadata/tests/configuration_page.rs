@@ -94,6 +94,7 @@ fn kind(kind: &Kind) -> String {
             Some(or) => format!("32 bits, [{min}, {max}] or {or}"),
             None => format!("32 bits, [{min}, {max}]"),
         },
+        Kind::Long { min: i64::MIN } => "64 bits".to_owned(),
         Kind::Long { min } => format!("64 bits, [{min}, …]"),
         Kind::Double { min, max } if max.is_infinite() => format!("number, [{min}, …]"),
         Kind::Double { min, max } => format!("number, [{min}, {max}]"),

@@ -8,7 +8,7 @@ use kuorum_protocol::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
-use super::config_changes::{Asked, change, shows_value, target};
+use super::config_changes::{Asked, change, check_keys, shows_value, target};
 use crate::context::Context;
 
 /// Forwards what makes sense and tells what became of each resource.
@@ -45,6 +45,8 @@ pub async fn alter_configs(
 }
 
 fn read(resource: &AlterConfigsResource) -> Result<Wanted, Outcome> {
+    let configs = resource.configs.iter();
+    check_keys(configs.map(|config| (config.name.as_str(), config.value.is_none())))?;
     let values = resource
         .configs
         .iter()

@@ -14,6 +14,7 @@ use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::describe_configs::resource_type;
+use super::view;
 use crate::context::Context;
 use crate::handlers::forward;
 
@@ -41,6 +42,7 @@ pub async fn change<W: Clone>(
     shows: impl Fn(&MetadataImage, &W) -> bool,
 ) -> Vec<Outcome> {
     let names = asked.iter().map(|one| (one.kind, one.name));
+    let kinds: Vec<i8> = asked.iter().map(|one| one.kind).collect();
     let mut seen = HashSet::new();
     let twice: HashSet<(i8, &str)> = names.filter(|name| !seen.insert(*name)).collect();
     let judged: Vec<Result<W, Outcome>> = asked
@@ -73,11 +75,38 @@ pub async fn change<W: Clone>(
     let mut decided = decided.into_iter();
     judged
         .into_iter()
-        .map(|one| match one {
-            Ok(_) => decided.next().unwrap_or_else(forward::senseless),
+        .zip(kinds)
+        .map(|(one, kind)| match one {
+            Ok(_) => for_kind(kind, decided.next().unwrap_or_else(forward::senseless)),
             Err(outcome) => outcome,
         })
         .collect()
+}
+
+/// Kafka reports a bad setting of a broker as INVALID_REQUEST, and of others as INVALID_CONFIG.
+fn for_kind(kind: i8, mut outcome: Outcome) -> Outcome {
+    let is_invalid = matches!(
+        ErrorCode::from(outcome.error),
+        ErrorCode::InvalidConfig | ErrorCode::BrokerIdNotRegistered
+    );
+    if kind == resource_type::BROKER && is_invalid {
+        outcome.error = ErrorCode::InvalidRequest.code();
+    }
+    outcome
+}
+
+/// Refuses a key that occurs twice, or without the value that it needs.
+pub fn check_keys<'a>(keys: impl Iterator<Item = (&'a str, bool)>) -> Result<(), Outcome> {
+    let mut seen = HashSet::new();
+    for (name, lacks_value) in keys {
+        if !seen.insert(name) {
+            return Err(refusal(&format!("{name} is changed twice")));
+        }
+        if lacks_value {
+            return Err(refusal(&format!("no value was given for {name}")));
+        }
+    }
+    Ok(())
 }
 
 async fn decide<W>(cx: &Context, wanted: &[W], command: Command) -> Vec<Outcome> {
@@ -111,6 +140,11 @@ pub fn shows_value(
 /// whole cluster.
 pub fn target(kind: i8, name: &str) -> Result<ConfigResource, Outcome> {
     match kind {
+        resource_type::TOPIC if name.is_empty() => Err(refusal("the topic's name is empty")),
+        resource_type::TOPIC if !view::is_valid_topic_name(name) => Err(Outcome {
+            error: ErrorCode::InvalidTopicException.code(),
+            message: Some(format!("{name} is not a valid topic name")),
+        }),
         resource_type::TOPIC => Ok(ConfigResource::Topic(name.to_owned())),
         resource_type::BROKER if name.is_empty() => Ok(ConfigResource::ClusterDefault),
         resource_type::BROKER => name

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use kuorum_metadata::MetadataImage;
+use kuorum_metadata::config_def::{ConfigKey, Scope};
 use kuorum_metadata::image::{ConfigSource, EffectiveValue};
 use kuorum_metadata::record::ConfigResource;
 use kuorum_protocol::error_code::ErrorCode;
@@ -149,7 +150,11 @@ fn values(
                 .collect())
         }
         resource_type::BROKER if name.parse() == Ok(this.id) => {
-            Ok(image.describe_broker(kuorum_protocol::BrokerId(this.id), this.file))
+            let mut values = image.describe_broker(kuorum_protocol::BrokerId(this.id), this.file);
+            // Kafka lists a throttle only while it is set.
+            let is_throttle = |key: &ConfigKey| key.scope == Scope::Cluster && key.is_per_broker();
+            values.retain(|value| value.source != ConfigSource::BuiltIn || !is_throttle(value.key));
+            Ok(values)
         }
         resource_type::BROKER => Err(this.another(name)),
         // Nothing of the kind can be set yet.
@@ -162,7 +167,14 @@ fn values(
 }
 
 fn entry(value: EffectiveValue, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
-    let synonyms = value.synonyms.iter().map(|synonym| DescribeConfigsSynonym {
+    // Kafka names a topic key's default only if its first broker key has one.
+    let first = value.key.synonyms.first().map(|synonym| synonym.name);
+    let synonyms = value.synonyms.iter().filter(|synonym| {
+        value.key.scope != Scope::Topic
+            || synonym.source != ConfigSource::BuiltIn
+            || Some(synonym.name) == first
+    });
+    let synonyms = synonyms.map(|synonym| DescribeConfigsSynonym {
         name: synonym.name.to_owned(),
         value: Some(synonym.value.clone()),
         source: synonym.source as i8,

@@ -1,8 +1,7 @@
 //! IncrementalAlterConfigs: sets, unsets, appends and subtracts single values (API 44, KIP-339).
 
-use std::collections::HashSet;
-
 use kuorum_metadata::MetadataImage;
+use kuorum_metadata::config_def::cluster_key;
 use kuorum_metadata::control::command::{
     AlterConfigs, AlterConfigsResource as Wanted, Command, ConfigOp, ConfigOpKind, Outcome,
 };
@@ -12,7 +11,7 @@ use kuorum_protocol::messages::incremental_alter_configs::{
     IncrementalAlterConfigsResponse,
 };
 
-use super::config_changes::{Asked, change, refusal, shows_value, target};
+use super::config_changes::{Asked, change, check_keys, refusal, shows_value, target};
 use super::describe_configs::resource_type;
 use crate::context::Context;
 
@@ -88,18 +87,29 @@ fn alter_levels(cx: &Context, resource: &AlterConfigsResource, only_check: bool)
 }
 
 fn read(resource: &AlterConfigsResource) -> Result<Wanted, Outcome> {
+    check_keys(resource.configs.iter().map(|config| {
+        let deletes =
+            ConfigOpKind::from_wire(config.config_operation) == Some(ConfigOpKind::Delete);
+        (config.name.as_str(), config.value.is_none() && !deletes)
+    }))?;
     let target = target(resource.resource_type, &resource.resource_name)?;
-    let mut seen = HashSet::new();
     let ops = resource.configs.iter().map(|config| {
-        if !seen.insert(config.name.as_str()) {
-            return Err(refusal(&format!("{} is changed twice", config.name)));
-        }
         let kind = ConfigOpKind::from_wire(config.config_operation).ok_or_else(|| {
             refusal(&format!(
                 "there is no operation {}",
                 config.config_operation
             ))
         })?;
+        // INVALID_CONFIG even for a broker, whose other refusals become INVALID_REQUEST.
+        if resource.resource_type == resource_type::BROKER
+            && matches!(kind, ConfigOpKind::Append | ConfigOpKind::Subtract)
+            && !cluster_key(&config.name).is_some_and(|key| key.kind.is_list())
+        {
+            return Err(Outcome {
+                error: ErrorCode::InvalidConfig.code(),
+                message: Some(format!("{} is not a list that can be changed", config.name)),
+            });
+        }
         Ok(ConfigOp {
             name: config.name.clone(),
             kind,

@@ -719,6 +719,7 @@ fn alter_rows() {
     use ErrorCode::{InvalidConfig, None as Fine, UnknownTopicOrPartition};
     let rows = [
         ("topic", "retention.ms", "1", Fine, ""),
+        ("topic", "retention.bytes", "-2", Fine, ""),
         (
             "topic",
             "retention.ms",
