@@ -151,7 +151,7 @@ fn answer(image: &MetadataImage, result: CreateTopicResult, version: i16) -> Cre
         error_message: result.outcome.message,
         num_partitions: result.num_partitions,
         replication_factor: result.replication_factor,
-        configs,
+        configs: Some(configs.unwrap_or_default()),
         ..Default::default()
     }
 }

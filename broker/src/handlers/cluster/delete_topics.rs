@@ -1,23 +1,39 @@
 //! DeleteTopics (API 20): decided by the controller, answered when this broker no longer shows the
 //! topic.
 
+use std::collections::hash_map::{Entry, HashMap};
+
 use kuorum_metadata::control::command::{
     Command, CommandReply, DeleteTopicResult, DeleteTopics, Outcome, TopicSelector,
 };
-use kuorum_protocol::TopicId;
 use kuorum_protocol::messages::delete_topics::{
     DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
 };
+use kuorum_protocol::{ErrorCode, TopicId};
 
+use super::config_changes::refusal;
 use crate::context::Context;
 use crate::handlers::forward;
 
 /// Forwards and waits for the own image.
 pub async fn delete_topics(
     cx: &Context,
-    request: DeleteTopicsRequest,
+    mut request: DeleteTopicsRequest,
     version: i16,
 ) -> DeleteTopicsResponse {
+    let mut invalid = Vec::new();
+    request.topics.retain(|topic| {
+        let is_valid = topic.name.is_some() == topic.topic_id.is_nil();
+        if !is_valid {
+            invalid.push(DeletableTopicResult {
+                name: topic.name.clone(),
+                topic_id: topic.topic_id,
+                error_code: ErrorCode::InvalidRequest.code(),
+                error_message: Some("give either the name or the id of a topic".to_owned()),
+            });
+        }
+        is_valid
+    });
     let topics = selected(&request, version);
     let delete = Command::DeleteTopics(DeleteTopics {
         topics: topics.clone(),
@@ -37,12 +53,31 @@ pub async fn delete_topics(
     })
     .await;
     DeleteTopicsResponse {
-        responses: results
+        responses: without_repeats(results)
             .into_iter()
             .map(|result| answer(result, version))
+            .chain(invalid)
             .collect(),
         ..Default::default()
     }
+}
+
+/// A topic that is named twice gets one result, INVALID_REQUEST, whether it exists or not.
+fn without_repeats(results: Vec<DeleteTopicResult>) -> Vec<DeleteTopicResult> {
+    let mut positions = HashMap::new();
+    let mut unique: Vec<DeleteTopicResult> = Vec::new();
+    for result in results {
+        match positions.entry((result.name.clone(), result.topic_id)) {
+            Entry::Vacant(entry) => {
+                entry.insert(unique.len());
+                unique.push(result);
+            }
+            Entry::Occupied(entry) => {
+                unique[*entry.get()].outcome = refusal("the request names this topic twice");
+            }
+        }
+    }
+    unique
 }
 
 fn selected(request: &DeleteTopicsRequest, version: i16) -> Vec<TopicSelector> {

@@ -37,12 +37,11 @@ pub(super) fn answer(
 ) -> DescribeClusterResponse {
     let blank = DescribeClusterResponse {
         endpoint_type: BROKERS,
-        cluster_id: cluster_id.to_owned(),
         controller_id: -1,
         cluster_authorized_operations: view::OPERATIONS_NOT_ASKED,
         ..Default::default()
     };
-    if request.endpoint_type != BROKERS && request.endpoint_type != 0 {
+    if request.endpoint_type != BROKERS {
         let (error, message) = match request.endpoint_type {
             2 => (
                 ErrorCode::MismatchedEndpointType,
@@ -70,6 +69,7 @@ pub(super) fn answer(
         in_service
     };
     DescribeClusterResponse {
+        cluster_id: cluster_id.to_owned(),
         controller_id,
         brokers: nodes
             .into_iter()

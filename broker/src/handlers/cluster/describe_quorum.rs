@@ -56,15 +56,20 @@ fn answer(
                     partition_index: index,
                     error_code: ErrorCode::UnknownTopicOrPartition.code(),
                     error_message: Some(format!("only {CLUSTER_METADATA}-0 has a quorum")),
-                    leader_id: -1,
                     ..Default::default()
                 },
             })
             .collect(),
     });
+    let topics: Vec<_> = topics.collect();
+    let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    let is_described = partitions.any(|partition| partition.error_code == ErrorCode::None.code());
     DescribeQuorumResponse {
-        topics: topics.collect(),
-        nodes: nodes(image, quorum),
+        nodes: match is_described {
+            true => nodes(image, quorum),
+            false => Vec::new(),
+        },
+        topics,
         ..Default::default()
     }
 }
@@ -74,8 +79,9 @@ fn described(quorum: &QuorumReply) -> PartitionDataResponse {
         replica_id: node_id(voter.id),
         replica_directory_id: voter.directory_id.0,
         log_end_offset: voter.log_end_offset,
+        // Voters do not fetch. This is the last time at which one is known to have been reached.
+        last_fetch_timestamp: voter.caught_up_at.0,
         last_caught_up_timestamp: voter.caught_up_at.0,
-        ..Default::default()
     });
     let observers = quorum.observers.iter().map(|observer| ReplicaState {
         replica_id: observer.id.0,

@@ -32,18 +32,30 @@ pub(super) fn answer(
     request: &DescribeTopicPartitionsRequest,
     listener: &str,
 ) -> DescribeTopicPartitionsResponse {
-    let limit = usize::try_from(request.response_partition_limit)
-        .ok()
-        .filter(|limit| *limit > 0)
-        .unwrap_or(PARTITIONS_MOST)
-        .min(PARTITIONS_MOST);
+    if !has_valid_cursor(request) {
+        let topics = request.topics.iter();
+        let topics = topics.map(|topic| DescribeTopicPartitionsResponseTopic {
+            error_code: ErrorCode::InvalidRequest.code(),
+            name: Some(topic.name.clone()),
+            ..Default::default()
+        });
+        return DescribeTopicPartitionsResponse {
+            topics: topics.collect(),
+            ..Default::default()
+        };
+    }
     let wanted = wanted(image, request);
-    let mut room = limit;
+    let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
+    let mut room = limit.clamp(1, PARTITIONS_MOST);
     let mut topics = Vec::new();
     let mut next = None;
     for (name, topic) in &wanted {
+        if room == 0 {
+            next = Some(cursor_at(name, 0));
+            break;
+        }
         let first = match &request.cursor {
-            Some(cursor) if cursor.topic_name == *name => cursor.partition_index.max(0),
+            Some(cursor) if cursor.topic_name == *name => cursor.partition_index,
             _ => 0,
         };
         let Some(topic) = topic else {
@@ -51,10 +63,6 @@ pub(super) fn answer(
             continue;
         };
         let mut rest = topic.partitions.range(first..).map(|(index, _)| *index);
-        if room == 0 {
-            next = rest.next().map(|index| cursor_at(name, index));
-            break;
-        }
         let page: Vec<i32> = rest.by_ref().take(room).collect();
         room -= page.len();
         topics.push(described(image, topic, &page, listener));
@@ -68,6 +76,15 @@ pub(super) fn answer(
         next_cursor: next,
         ..Default::default()
     }
+}
+
+/// A cursor must point at a partition of one of the requested topics.
+fn has_valid_cursor(request: &DescribeTopicPartitionsRequest) -> bool {
+    request.cursor.as_ref().is_none_or(|cursor| {
+        let mut names = request.topics.iter().map(|topic| &topic.name);
+        cursor.partition_index >= 0
+            && (request.topics.is_empty() || names.any(|name| *name == cursor.topic_name))
+    })
 }
 
 /// The topics to look at, by name, from the cursor on. No topics named means all of them.
@@ -114,7 +131,7 @@ fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
         error_code: error.code(),
         name: Some(name.to_owned()),
         topic_id: TopicId::ZERO.0,
-        topic_authorized_operations: view::OPERATIONS_NOT_ASKED,
+        topic_authorized_operations: view::TOPIC_OPERATIONS,
         ..Default::default()
     }
 }

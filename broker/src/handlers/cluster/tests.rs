@@ -142,6 +142,13 @@ mod of_metadata {
     }
 
     #[test]
+    fn a_topic_that_is_named_twice_is_answered_once() {
+        let answer = ask(Some(vec![name("new"), name("a"), name("new")]), 12);
+        let names: Vec<_> = answer.topics.iter().map(|it| it.name.as_deref()).collect();
+        assert_eq!(names, [Some("new"), Some("a")]);
+    }
+
+    #[test]
     fn brokers_are_those_in_service_that_this_listener_reaches() {
         let answer = ask(Some(Vec::new()), 12);
         let ids: Vec<i32> = answer.brokers.iter().map(|broker| broker.node_id).collect();
@@ -347,7 +354,8 @@ mod of_topic_partitions {
             page(&["c", "a"], 2, None),
             (rows(&[("a", &[0, 1])]), Some(("c".to_owned(), 0)))
         );
-        assert_eq!(page(&["c"], 2, Some(("d", 0))), (rows(&[]), None));
+        // A cursor outside the requested topics is refused for each of them.
+        assert_eq!(page(&["c"], 2, Some(("d", 0))), (rows(&[("c", &[])]), None));
     }
 
     #[test]

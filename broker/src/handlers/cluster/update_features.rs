@@ -1,6 +1,7 @@
 //! UpdateFeatures (API 57): passed on to the controller, which changes all levels or none.
 
 use kuorum_metadata::control::command::{Command, CommandReply, FeatureUpdate, UpdateFeatures};
+use kuorum_protocol::ErrorCode;
 use kuorum_protocol::messages::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
@@ -10,6 +11,8 @@ use crate::handlers::forward;
 
 /// The kind of an update that lets a level rise.
 const UPGRADE: i8 = 1;
+/// That, a safe downgrade and an unsafe one.
+const UPGRADE_TYPES: [i8; 3] = [UPGRADE, 2, 3];
 
 /// Forwards, and waits until this broker's metadata shows the levels.
 pub async fn update_features(
@@ -17,6 +20,13 @@ pub async fn update_features(
     request: UpdateFeaturesRequest,
     _version: i16,
 ) -> UpdateFeaturesResponse {
+    if let Some(message) = request.feature_updates.iter().find_map(invalid) {
+        return UpdateFeaturesResponse {
+            error_code: ErrorCode::InvalidUpdateVersion.code(),
+            error_message: Some(message),
+            ..Default::default()
+        };
+    }
     let updates: Vec<_> = request.feature_updates.into_iter().map(wanted).collect();
     let update = Command::UpdateFeatures(UpdateFeatures {
         updates: updates.clone(),
@@ -48,6 +58,14 @@ pub async fn update_features(
             .collect(),
         ..Default::default()
     }
+}
+
+fn invalid(update: &FeatureUpdateKey) -> Option<String> {
+    if !UPGRADE_TYPES.contains(&update.upgrade_type) {
+        return Some(format!("there is no upgrade type {}", update.upgrade_type));
+    }
+    let level = update.max_version_level;
+    (level < 0).then(|| format!("{} cannot have the negative level {level}", update.feature))
 }
 
 fn wanted(update: FeatureUpdateKey) -> FeatureUpdate {

@@ -147,9 +147,13 @@ fn first_configs(
                 format!("the request sets {name} twice"),
             ));
         }
-        if let Some(value) = value {
-            given.insert(name.clone(), value.clone());
-        }
+        let Some(value) = value else {
+            return Err(Refusal::new(
+                ErrorCode::InvalidConfig,
+                format!("no value was given for {name}"),
+            ));
+        };
+        given.insert(name.clone(), value.clone());
     }
     configs::topic_values(image, &topic.name, &given)
 }
@@ -201,16 +205,6 @@ fn automatic(
     budget: usize,
 ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
     let factor_key = replication_factor_key(&topic.name);
-    let partitions = match topic.num_partitions {
-        -1 => image.cluster_number(partitions_key(&topic.name)),
-        partitions if partitions > 0 => i64::from(partitions),
-        partitions => {
-            return Err(Refusal::new(
-                ErrorCode::InvalidPartitions,
-                format!("a topic has at least one partition, not {partitions}"),
-            ));
-        }
-    };
     let factor = match topic.replication_factor {
         -1 => image.cluster_number(factor_key),
         factor if factor > 0 => i64::from(factor),
@@ -218,6 +212,16 @@ fn automatic(
             return Err(Refusal::new(
                 ErrorCode::InvalidReplicationFactor,
                 format!("a partition has at least one replica, not {factor}"),
+            ));
+        }
+    };
+    let partitions = match topic.num_partitions {
+        -1 => image.cluster_number(partitions_key(&topic.name)),
+        partitions if partitions > 0 => i64::from(partitions),
+        partitions => {
+            return Err(Refusal::new(
+                ErrorCode::InvalidPartitions,
+                format!("a topic has at least one partition, not {partitions}"),
             ));
         }
     };

@@ -75,6 +75,7 @@ fn counts() {
         (0, 1, ErrorCode::InvalidPartitions),
         (-2, 1, ErrorCode::InvalidPartitions),
         (1, 0, ErrorCode::InvalidReplicationFactor),
+        (0, -2, ErrorCode::InvalidReplicationFactor),
         (1, -2, ErrorCode::InvalidReplicationFactor),
         (1, 4, ErrorCode::InvalidReplicationFactor),
         (i32::MAX, 1, ErrorCode::PolicyViolation),
@@ -183,10 +184,9 @@ fn each_topic_of_a_request_has_its_own_answer() {
     let mut bad_config = new_topic("config", 1, 1);
     bad_config.configs = vec![("retention.ms".to_owned(), Some("x".to_owned()))];
     let mut good_config = new_topic("good", 1, 1);
-    good_config.configs = vec![
-        ("retention.ms".to_owned(), Some("5".to_owned())),
-        ("segment.ms".to_owned(), None),
-    ];
+    good_config.configs = vec![("retention.ms".to_owned(), Some("5".to_owned()))];
+    let mut no_value = new_topic("null", 1, 1);
+    no_value.configs = vec![("segment.ms".to_owned(), None)];
     let request = |validate_only| {
         Command::CreateTopics(CreateTopics {
             topics: vec![
@@ -195,6 +195,7 @@ fn each_topic_of_a_request_has_its_own_answer() {
                 bad_config.clone(),
                 good_config.clone(),
                 new_topic("far", 1, 3),
+                no_value.clone(),
             ],
             validate_only,
         })
@@ -211,7 +212,8 @@ fn each_topic_of_a_request_has_its_own_answer() {
                 ErrorCode::InvalidRequest,
                 ErrorCode::InvalidConfig,
                 ErrorCode::None,
-                ErrorCode::InvalidReplicationFactor
+                ErrorCode::InvalidReplicationFactor,
+                ErrorCode::InvalidConfig,
             ]
         );
         assert_eq!(world.image.topic_count(), usize::from(!validate_only));
