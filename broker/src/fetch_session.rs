@@ -184,7 +184,7 @@ impl FetchSessions {
             INITIAL_EPOCH => {
                 state.sessions.remove(&ask.id);
                 let kind = match state.make_room(self.slots, ask.privileged, now) {
-                    true if !named.is_empty() && named.len() <= MAX_PARTITIONS => {
+                    true if named.len() <= MAX_PARTITIONS => {
                         Kind::First(state.open(ask, &named, now, random))
                     }
                     _ => Kind::Sessionless,
@@ -292,11 +292,11 @@ impl State {
         }
         session.next_epoch = ask.epoch.checked_add(1).unwrap_or(INITIAL_EPOCH + 1);
         session.last_used = now;
-        for key in forgotten {
-            session.forget(key);
-        }
         for wanted in named {
             session.want(wanted);
+        }
+        for key in forgotten {
+            session.forget(key);
         }
         if session.partitions.is_empty() || session.partitions.len() > MAX_PARTITIONS {
             let wanted = session.in_order();

@@ -116,6 +116,15 @@ impl<D: Dir, T> Partition<D, T> {
         Some(self.verifications.ask(batch, first, now))
     }
 
+    /// For a batch outside an open transaction that the log will refuse. Kafka asks the coordinator
+    /// first all the same, so that a fenced producer hears that it is fenced, and not that its
+    /// sequence is wrong. The question permits no append.
+    pub fn to_verify_before_refusal(&self, batch: &BatchView<'_>) -> Option<Question> {
+        let is_refused = self.log.producers().check(batch).is_err();
+        (self.is_leader() && self.is_outside_transaction(batch) && is_refused)
+            .then_some(Question(0))
+    }
+
     /// As [`Self::append`], for a batch whose transaction is known to its coordinator.
     ///
     /// # Errors
@@ -148,6 +157,12 @@ impl<D: Dir, T> Partition<D, T> {
 
     /// Whether a batch is the first of its transaction here, and new.
     fn begins_transaction(&self, batch: &BatchView<'_>) -> bool {
+        self.is_outside_transaction(batch)
+            && matches!(self.log.producers().check(batch), Ok(Verdict::New))
+    }
+
+    /// Whether a batch is transactional, and its producer has no open transaction here.
+    fn is_outside_transaction(&self, batch: &BatchView<'_>) -> bool {
         // Who coordinates a group asks before it decides what the group commits; such records have
         // no sequence.
         if !batch.is_transactional()
@@ -156,12 +171,10 @@ impl<D: Dir, T> Partition<D, T> {
         {
             return false;
         }
-        let producers = self.log.producers();
-        let known = producers.get(batch.producer_id());
-        let is_open = known.is_some_and(|known| {
+        let known = self.log.producers().get(batch.producer_id());
+        !known.is_some_and(|known| {
             known.open_transaction.is_some() && known.epoch == batch.producer_epoch()
-        });
-        !is_open && matches!(producers.check(batch), Ok(Verdict::New))
+        })
     }
 }
 

@@ -954,6 +954,7 @@ fn invalid_batches() {
             "TooLarge" | "Records(Compression(TooLarge" => ErrorCode::MessageTooLarge,
             "ZstdTooOld" | "UnknownCodec(5)" => ErrorCode::UnsupportedCompressionType,
             "LogAppendTime" => ErrorCode::InvalidTimestamp,
+            "Producer(" if name.starts_with("epoch") => ErrorCode::InvalidProducerEpoch,
             expected if expected.starts_with("Timestamp") => ErrorCode::InvalidTimestamp,
             _ => ErrorCode::InvalidRecord,
         };

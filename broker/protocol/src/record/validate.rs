@@ -208,6 +208,7 @@ impl From<&InvalidBatch> for ErrorCode {
             InvalidBatch::LogAppendTime | InvalidBatch::TimestampOutOfRange { .. } => {
                 Self::InvalidTimestamp
             }
+            InvalidBatch::Producer(id, _) if *id > ProducerId::NONE => Self::InvalidProducerEpoch,
             InvalidBatch::NoBatch
             | InvalidBatch::Magic(_)
             | InvalidBatch::SeveralBatches

@@ -13,6 +13,7 @@ use kuorum_storage::producer_state::Producer;
 use super::leaders;
 use crate::authorizer::{Operation, Resource};
 use crate::context::Context;
+use crate::handlers::cluster::view::is_valid_topic_name;
 
 /// Answers partition by partition.
 pub async fn describe_producers(
@@ -52,6 +53,9 @@ fn one(
     topic: &str,
     index: PartitionIndex,
 ) -> Result<Vec<ProducerState>, ErrorCode> {
+    if !is_valid_topic_name(topic) {
+        return Err(ErrorCode::InvalidTopicException);
+    }
     if !cx.may(Operation::Read, Resource::Topic(topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }

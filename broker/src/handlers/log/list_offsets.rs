@@ -47,9 +47,11 @@ pub async fn list_offsets(
         .topics
         .into_iter()
         .map(|topic| {
+            let mut answered = HashSet::new();
             let partitions = topic
                 .partitions
                 .iter()
+                .filter(|asked| answered.insert(asked.partition_index))
                 .map(|asked| {
                     let found = if twice.contains(&(topic.name.clone(), asked.partition_index)) {
                         Err(ErrorCode::InvalidRequest)
@@ -119,14 +121,14 @@ fn one(
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
     let hosted = leaders::replica(cx, topic, asked.partition_index)?;
-    let Some(query) = query else {
-        return Ok(None);
-    };
     let epoch =
         (asked.current_leader_epoch >= 0).then_some(LeaderEpoch(asked.current_leader_epoch));
     cx.replicas
         .with(&hosted, |partition, fx| {
-            partition.list_offset(query, epoch, reader, fx)
+            // A query that can find nothing is still checked for leader and epoch.
+            let checked = query.unwrap_or(OffsetQuery::Earliest);
+            let found = partition.list_offset(checked, epoch, reader, fx);
+            found.map(|found| query.and(found))
         })
         .map_err(|error| match error {
             ReadError::OffsetNotAvailable if version < KNOWS_NOT_AVAILABLE => {

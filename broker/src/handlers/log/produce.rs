@@ -447,7 +447,6 @@ impl Settled {
             .topics
             .into_iter()
             .map(|topic| TopicProduceResponse {
-                name: topic.name,
                 topic_id: topic.id.0,
                 partition_responses: topic
                     .partitions
@@ -456,10 +455,17 @@ impl Settled {
                         Ok(appended) => success(index, &appended),
                         Err(refusal) => {
                             failed += 1;
-                            refusal.on_the_wire(index, &image, &cx.listener, &mut endpoints)
+                            let mut response =
+                                refusal.on_the_wire(index, &image, &cx.listener, &mut endpoints);
+                            if refusal.reports_log_start() {
+                                let id = image.topic(&topic.name).map_or(topic.id, |it| it.id);
+                                response.log_start_offset = log_start(cx, id, index);
+                            }
+                            response
                         }
                     })
                     .collect(),
+                name: topic.name,
             })
             .collect();
         cx.metrics.failed_produce_requests.inc_by(failed);
@@ -477,6 +483,13 @@ impl Settled {
                 .collect(),
         }
     }
+}
+
+fn log_start(cx: &Context, topic: TopicId, index: PartitionIndex) -> i64 {
+    cx.replicas.get(topic, index).map_or(-1, |hosted| {
+        cx.replicas
+            .with(&hosted, |partition, _| partition.log().start_offset().0)
+    })
 }
 
 fn success(index: i32, appended: &Appended) -> PartitionProduceResponse {
@@ -502,6 +515,29 @@ impl Refusal {
             Self::Unverified(error) => *error,
             Self::Partition(error) => error.into(),
         }
+    }
+
+    /// Kafka reports the log's start with most refusals that it finds while it appends.
+    fn reports_log_start(&self) -> bool {
+        let reached_the_log = match self {
+            Self::Batch(invalid) => !matches!(
+                invalid,
+                InvalidBatch::NoBatch
+                    | InvalidBatch::Magic(_)
+                    | InvalidBatch::SeveralBatches
+                    | InvalidBatch::ZstdTooOld
+            ),
+            Self::Partition(ProduceError::Refused(_) | ProduceError::NotEnoughReplicas) => true,
+            _ => false,
+        };
+        reached_the_log
+            && !matches!(
+                self.code(),
+                ErrorCode::MessageTooLarge
+                    | ErrorCode::RecordListTooLarge
+                    | ErrorCode::CorruptMessage
+                    | ErrorCode::KafkaStorageError
+            )
     }
 
     /// Whom to ask instead, if that is the trouble.

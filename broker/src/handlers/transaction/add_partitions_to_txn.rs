@@ -30,8 +30,15 @@ pub async fn add_partitions_to_txn(
 ) -> AddPartitionsToTxnResponse {
     if version < FROM_BROKERS {
         let verdicts = for_client(cx, &request).await;
+        let mut topics = results(verdicts, version >= KNOWS_FENCED);
+        let requested = request.v3_and_below_topics.into_iter();
+        let empty = requested.filter(|topic| topic.partitions.is_empty());
+        topics.extend(empty.map(|topic| AddPartitionsToTxnTopicResult {
+            name: topic.name,
+            results_by_partition: Vec::new(),
+        }));
         return AddPartitionsToTxnResponse {
-            results_by_topic_v3_and_below: results(verdicts, version >= KNOWS_FENCED),
+            results_by_topic_v3_and_below: topics,
             ..AddPartitionsToTxnResponse::default()
         };
     }

@@ -35,6 +35,9 @@ pub async fn list_transactions(
         .transactional_id_pattern
         .filter(|one| !one.is_empty());
     let filter = pattern.map(|one| Filter::pattern(&one)).transpose();
+    if filter.is_err() {
+        unknown.clear();
+    }
     let filter = filter.map(|pattern| Filter {
         states,
         producers: request

@@ -51,7 +51,7 @@ pub(super) fn answer(
             Read::Failed(trouble) => {
                 failed += 1;
                 ranges.push(None);
-                trouble.on_the_wire(*index, &image, &cx.listener, &mut endpoints)
+                trouble.on_the_wire(*index, asker, &image, &cx.listener, &mut endpoints)
             }
         };
         match responses.last_mut() {
@@ -172,6 +172,7 @@ impl Trouble {
     fn on_the_wire(
         &self,
         index: i32,
+        asker: &Asker,
         image: &MetadataImage,
         listener: &str,
         endpoints: &mut Endpoints,
@@ -184,12 +185,22 @@ impl Trouble {
                 });
         // A follower whose log ends before this one's begins must learn where to begin.
         let log_start_offset = match self {
-            Self::Partition(ReadError::OffsetOutOfRange { log_start, .. }) => log_start.0,
+            Self::Partition(ReadError::OffsetOutOfRange { log_start, .. })
+                if asker.is_replica() =>
+            {
+                log_start.0
+            }
             _ => -1,
         };
+        // Kafka sends an empty list, not null, where it has not looked for the replica.
+        let is_unknown = matches!(
+            self,
+            Self::Denied | Self::Elsewhere(Elsewhere::UnknownPartition | Elsewhere::UnknownTopicId)
+        );
         PartitionData {
             partition_index: index,
             error_code: self.code().code(),
+            aborted_transactions: is_unknown.then(Vec::new),
             high_watermark: -1,
             log_start_offset,
             current_leader,

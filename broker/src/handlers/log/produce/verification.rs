@@ -38,7 +38,8 @@ pub(super) fn to_verify(
     }
     let (has_own_epoch, now) = (terms.version >= ADDS_PARTITIONS, cx.clock.now());
     let question = cx.replicas.with(hosted, |partition, _| {
-        partition.to_verify(&batch, has_own_epoch, now)
+        let question = partition.to_verify(&batch, has_own_epoch, now);
+        question.or_else(|| partition.to_verify_before_refusal(&batch))
     });
     let producer = Producer {
         id: batch.producer_id(),
