@@ -65,6 +65,16 @@ A topic's `compression.type` says how its batches are kept. With `producer` they
 compresses a batch anew if it came with another codec. `max.message.bytes` then bounds the batch as it came and as it is kept.
 ";
 
+const DIFFERENCES: &str = concat!(
+    "
+## Differences from Kafka
+[`make parity`](../chaos-tests/parity/README.md) sends the same requests to Kuorum and to Apache Kafka
+4.4, and fails on any difference in the responses that is not in this table. `*` stands for any text.
+
+",
+    include_str!("../../chaos-tests/parity/intended.md")
+);
+
 fn page() -> String {
     let mut rows: Vec<_> = TABLE.iter().collect();
     rows.sort_by_key(|row| row.api.key());
@@ -86,6 +96,7 @@ fn page() -> String {
         )
         .expect("a string takes everything");
     }
+    page.push_str(DIFFERENCES);
     page.push_str(COMPRESSION);
     page
 }

@@ -13,8 +13,11 @@ from codec import Message
 from step import Step
 
 ABSENT = "absent"
-# Requests that change nothing, so that the sequence can go on after their outcomes have differed.
-READ_ONLY = re.compile("Describe.*|List.*|.*Describe|.*Fetch|Find.*|OffsetFor.*|ApiVersions|Sasl.*")
+# The fields that say whether a request took effect.
+OUTCOMES = ("Failure", "Connection", "ErrorCode", "StateAfterwards")
+# The sequence can go on after the outcomes of these have differed: both servers are in one state.
+READ_ONLY = re.compile("Describe.*|List.*|.*Describe|.*Fetch|Find.*|OffsetFor.*|Metadata")
+DRY_RUN = (("validateOnly", True), ("ValidateOnly", True), ("VerifyOnly", True))
 
 
 @dataclass(frozen=True)
@@ -33,7 +36,7 @@ class Difference:
 
     @property
     def is_outcome(self) -> bool:
-        return self.path.endswith(("ErrorCode", "Connection", "Failure"))
+        return self.path.endswith(OUTCOMES)
 
     def __str__(self) -> str:
         return f"{self.api} {self.path}: Kafka {self.kafka:.300}, Kuorum {self.kuorum:.300}"
@@ -51,7 +54,8 @@ class Intended:
     reason: str
 
     def covers(self, step: Step, difference: Difference) -> bool:
-        fields = (f"{name}={_show(value)}" for name, value in codec.leaves(step.body))
+        request = step.body | {"version": step.version}
+        fields = (f"{name}={_show(value)}" for name, value in codec.leaves(request))
         return (
             _matches(self.api, step.api)
             and _matches(self.path, difference.path)
@@ -88,7 +92,7 @@ def _differing(path: str, kafka: Any, kuorum: Any) -> Iterator[tuple[str, str, s
         yield path, _show(kafka), _show(kuorum)
         return
     names = [n for n in kafka | kuorum if kafka.get(n, ...) != kuorum.get(n, ...)]
-    outcome = [n for n in ("Failure", "Connection", "ErrorCode") if n in names]
+    outcome = [n for n in OUTCOMES if n in names]
     for name in outcome[:1] or names:
         member = path + name if name.startswith("[") or not path else f"{path}.{name}"
         yield from _differing(member, kafka.get(name, ...), kuorum.get(name, ...))
@@ -123,9 +127,7 @@ def compare(steps: list[Step], kafka: list[Message], kuorum: list[Message]) -> C
 
 def _diverges(step: Step, difference: Difference) -> bool:
     """Whether one server may have carried out a change that the other has refused."""
-    if READ_ONLY.fullmatch(step.api) or step.body.get(
-        "validateOnly", step.body.get("ValidateOnly")
-    ):
+    if READ_ONLY.fullmatch(step.api) or any(leaf in DRY_RUN for leaf in codec.leaves(step.body)):
         return False
     both_refused = difference.path.endswith("ErrorCode") and "0" not in (
         difference.kafka,

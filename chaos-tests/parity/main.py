@@ -91,7 +91,8 @@ def report(args: argparse.Namespace, pool: ThreadPoolExecutor, cases: list[Case]
     kinds: dict[str, list[tuple[Case, Difference]]] = defaultdict(list)
     for case in cases:
         for difference in case.comparison.unlisted:
-            kinds[difference.kind].append((case, difference))
+            if args.only in str(difference):
+                kinds[difference.kind].append((case, difference))
     limit = args.shrink if args.kafka else 0
     texts = [pool.submit(explain, args, kinds[k], n < limit) for n, k in enumerate(sorted(kinds))]
     for text in texts:
@@ -113,6 +114,7 @@ def arguments() -> argparse.Namespace:
     add("--seed", type=int, nargs="+", help="run these seeds instead")
     add("--record", action="store_true", help="record --seed, or else renew all recordings")
     add("--shrink", type=int, default=10, help="how many kinds of difference to shrink")
+    add("--only", default="", help="report only differences that contain this text")
     add("--jobs", type=int, default=12, help="how many sequences run at once")
     add("--out", type=Path, default=Path(".parity"), help="where shrunk sequences are written")
     args = parser.parse_args()

@@ -95,6 +95,9 @@ class Normalizer:
             key = str(element.pop(field)) if field else ""
             if LISTINGS.get(self.api) == name and key.startswith((NAMESPACE, "__")):
                 continue
+            if self.api == "Fetch" and name == "Responses" and f"[{key}]" in keyed:
+                # A topic recurs wherever the order of its partitions is interrupted.
+                element["Partitions"] |= keyed.pop(f"[{key}]")["Partitions"]
             while f"[{key}]" in keyed:
                 key += "'"
             keyed[f"[{key}]"] = element

@@ -11,7 +11,7 @@ import codec
 from codec import Message
 from connection import CLOSED, Connection
 from normalize import normalize
-from session import TOPIC, Session, polling
+from session import BROKER, TOPIC, Session, polling
 from step import Step
 
 UNKNOWN_TOPIC, LEADER_NOT_AVAILABLE, UNKNOWN_MEMBER_ID, MEMBER_ID_REQUIRED = 3, 5, 25, 79
@@ -34,8 +34,10 @@ def change_metadata(session: Session, step: Step) -> Message:
 def metadata(session: Session, step: Step) -> Message:
     response = session.call(step)
     if step.version < 4 or step.body["AllowAutoTopicCreation"]:
-        missing = (UNKNOWN_TOPIC, LEADER_NOT_AVAILABLE)
-        if names := [t["Name"] for t in response.get("Topics", []) if t["ErrorCode"] in missing]:
+        named = [session.state.resolve(topic["Name"]) for topic in step.body["Topics"] or []]
+        topics = [topic for topic in response.get("Topics", []) if topic["Name"] in named]
+        created = (0, UNKNOWN_TOPIC, LEADER_NOT_AVAILABLE)
+        if names := [t["Name"] for t in topics if t["ErrorCode"] in created]:
             session.await_topics(names)
             session.await_metadata()
     return response
@@ -52,20 +54,22 @@ def produce(session: Session, step: Step) -> Message:
 
 
 def transactional(session: Session, step: Step) -> Message:
-    """Waits for the markers of a transaction that the request has ended."""
+    """Waits for the markers of a transaction that the request has ended, and adds its state."""
     response = session.call(step)
     if step.api == "AddOffsetsToTxn":
         # Kuorum closes a connection that falls silent after this request.
         session.reconnect()
     name = step.body.get("TransactionalId") or step.body.get("V3AndBelowTransactionalId")
-    for _ in polling(f"transaction {name} has ended") if name else ():
+    if not name or response is CLOSED:
+        return response
+    for _ in polling(f"transaction {name} has ended"):
         described = session.ask("DescribeTransactions", 0, TransactionalIds=[name])
         transaction = described["TransactionStates"][0]
         state = transaction["TransactionState"]
         expires = state == "Ongoing" and transaction["TransactionTimeoutMs"] <= SHORT_TIMEOUT_MS
         if not expires and not state.startswith("Prepare"):
             break
-    return response
+    return response | {"StateAfterwards": state}
 
 
 def _classic_group(session: Session, step: Step) -> Message:
@@ -142,6 +146,18 @@ def sync_group(session: Session, step: Step) -> Message:
     return follower.receive() | {"Sync of the leader": leader}
 
 
+def describe_groups(session: Session, step: Step) -> Message:
+    """Sets groups of KIP-848 apart, so that `intended.md` can speak of them alone."""
+    response = session.call(step)
+    described = session.ask("ConsumerGroupDescribe", 0, GroupIds=step.body["Groups"])["Groups"]
+    names = {group["GroupId"] for group in described if not group["ErrorCode"]}
+    groups = response.get("Groups", [])
+    return response | {
+        "Groups": [group for group in groups if group["GroupId"] not in names],
+        "ConsumerGroups": [group for group in groups if group["GroupId"] in names],
+    }
+
+
 def read_to_end(session: Session, step: Step) -> Message:
     """Fetches one partition until its end. Where one response ends is the server's choice."""
     topic = step.body["Topics"][0]
@@ -157,10 +173,11 @@ def read_to_end(session: Session, step: Step) -> Message:
         fetched = batches.decode(partition["Records"] or b"")
         aborted |= {t["FirstOffset"]: t for t in partition["AbortedTransactions"] or []}
         if not fetched or fetched[-1]["LastOffset"] < position["FetchOffset"]:
-            return partition | {
-                "Records": read + fetched,
-                "AbortedTransactions": [*aborted.values()],
-            }
+            # Kafka also lists transactions that begin beyond what it returns.
+            relevant = [
+                t for first, t in aborted.items() if first < position["FetchOffset"] and read
+            ]
+            return partition | {"Records": read + fetched, "AbortedTransactions": relevant}
         read += fetched
         position = position | {"FetchOffset": fetched[-1]["LastOffset"] + 1}
 
@@ -208,6 +225,7 @@ PROCEDURES: dict[str, Callable[[Session, Step], Message]] = {
     "Produce": produce,
     "JoinGroup": join_group,
     "SyncGroup": sync_group,
+    "DescribeGroups": describe_groups,
     "CreateTopics": change_metadata,
     "CreatePartitions": change_metadata,
     "DeleteTopics": change_metadata,
@@ -240,6 +258,10 @@ def run(port: int, steps: list[Step]) -> list[Message]:
 def prepare(port: int) -> None:
     """Has the server create and load its internal topics, and obtain its first producer ids."""
     with Session(port) as session:
+        # A new Kafka cluster has this as a cluster-wide setting.
+        configs = [{"Name": "min.insync.replicas", "Value": "1"}]
+        default = {"ResourceType": BROKER, "ResourceName": "", "Configs": configs}
+        session.ask("IncrementalAlterConfigs", 1, Resources=[default])
         keys = [f"@{number}" for number in range(30)]
         for _ in polling("the coordinators are ready"):
             responses = [

@@ -8,6 +8,7 @@ both=(
     offsets.topic.replication.factor=1 offsets.topic.num.partitions=3
     transaction.state.log.replication.factor=1 transaction.state.log.min.isr=1
     transaction.state.log.num.partitions=3
+    num.partitions=1 unclean.leader.election.enable=false
     # Sequences wait for these background tasks.
     transaction.abort.timed.out.transaction.cleanup.interval.ms=100 log.cleaner.backoff.ms=200
     # No session may expire, however busy the machine is.

@@ -14,7 +14,7 @@ from step import Step
 
 # COORDINATOR_LOAD_IN_PROGRESS and CONCURRENT_TRANSACTIONS: clients retry, and timing decides.
 RETRIED = {14, 51}
-TOPIC = 2
+TOPIC, BROKER = 2, 4
 RUN = secrets.token_hex(4)
 
 

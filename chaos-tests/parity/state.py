@@ -17,7 +17,7 @@ PLACEHOLDER = re.compile(r"\$(\w+)\.(\w+)([+-]\d+)?")
 # What a client sends before it has learned anything, by the first letter of its name: members,
 # producers and fetch sessions.
 INITIAL: dict[str, Message] = {
-    "m": {"id": "", "epoch": -1, "owned": []},
+    "m": {"id": "", "epoch": -1, "previous": -1, "owned": []},
     "p": {"id": -1, "epoch": -1},
     "f": {"id": 0, "epoch": 0},
 }
@@ -110,6 +110,8 @@ class State:
             actor.update(id=response["MemberId"], epoch=response["GenerationId"])
             self.label(actor["id"], step.actor)
         elif step.api == "ConsumerGroupHeartbeat" and response["MemberEpoch"] > 0:
+            if response["MemberEpoch"] != actor["epoch"]:
+                actor["previous"] = actor["epoch"]
             actor.update(id=response["MemberId"] or actor["id"], epoch=response["MemberEpoch"])
             self.label(actor["id"], step.actor)
             if response["Assignment"] is not None:

@@ -7,8 +7,11 @@ from step import Step
 
 
 def cluster(s: Script) -> None:
-    actions = (api_versions, describe, quorum, features, unregister, acls, sasl, old_produce)
-    s.repeat(16, *((1, partial(action, s)) for action in actions))
+    actions = (
+        (2, api_versions), (2, describe), (2, quorum), (4, features), (1, unregister), (2, acls),
+        (2, sasl), (2, tokens), (1, credentials), (2, quotas), (1, old_produce),
+    )  # fmt: skip
+    s.repeat(30, *((weight, partial(action, s)) for weight, action in actions))
 
 
 def api_versions(s: Script) -> None:
@@ -68,6 +71,37 @@ def sasl(s: Script) -> None:
         s.add("SaslHandshake", Mechanism=s.pick("PLAIN", ""))
     else:
         s.add("SaslAuthenticate", AuthBytes="")
+
+
+def tokens(s: Script) -> None:
+    user = {"PrincipalType": "User", "PrincipalName": "a"}
+    owner = {"OwnerPrincipalType": "User", "OwnerPrincipalName": s.pick(None, "", "a")}
+    api, body = s.pick(
+        ("CreateDelegationToken", owner | {"Renewers": [user], "MaxLifetimeMs": -1}),
+        ("RenewDelegationToken", {"Hmac": "made-up", "RenewPeriodMs": -1}),
+        ("ExpireDelegationToken", {"Hmac": "made-up", "ExpiryTimePeriodMs": -1}),
+        ("DescribeDelegationToken", {"Owners": s.pick(None, [user])}),
+    )
+    s.add(api, **body)
+
+
+def credentials(s: Script) -> None:
+    user = {"Name": "@user", "Mechanism": 1}
+    if s.chance(0.5):
+        s.add("DescribeUserScramCredentials", Users=s.pick(None, [], [user], [user, user]))
+    else:
+        s.add("AlterUserScramCredentials", Deletions=[user])
+
+
+def quotas(s: Script) -> None:
+    kind = s.pick("user", "client-id")
+    if s.chance(0.5):
+        components = s.pick([], [{"EntityType": kind, "MatchType": 0, "Match": "@name"}])
+        s.add("DescribeClientQuotas", Components=components, Strict=s.chance(0.5))
+    else:
+        change = {"Key": "producer_byte_rate", "Value": 1024.0, "Remove": s.chance(0.5)}
+        entry = {"Entity": [{"EntityType": kind, "EntityName": "@name"}], "Ops": [change]}
+        s.add("AlterClientQuotas", Entries=[entry], ValidateOnly=True)
 
 
 def old_produce(s: Script) -> None:

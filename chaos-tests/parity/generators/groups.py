@@ -62,13 +62,14 @@ def _group(s: Script, create_members: Callable[[], Sequence[Member]]) -> None:
     s.repeat(
         40,
         (20, lambda: s.pick(*members).act()),
-        (7, lambda: commit(s, s.pick(*members).identity())),
-        (2, lambda: commit(s, outsider(s))),
+        (7, lambda: commit(s, s.pick(*members))),
+        (2, partial(commit, s)),
         (3, lambda: fetch_offsets(s, s.pick(None, *members))),
         (4, partial(describe, s)),
         (1, partial(list_groups, s)),
         (1, partial(delete_offsets, s)),
         (1, partial(delete_groups, s)),
+        (1, partial(change_topic, s)),
     )
 
 
@@ -77,14 +78,28 @@ def offsets_without_members(s: Script) -> None:
     s.create_topic("t1", 2)
     s.repeat(
         30,
-        (10, lambda: commit(s, outsider(s))),
+        (10, partial(commit, s)),
         (8, partial(fetch_offsets, s)),
         (2, partial(describe, s)),
         (2, partial(list_groups, s)),
         (3, partial(delete_offsets, s)),
         (2, partial(delete_groups, s)),
         (3, partial(find_coordinator, s)),
+        (1, partial(change_topic, s)),
     )
+
+
+def change_topic(s: Script) -> None:
+    if s.chance(0.5):
+        s.add(
+            "CreatePartitions",
+            Topics=[{"Name": "@t0", "Count": 4, "Assignments": None}],
+            TimeoutMs=TIMEOUT_MS,
+        )
+        return
+    s.add("DeleteTopics", high=5, TopicNames=["@t1"], TimeoutMs=TIMEOUT_MS)
+    s.topics.remove("t1")
+    s.create_topic("t1", 2)
 
 
 def outsider(s: Script) -> Message:
@@ -109,10 +124,14 @@ def offsets(s: Script) -> list[Message]:
     return [named(s.topic()) | {"Partitions": partitions}]
 
 
-def commit(s: Script, identity: Message) -> None:
+def commit(s: Script, member: Member | None = None) -> None:
+    identity = member.identity() if member else outsider(s)
+    low = s.usually(member.commit_version, 0) if member else 0
     retention = s.usually(-1, 604_800_000)
     topics = offsets(s) if s.chance(0.97) else []
-    s.add("OffsetCommit", GroupId=GROUP, RetentionTimeMs=retention, Topics=topics, **identity)
+    s.add(
+        "OffsetCommit", low=low, GroupId=GROUP, RetentionTimeMs=retention, Topics=topics, **identity
+    )
 
 
 def fetch_offsets(s: Script, member: Member | None = None) -> None:

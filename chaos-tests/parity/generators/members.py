@@ -12,6 +12,9 @@ TIMEOUT_MS = 600_000
 
 
 class Member(ABC):
+    # The first version of OffsetCommit that it may use.
+    commit_version = 0
+
     def __init__(self, s: Script, name: str) -> None:
         self.s, self.name = s, name
         self.instance = f"instance-{name}" if s.chance(0.3) else None
@@ -155,6 +158,8 @@ class ClassicMember(Member):
 
 
 class ConsumerMember(Member):
+    commit_version = 9
+
     def _send(self, **body: Any) -> None:
         request: Message = {
             "GroupId": GROUP,
@@ -163,6 +168,11 @@ class ConsumerMember(Member):
             "MemberEpoch": f"${self.name}.epoch",
         }
         self.s.add("ConsumerGroupHeartbeat", self.name, **request | body)
+
+    def identity(self) -> Message:
+        # A commit can overtake the heartbeat response that brings a new epoch.
+        stale = {"GenerationIdOrMemberEpoch": f"${self.name}.previous"}
+        return super().identity() | (stale if self.s.chance(0.4) else {})
 
     def _join_request(self) -> Message:
         return {

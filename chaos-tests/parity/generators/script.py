@@ -29,6 +29,10 @@ VERSIONS = {
     "UnregisterBroker": (0, 0), "DescribeTransactions": (0, 0), "ListTransactions": (0, 2),
     "ConsumerGroupHeartbeat": (0, 1), "ConsumerGroupDescribe": (0, 1),
     "ListConfigResources": (0, 1), "DescribeTopicPartitions": (0, 0),
+    "CreateDelegationToken": (1, 3), "RenewDelegationToken": (1, 2),
+    "ExpireDelegationToken": (1, 2), "DescribeDelegationToken": (1, 3),
+    "DescribeClientQuotas": (0, 1), "AlterClientQuotas": (0, 1),
+    "DescribeUserScramCredentials": (0, 0), "AlterUserScramCredentials": (0, 0),
 }  # fmt: skip
 TIMEOUT_MS = 60_000
 

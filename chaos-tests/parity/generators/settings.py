@@ -6,6 +6,7 @@ from codec import Message
 from generators.script import Script
 
 TOPIC, BROKER, GROUP = 2, 4, 32
+SET, DELETE, APPEND, SUBTRACT = range(4)
 NUMBERS = ("-2", "-1", "0", "1", " 2000000 ", "+2000000", "1e6", "2147483648", "many", "", None)
 # For each kind of resource: keys, each with a valid value followed by doubtful ones.
 VALUES: dict[int, dict[str, tuple[str | None, ...]]] = {
@@ -65,14 +66,24 @@ def _resource(s: Script) -> Message:
 def _change(s: Script, api: str, operations: tuple[int, ...]) -> None:
     resource = _resource(s)
     values = VALUES[resource["ResourceType"]]
-    configs = [
-        {"Name": key, "Value": s.pick(values[key][0], s.pick(*values[key]))}
-        | ({"ConfigOperation": s.pick(*operations)} if operations else {})
-        for key in s.some(*values, most=s.pick(1, 2))
-    ]
+    configs: list[Message] = []
+    for key in s.some(*values, most=s.pick(1, 2)):
+        operation = s.pick(*operations) if operations else SET
+        value = (
+            s.pick(values[key][0], s.pick(*values[key])) if operation <= DELETE else values[key][0]
+        )
+        configs.append({"Name": key, "Value": value, "ConfigOperation": operation})
+    is_default = resource == {"ResourceType": BROKER, "ResourceName": ""}
+    if resource["ResourceName"] not in ("@t0", "@g", "1") and not is_default:
+        # Which of two mistakes is reported does not matter.
+        key = next(iter(values))
+        configs = [{"Name": key, "Value": values[key][0]}]
+    if is_default:
+        # Kafka insists on keeping this one.
+        configs = [{"Name": "min.insync.replicas", "Value": "1"}, *configs]
     # Kafka never answers an AlterConfigs that names a resource twice.
     copies = s.usually(1, 1, 2) if operations else 1
-    resources = [resource | {"Configs": s.usually(configs, [], configs * 2)}] * copies
+    resources = [resource | {"Configs": s.usually(configs, configs * 2)}] * copies
     # A broker's settings would affect the sequences that run beside this one.
     validate_only = resource["ResourceType"] == BROKER or s.chance(0.15)
     s.add(api, Resources=resources, ValidateOnly=validate_only)
@@ -86,8 +97,7 @@ def alter(s: Script) -> None:
 
 
 def alter_incrementally(s: Script) -> None:
-    set_value, delete, append, subtract = range(4)
-    _change(s, "IncrementalAlterConfigs", (*[set_value] * 6, delete, delete, append, subtract))
+    _change(s, "IncrementalAlterConfigs", (*[SET] * 6, DELETE, DELETE, APPEND, SUBTRACT))
 
 
 def describe(s: Script) -> None:

@@ -26,7 +26,7 @@ def _name(s: Script) -> str:
 
 def _new_topic(s: Script) -> Message:
     topic = {
-        "Name": s.usually(_name(s), "@a.b", "@a_b"),
+        "Name": _name(s),
         "NumPartitions": s.usually(s.pick(1, 2, -1), 0, -2),
         "ReplicationFactor": s.usually(s.pick(1, -1), 0, 2, -2),
     }
@@ -43,6 +43,9 @@ def _new_topic(s: Script) -> Message:
 
 def create(s: Script) -> None:
     new = [_new_topic(s) for _ in range(s.usually(1, 0, 2, 3))]
+    if len(new) == 1:
+        # These collide. Kafka does not notice when they come in one request.
+        new[0]["Name"] = s.usually(new[0]["Name"], "@a.b", "@a_b")
     s.add("CreateTopics", Topics=new, timeoutMs=TIMEOUT_MS, validateOnly=s.chance(0.2))
 
 

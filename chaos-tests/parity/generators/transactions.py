@@ -125,7 +125,7 @@ def transactions_with_group(s: Script) -> None:
         (8, lambda: producer.commit_offsets(s.pick(None, *members, *members))),
         (4, producer.end),
         (1, producer.start),
-        (2, lambda: groups.commit(s, s.pick(*members).identity())),
+        (2, lambda: groups.commit(s, s.pick(*members))),
         (6, partial(groups.fetch_offsets, s)),
         (1, partial(groups.delete_offsets, s)),
         (1, partial(groups.delete_groups, s)),
@@ -170,10 +170,13 @@ def list_transactions(s: Script) -> None:
 
 
 def abort_by_force(s: Script) -> None:
-    """What `kafka-transactions.sh abort` sends."""
-    marker = logs.producer("p0") | {
+    """What `kafka-transactions.sh abort` sends for a transaction that hangs."""
+    s.add("InitProducerId", "p2", TransactionalId="@x2", TransactionTimeoutMs=LONG_TIMEOUT_MS)
+    batch = {"Records": logs.records(s, "k"), "Attributes": TRANSACTIONAL, "Sequence": 0}
+    logs.write(s, "t0", 0, [logs.producer("p2") | batch], low=12, TransactionalId="@x2")
+    marker = logs.producer("p2") | {
         "TransactionResult": False,
-        "Topics": [{"Name": "@" + s.topic(), "PartitionIndexes": s.partitions()}],
+        "Topics": [{"Name": "@" + s.topic(), "PartitionIndexes": s.usually([0], [0, 9])}],
         "CoordinatorEpoch": s.pick(0, 0, -1),
     }
-    s.add("WriteTxnMarkers", Markers=[marker | s.usually({}, {"ProducerEpoch": "$p0.epoch-1"})])
+    s.add("WriteTxnMarkers", Markers=[marker | s.usually({}, {"ProducerEpoch": "$p2.epoch+1"})])
