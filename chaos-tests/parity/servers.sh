@@ -27,7 +27,9 @@ case "${1:-} ${2:-}" in
         CLUSTER_DIR=$3 PORT_BASE=$4 SINGLE_NODE=1 SET="${both[*]} ${kuorum[*]}" \
             "$root/deploy/cluster.sh" "$2" ;;
     'kafka up')
-        SET="${both[*]} ${kafka[*]}" "$root/chaos-tests/bench/peer/kafka.sh" single "$3" "$4" ;;
+        # A run is too short for the optimising compiler to earn its cost.
+        JAVA_TOOL_OPTIONS=-XX:TieredStopAtLevel=1 SET="${both[*]} ${kafka[*]}" \
+            "$root/chaos-tests/bench/peer/kafka.sh" single "$3" "$4" ;;
     'kafka clean') "$root/chaos-tests/bench/peer/kafka.sh" clean "$3" ;;
     *) echo "usage: servers.sh kuorum|kafka up|clean DIRECTORY PORT" >&2; exit 2 ;;
 esac

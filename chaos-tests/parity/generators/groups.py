@@ -117,10 +117,13 @@ def offsets(s: Script) -> list[Message]:
             "PartitionIndex": partition,
             "CommittedOffset": s.usually(len(s.steps), 0, -1),
             "CommittedLeaderEpoch": s.pick(-1, 0, 5),
-            "CommittedMetadata": s.usually(s.pick("", None, "note"), "$text.length+4097"),
+            "CommittedMetadata": s.pick("", None, "note"),
         }
         for partition in s.partitions()
     ]
+    # Never alone: Kafka keeps a group in memory for a commit that stores nothing.
+    if [partition["PartitionIndex"] for partition in partitions] == [0, 1] and s.chance(0.3):
+        partitions[1]["CommittedMetadata"] = "$text.length+4097"
     return [named(s.topic()) | {"Partitions": partitions}]
 
 
