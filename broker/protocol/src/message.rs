@@ -104,6 +104,19 @@ plain_fields! {
     Uuid: put_uuid get_uuid,
 }
 
+impl Field for f64 {
+    const MIN_SIZE: usize = size_of::<Self>();
+
+    fn put(&self, _: i16, out: &mut Encoder) -> Result<(), WireError> {
+        out.put_i64(self.to_bits().cast_signed());
+        Ok(())
+    }
+
+    fn get(_: i16, input: &mut Decoder) -> Result<Self, WireError> {
+        Ok(Self::from_bits(input.get_i64()?.cast_unsigned()))
+    }
+}
+
 impl Field for i16 {
     const MIN_SIZE: usize = size_of::<Self>();
 

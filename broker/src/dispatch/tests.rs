@@ -408,3 +408,112 @@ async fn records_from_files_and_from_memory_arrive_in_their_places() {
         }
     }
 }
+
+/// Apart from setting a quota or a credential, these are the answers of a PLAINTEXT Kafka.
+#[tokio::test]
+async fn security_apis_are_answered_and_keep_the_connection_open() {
+    use ErrorCode::{
+        DelegationTokenRequestNotAllowed as NotAllowed, DuplicateResource, IllegalSaslState,
+        InvalidRequest, ResourceNotFound, UnsupportedSaslMechanism,
+    };
+    use kuorum_protocol::message::Message;
+    use kuorum_protocol::messages::{
+        alter_client_quotas as quotas, alter_user_scram_credentials as scram,
+        create_delegation_token::CreateDelegationTokenRequest,
+        describe_client_quotas::DescribeClientQuotasRequest,
+        describe_delegation_token::DescribeDelegationTokenRequest,
+        describe_user_scram_credentials::{DescribeUserScramCredentialsRequest, UserName},
+        expire_delegation_token::ExpireDelegationTokenRequest,
+        renew_delegation_token::RenewDelegationTokenRequest,
+        sasl_authenticate::SaslAuthenticateRequest,
+        sasl_handshake::SaslHandshakeRequest,
+    };
+
+    async fn expect<Q: RequestMessage>(stream: &mut TcpStream, request: Q, errors: &[ErrorCode]) {
+        for version in Q::API.advertised() {
+            let wire = encoded(version, &request);
+            stream.write_all(&wire).await.expect("sent");
+            let mut frame = answer(stream).await.expect("answered");
+            frame::decode_response_header(Q::API, version, &mut frame).expect("a header");
+            let response: Q::Response = frame::decode_body(version, frame).expect("a body");
+            let mut found = Vec::new();
+            response.errors(&mut |code| found.push(ErrorCode::from(code)));
+            assert_eq!(found, errors, "version {version} of {request:?}");
+        }
+    }
+    let describe_users = |names: &[&str]| DescribeUserScramCredentialsRequest {
+        users: Some(
+            names
+                .iter()
+                .map(|&name| UserName { name: name.into() })
+                .collect(),
+        ),
+    };
+    let alter_quota = |remove| quotas::AlterClientQuotasRequest {
+        entries: vec![quotas::EntryData {
+            entity: vec![quotas::EntityData::default()],
+            ops: vec![quotas::OpData {
+                remove,
+                ..Default::default()
+            }],
+        }],
+        validate_only: false,
+    };
+    let alter_users = scram::AlterUserScramCredentialsRequest {
+        deletions: vec![scram::ScramCredentialDeletion::default()],
+        upsertions: vec![scram::ScramCredentialUpsertion {
+            name: "a".into(),
+            ..Default::default()
+        }],
+    };
+
+    let door = door().await;
+    let stream = &mut knock(&door).await;
+    expect(stream, SaslHandshakeRequest::default(), &[IllegalSaslState]).await;
+    expect(
+        stream,
+        SaslAuthenticateRequest::default(),
+        &[IllegalSaslState],
+    )
+    .await;
+    expect(
+        stream,
+        CreateDelegationTokenRequest::default(),
+        &[NotAllowed],
+    )
+    .await;
+    expect(
+        stream,
+        RenewDelegationTokenRequest::default(),
+        &[NotAllowed],
+    )
+    .await;
+    expect(
+        stream,
+        ExpireDelegationTokenRequest::default(),
+        &[NotAllowed],
+    )
+    .await;
+    expect(
+        stream,
+        DescribeDelegationTokenRequest::default(),
+        &[NotAllowed],
+    )
+    .await;
+    expect(stream, DescribeClientQuotasRequest::default(), &[]).await;
+    expect(stream, describe_users(&[]), &[]).await;
+    expect(
+        stream,
+        describe_users(&["a", "b", "b"]),
+        &[ResourceNotFound, DuplicateResource],
+    )
+    .await;
+    expect(stream, alter_quota(true), &[]).await;
+    expect(stream, alter_quota(false), &[InvalidRequest]).await;
+    expect(
+        stream,
+        alter_users,
+        &[ResourceNotFound, UnsupportedSaslMechanism],
+    )
+    .await;
+}

@@ -110,6 +110,16 @@ api_table! {
     DescribeAcls: cluster::acls::describe_acls, Needs::cluster(Describe);
     CreateAcls: cluster::acls::create_acls, Needs::cluster(Alter);
     DeleteAcls: cluster::acls::delete_acls, Needs::cluster(Alter);
+    SaslHandshake: cluster::authentication::sasl_handshake, Needs::NOTHING;
+    SaslAuthenticate: cluster::authentication::sasl_authenticate, Needs::NOTHING;
+    CreateDelegationToken: cluster::authentication::create_token, Needs::NOTHING;
+    RenewDelegationToken: cluster::authentication::renew_token, Needs::NOTHING;
+    ExpireDelegationToken: cluster::authentication::expire_token, Needs::NOTHING;
+    DescribeDelegationToken: cluster::authentication::describe_tokens, Needs::NOTHING;
+    DescribeUserScramCredentials: cluster::authentication::describe_credentials, Needs::cluster(Describe);
+    AlterUserScramCredentials: cluster::authentication::alter_credentials, Needs::cluster(Alter);
+    DescribeClientQuotas: cluster::client_quotas::describe_client_quotas, Needs::cluster(DescribeConfigs);
+    AlterClientQuotas: cluster::client_quotas::alter_client_quotas, Needs::cluster(AlterConfigs);
     InitProducerId: transaction::init_producer_id::init_producer_id, Needs::cluster(IdempotentWrite);
     AddPartitionsToTxn: transaction::add_partitions_to_txn::add_partitions_to_txn, Needs::coordinated(Write);
     AddOffsetsToTxn: transaction::add_offsets_to_txn::add_offsets_to_txn, Needs::coordinated(Write);

@@ -120,6 +120,7 @@ apis! {
     SyncGroup: sync_group::{SyncGroupRequest, SyncGroupResponse},
     DescribeGroups: describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse},
     ListGroups: list_groups::{ListGroupsRequest, ListGroupsResponse},
+    SaslHandshake: sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse},
     ApiVersions: api_versions::{ApiVersionsRequest, ApiVersionsResponse},
     CreateTopics: create_topics::{CreateTopicsRequest, CreateTopicsResponse},
     DeleteTopics: delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse},
@@ -144,7 +145,20 @@ apis! {
         AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse
     },
     DescribeLogDirs: describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse},
+    SaslAuthenticate: sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse},
     CreatePartitions: create_partitions::{CreatePartitionsRequest, CreatePartitionsResponse},
+    CreateDelegationToken: create_delegation_token::{
+        CreateDelegationTokenRequest, CreateDelegationTokenResponse
+    },
+    RenewDelegationToken: renew_delegation_token::{
+        RenewDelegationTokenRequest, RenewDelegationTokenResponse
+    },
+    ExpireDelegationToken: expire_delegation_token::{
+        ExpireDelegationTokenRequest, ExpireDelegationTokenResponse
+    },
+    DescribeDelegationToken: describe_delegation_token::{
+        DescribeDelegationTokenRequest, DescribeDelegationTokenResponse
+    },
     DeleteGroups: delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse},
     ElectLeaders: elect_leaders::{ElectLeadersRequest, ElectLeadersResponse},
     IncrementalAlterConfigs: incremental_alter_configs::{
@@ -157,6 +171,16 @@ apis! {
         ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse
     },
     OffsetDelete: offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse},
+    DescribeClientQuotas: describe_client_quotas::{
+        DescribeClientQuotasRequest, DescribeClientQuotasResponse
+    },
+    AlterClientQuotas: alter_client_quotas::{AlterClientQuotasRequest, AlterClientQuotasResponse},
+    DescribeUserScramCredentials: describe_user_scram_credentials::{
+        DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse
+    },
+    AlterUserScramCredentials: alter_user_scram_credentials::{
+        AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse
+    },
     DescribeQuorum: describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse},
     UpdateFeatures: update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse},
     DescribeCluster: describe_cluster::{DescribeClusterRequest, DescribeClusterResponse},

@@ -62,6 +62,12 @@ impl Sample for u16 {
     }
 }
 
+impl Sample for f64 {
+    fn sample(_: i16, random: &mut Random) -> Self {
+        random.below(1 << 40) as Self / 8.0
+    }
+}
+
 impl Sample for bool {
     fn sample(_: i16, random: &mut Random) -> Self {
         random.below(2) == 1

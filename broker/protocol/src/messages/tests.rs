@@ -98,6 +98,8 @@ fn normalised(debug: &str) -> String {
         )
         // A field that only this crate has yet.
         .replace(", transaction_version: 0", "")
+        // A keyword, which each implementation escapes in its own way.
+        .replace(", _match: ", ", match: ")
         .replace("unknown_tagged_fields: {} ", "")
         .replace("Some(\"\")", "None")
         .replace("Some([])", "None")
@@ -199,7 +201,13 @@ impl Visitor for Damage {
                 bytes[at..end].copy_from_slice(&lie[..end - at]);
                 if let Ok(message) = decode_body::<M>(version, Bytes::from(bytes.clone())) {
                     let again = decode_body::<M>(version, encode(version, &message));
-                    assert_eq!(again.as_ref(), Ok(&message), "{name} {version}");
+                    // Compared as text, because a damaged float may be NaN.
+                    let expected = Ok::<_, WireError>(message);
+                    assert_eq!(
+                        format!("{again:?}"),
+                        format!("{expected:?}"),
+                        "{name} {version}"
+                    );
                 }
                 bytes = saved;
             }
@@ -403,6 +411,16 @@ fn the_ranges_reach_where_old_clients_look() {
             api.advertised().contains(&version),
             "{api} {version}: {why}"
         );
+    }
+}
+
+/// franz-go, and with it kminion and kcl, names the newest Kafka all of whose client APIs are
+/// advertised. One gap among these keys turns "at least v3.9" into 0.9, 1.0 or 2.5.
+#[test]
+fn no_client_api_up_to_key_51_is_missing() {
+    let between_brokers = 4..=7;
+    for key in (0..=51).filter(|key| !between_brokers.contains(key)) {
+        assert!(ApiKey::try_from(key).is_ok(), "{key}");
     }
 }
 

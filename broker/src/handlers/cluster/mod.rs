@@ -25,6 +25,8 @@ pub mod unregister_broker;
 pub mod update_features;
 
 pub mod acls;
+pub mod authentication;
+pub mod client_quotas;
 
 pub(crate) mod view;
 

@@ -1,0 +1,53 @@
+//! CreateDelegationToken (38): issues a delegation token (KIP-48).
+
+use bytes::Bytes;
+
+use crate::message::message;
+
+message! {
+    /// The token to issue.
+    CreateDelegationTokenRequest (CreateDelegationToken) {
+        /// The type of its owner; null for the requester.
+        owner_principal_type: Option<String> [3..],
+        /// The name of its owner; null for the requester.
+        owner_principal_name: Option<String> [3..],
+        /// Who may renew it.
+        renewers: Vec<CreatableRenewers> [0..],
+        /// Its longest lifetime; −1 for the broker's default.
+        max_lifetime_ms: i64 [0..],
+    }
+
+    /// A principal that may renew the token.
+    CreatableRenewers {
+        /// The type of the principal, such as `User`.
+        principal_type: String [0..],
+        /// The name of the principal.
+        principal_name: String [0..],
+    }
+
+    /// The token.
+    CreateDelegationTokenResponse (CreateDelegationToken) {
+        /// The error, or 0.
+        error_code: i16 [0..],
+        /// The type of the token's owner.
+        principal_type: String [0..],
+        /// The name of the token's owner.
+        principal_name: String [0..],
+        /// The type of the principal that requested the token.
+        token_requester_principal_type: String [3..],
+        /// The name of the principal that requested the token.
+        token_requester_principal_name: String [3..],
+        /// When the token was issued.
+        issue_timestamp_ms: i64 [0..],
+        /// When the token expires.
+        expiry_timestamp_ms: i64 [0..],
+        /// Until when the token can be renewed.
+        max_timestamp_ms: i64 [0..],
+        /// The token's id.
+        token_id: String [0..],
+        /// The token's HMAC.
+        hmac: Bytes [0..],
+        /// How long the client was or should be held back, in milliseconds.
+        throttle_time_ms: i32 [0..],
+    }
+}

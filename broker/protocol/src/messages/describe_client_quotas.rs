@@ -1,0 +1,59 @@
+//! DescribeClientQuotas (48): lists client quotas (KIP-546).
+
+use crate::message::message;
+
+message! {
+    /// Which quotas to list.
+    DescribeClientQuotasRequest (DescribeClientQuotas) {
+        /// The filters, which must all match.
+        components: Vec<ComponentData> [0..],
+        /// Whether to leave out entities with parts that no filter names.
+        strict: bool [0..],
+    }
+
+    /// A filter on one part of an entity.
+    ComponentData {
+        /// `user`, `client-id` or `ip`.
+        entity_type: String [0..],
+        /// 0 for the exact name, 1 for the default entity, 2 for any name.
+        match_type: i8 [0..],
+        /// The exact name, or null.
+        r#match: Option<String> [0..],
+    }
+
+    /// The quotas.
+    DescribeClientQuotasResponse (DescribeClientQuotas) {
+        /// How long the client was or should be held back, in milliseconds.
+        throttle_time_ms: i32 [0..],
+        /// The error, or 0.
+        error_code: i16 [0..],
+        /// The error in words.
+        error_message: Option<String> [0..],
+        /// One for each entity that matches.
+        entries: Option<Vec<EntryData>> [0..],
+    }
+
+    /// The quotas of one entity.
+    EntryData {
+        /// The parts of the entity.
+        entity: Vec<EntityData> [0..],
+        /// Its quotas.
+        values: Vec<ValueData> [0..],
+    }
+
+    /// One part of an entity.
+    EntityData {
+        /// `user`, `client-id` or `ip`.
+        entity_type: String [0..],
+        /// The name; null for the default entity.
+        entity_name: Option<String> [0..],
+    }
+
+    /// One quota.
+    ValueData {
+        /// Its name, such as `producer_byte_rate`.
+        key: String [0..],
+        /// Its value.
+        value: f64 [0..],
+    }
+}
