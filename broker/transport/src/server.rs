@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -34,6 +35,9 @@ const LEAST_REQUEST: usize = 8;
 
 /// How long an accept loop rests when the process has run out of file descriptors.
 const ACCEPT_REST: Duration = Duration::from_millis(100);
+
+/// How long a rejected client's remaining input is discarded before its socket is closed.
+const LINGER: Duration = Duration::from_secs(1);
 
 /// A line about the same address is said once in this time.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
@@ -241,13 +245,13 @@ async fn accept<L: Accepting>(
 
 async fn serve<S: Service, L: Accepting>(
     shared: &Shared<S>,
-    stream: L::Stream,
+    mut stream: L::Stream,
     peer: Peer,
     shutdown: &CancellationToken,
 ) {
     let address = peer.address;
     let mut session = shared.service.connected(&peer);
-    let Err(end) = converse::<S, L>(shared, stream, &mut session, shutdown).await;
+    let Err(end) = converse::<S, L>(shared, &mut stream, &mut session, shutdown).await;
     shared.service.disconnected(session);
     let why = match end {
         End::Left => return,
@@ -259,16 +263,20 @@ async fn serve<S: Service, L: Accepting>(
             tracing::debug!(listener = %peer.listener, %address, %error, "connection broke");
             return;
         }
-        End::Frame(FrameError::Io(error)) => {
-            tracing::debug!(listener = %peer.listener, %address, %error, "connection broke");
-            return;
-        }
         End::Frame(error) => error.to_string(),
         End::Refused(why) => why,
     };
     if let Some(unsaid) = shared.quiet.may_speak(address.ip(), &why, Instant::now()) {
         tracing::warn!(listener = %peer.listener, %address, unsaid, "connection closed: {why}");
     }
+    let _ = timeout(LINGER, linger(stream)).await;
+}
+
+/// Ends the output and waits for the client to end its own. Closing a socket with unread input
+/// would reset it, which discards the responses that are still in its send buffer.
+async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<u64> {
+    stream.shutdown().await?;
+    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
 }
 
 /// Why a conversation ended.
@@ -283,16 +291,14 @@ enum End {
 
 async fn converse<S: Service, L: Accepting>(
     shared: &Shared<S>,
-    mut stream: L::Stream,
+    stream: &mut L::Stream,
     session: &mut S::Session,
     shutdown: &CancellationToken,
 ) -> Result<Infallible, End> {
     let config = &shared.config;
-    // Nothing is read while something is written, so the socket need not be split.
-    let stream = &mut stream;
     let mut reader = FrameReader::new(LEAST_REQUEST, config.max_request_bytes);
     let mut answers = Answers::default();
-    loop {
+    let end = 'requests: loop {
         // Phase one: nothing is being handled. Read the next frame while answers at the front
         // become ready.
         let patience = shared.service.patience(session);
@@ -309,9 +315,12 @@ async fn converse<S: Service, L: Accepting>(
                 biased;
                 ready = answers.next() => send::<L>(ready, stream, config).await?,
                 () = shutdown.cancelled(), if may_read => {}
-                read = reader.next(stream), if may_read => {
-                    break read.map_err(End::Frame)?.ok_or(End::Left)?;
-                }
+                read = reader.next(stream), if may_read => match read {
+                    Ok(Some(frame)) => break frame,
+                    Ok(None) => break 'requests End::Left,
+                    Err(FrameError::Io(error)) => return Err(End::Socket(error)),
+                    Err(error) => break 'requests End::Frame(error),
+                },
                 () = sleep(patience), if is_idle => return Err(End::Idle),
             }
         };
@@ -326,12 +335,13 @@ async fn converse<S: Service, L: Accepting>(
             }
         };
         if let Outcome::Close(why) = outcome {
-            // What was asked before the offence is still owed.
-            let _ = timeout(config.max_idle, send_all::<L>(answers, stream, config)).await;
-            return Err(End::Refused(why));
+            break End::Refused(why);
         }
         answers.push(outcome, request_bytes);
-    }
+    };
+    // No more requests are read, but the client may still read the responses to earlier ones.
+    let _ = timeout(config.max_idle, send_all::<L>(answers, stream, config)).await;
+    Err(end)
 }
 
 async fn send<L: Accepting>(

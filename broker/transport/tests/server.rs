@@ -248,6 +248,37 @@ async fn an_offence_closes_after_what_is_owed() {
 }
 
 #[tokio::test]
+async fn responses_are_sent_after_the_input_has_ended() {
+    let endings: [&[u8]; 4] = [b"", &[0, 0], &[0, 0, 0, 9, 1], b"GET / HTTP/1.1\r\n\r\n"];
+    for ending in endings {
+        let world = world(|_| {}).await;
+        let mut stream = tcp::connect(&world.address).await.expect("connected");
+        send(&mut stream, &[(b'p', 1), (b'r', 2)]).await;
+        stream.write_all(ending).await.expect("sent");
+        stream.shutdown().await.expect("half-closed");
+        within(world.service.until(|state| state.begun.len() == 2)).await;
+        for _ in 0..50 {
+            tokio::task::yield_now().await;
+        }
+        world.service.release(1);
+        assert_eq!(receive(&mut stream, 2).await, [1, 2], "{ending:?}");
+        assert!(ends(&mut stream).await, "{ending:?}");
+    }
+}
+
+#[tokio::test]
+async fn unread_input_after_a_bad_frame_does_not_reset_the_connection() {
+    let world = world(|_| {}).await;
+    let mut stream = tcp::connect(&world.address).await.expect("connected");
+    let wire = [&request(b'r', 1)[..], &[0xff; 10_000]].concat();
+    stream.write_all(&wire).await.expect("sent");
+    within(world.service.until(|state| state.ended == 1)).await;
+    let mut received = Vec::new();
+    let read = within(stream.read_to_end(&mut received)).await;
+    assert_eq!(read.expect("an orderly end"), 9);
+}
+
+#[tokio::test]
 async fn hostile_bytes_end_only_their_own_connection() {
     let world = world(|config| config.max_request_bytes = 1024).await;
     let mut good = tcp::connect(&world.address).await.expect("connected");
