@@ -3,6 +3,8 @@
 //! Law: what cannot be understood closes the connection, as clients expect of a Kafka broker;
 //! nothing is guessed.
 
+mod admin_client;
+
 use std::future::Future;
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -25,6 +27,8 @@ use crate::handlers::log::visibility::PendingWrites;
 use crate::handlers::{self, Row};
 use crate::metrics::ErrorCounts;
 use crate::metrics::clients::Counted;
+
+use admin_client::AdminClient;
 
 /// How long a client may be silent between adding offsets to its transaction and ending it.
 /// librdkafka from 2.10 on may wait for a group's coordinator that was killed, until any of its
@@ -149,6 +153,7 @@ pub struct Session {
     client_id: Option<Arc<str>>,
     /// Whether offsets were added to a transaction, and no end of one was asked for since.
     has_offsets: bool,
+    admin_client: AdminClient,
     /// Counts the connection by the software of its client; nothing between brokers.
     software: Option<Counted>,
 }
@@ -242,6 +247,7 @@ impl Service for Dispatch {
             pending_writes: Arc::default(),
             client_id: None,
             has_offsets: false,
+            admin_client: AdminClient::new(self.rooms.metadata.departures()),
             software: is_client.then(|| self.rooms.metrics.clients.connected()),
         }
     }
@@ -263,6 +269,7 @@ impl Service for Dispatch {
             ApiKey::EndTxn => session.has_offsets = false,
             _ => {}
         }
+        session.admin_client.observe(&request);
         let metrics = Arc::clone(&self.rooms.metrics);
         metrics.request(place).began(size);
         if let (Request::ApiVersions(client), Some(software)) = (&request, &mut session.software) {
@@ -295,6 +302,11 @@ impl Service for Dispatch {
 
     fn patience(&self, session: &Session) -> Option<Duration> {
         session.has_offsets.then_some(PATIENCE_WITH_OFFSETS)
+    }
+
+    async fn evicted(&self, session: &mut Session) {
+        session.admin_client.stale().await;
+        tracing::debug!(host = %session.host, "closing an admin client's connection: a broker has left");
     }
 
     fn disconnected(&self, _session: Session) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use kuorum_metadata::image::MetadataImage;
+use kuorum_metadata::image::{BrokerImage, MetadataImage};
 use tokio::sync::watch;
 
 /// The published image and the offset of the metadata log up to which it is complete.
@@ -15,6 +15,7 @@ pub struct MetadataCache {
     image: ArcSwap<MetadataImage>,
     offset: watch::Sender<i64>,
     caught_up: watch::Sender<bool>,
+    departures: watch::Sender<()>,
 }
 
 impl Default for MetadataCache {
@@ -30,6 +31,7 @@ impl MetadataCache {
             image: ArcSwap::from_pointee(MetadataImage::default()),
             offset: watch::Sender::new(-1),
             caught_up: watch::Sender::new(false),
+            departures: watch::Sender::new(()),
         }
     }
 
@@ -46,7 +48,13 @@ impl MetadataCache {
 
     /// Publishes `image`, which is complete up to `offset`.
     pub fn publish(&self, image: Arc<MetadataImage>, offset: i64) {
+        let is_in_service = |id| image.broker(id).is_some_and(|broker| !broker.fenced);
+        let has_left = |broker: &Arc<BrokerImage>| !broker.fenced && !is_in_service(broker.id);
+        let some_left = self.image.load().brokers().any(has_left);
         self.image.store(image);
+        if some_left {
+            self.departures.send_replace(());
+        }
         self.offset.send_if_modified(|known| {
             let moved = offset > *known;
             *known = offset.max(*known);
@@ -81,6 +89,11 @@ impl MetadataCache {
             }
         };
         tokio::time::timeout(patience, satisfied).await.is_ok()
+    }
+
+    /// Wakes whenever a broker goes out of service.
+    pub fn departures(&self) -> watch::Receiver<()> {
+        self.departures.subscribe()
     }
 
     /// Wakes whenever the offset moves.

@@ -4,6 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use futures_util::FutureExt;
+use kuorum_metadata::record::MetadataRecord;
+use kuorum_protocol::BrokerId;
 use kuorum_protocol::api_key::ApiKey;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::frame::{self, RequestHeader};
@@ -174,6 +177,65 @@ async fn a_client_is_not_silent_for_long_between_adding_offsets_and_ending_its_t
     for (step, (request, expected)) in rows.into_iter().enumerate() {
         drop(dispatch.handle(&mut session, request.slice(4..)).await);
         assert_eq!(dispatch.patience(&session), expected, "step {step}");
+    }
+}
+
+#[tokio::test]
+async fn an_idle_librdkafka_admin_client_is_disconnected_when_a_broker_leaves() {
+    let desk = Desk::with(&[Topic::default()]).await;
+    let dispatch = Dispatch::new(Arc::clone(&desk.rooms));
+    let image = desk.rooms.metadata.image();
+    let broker = image.broker(BrokerId(2)).expect("registered");
+    let fence = |fenced| {
+        desk.learn(vec![MetadataRecord::BrokerRegistrationChange {
+            broker_id: broker.id,
+            broker_epoch: broker.epoch,
+            fenced: Some(fenced),
+            in_controlled_shutdown: None,
+            online_directories: None,
+            cause: String::new(),
+        }])
+    };
+    tokio::time::pause();
+    // Metadata for no topics (m) or for all (a), a Produce (p), another request (o); broker 2
+    // leaves (-) or returns (+).
+    for (software, steps, expected) in [
+        ("librdkafka", "m-+", true),
+        ("confluent-kafka-go", "ma-+o", true),
+        ("librdkafka", "m-m+-+", true),
+        ("librdkafka", "m", false),
+        ("librdkafka", "m-a+", false),
+        ("librdkafka", "-m+", false),
+        ("librdkafka", "a-+", false),
+        ("librdkafka", "mp-+", false),
+        ("apache-kafka-java", "m-+", false),
+    ] {
+        let mut session = dispatch.connected(&Peer {
+            address: ([127, 0, 0, 1], 9).into(),
+            listener: CLIENT.into(),
+            number: 1,
+        });
+        let introduction = ApiVersionsRequest {
+            client_software_name: software.to_owned(),
+            client_software_version: "2.15.0".to_owned(),
+        };
+        for step in format!("o{steps}").chars() {
+            let request = match step {
+                'm' => encoded(4, &no_topics()),
+                'a' => encoded(4, &MetadataRequest::default()),
+                'p' => encoded(9, &ProduceRequest::default()),
+                'o' => encoded(3, &introduction),
+                _ => {
+                    fence(step == '-').await;
+                    continue;
+                }
+            };
+            drop(dispatch.handle(&mut session, request.slice(4..)).await);
+            assert_eq!(dispatch.evicted(&mut session).now_or_never(), None);
+        }
+        let evicted = dispatch.evicted(&mut session);
+        let evicted = tokio::time::timeout(Duration::from_secs(1), evicted).await;
+        assert_eq!(evicted.is_ok(), expected, "{software} {steps}");
     }
 }
 

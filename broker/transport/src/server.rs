@@ -64,6 +64,12 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
+    /// Completes when the service wants this connection closed. Polled only while no request is
+    /// in progress, and dropped when the next one arrives.
+    fn evicted(&self, _session: &mut Self::Session) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+
     /// A connection has ended.
     fn disconnected(&self, session: Self::Session) {
         drop(session);
@@ -322,6 +328,7 @@ async fn converse<S: Service, L: Accepting>(
                     Err(error) => break 'requests End::Frame(error),
                 },
                 () = sleep(patience), if is_idle => return Err(End::Idle),
+                () = shared.service.evicted(session), if is_idle => return Err(End::Left),
             }
         };
         // Phase two: one request is being handled; answers before it leave as they become ready.
