@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use kuorum_metadata::config_def::{self, ListenAddress};
 use kuorum_metadata::control::office;
 use kuorum_metadata::rpc::is_cluster_id;
@@ -21,6 +22,7 @@ use kuorum_transport::{
     Accepting, Clock, Dialing, Network, Server, ServerConfig, Supervisor, SystemNetwork,
     descriptors,
 };
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -36,6 +38,7 @@ use crate::cluster::metadata_follower::MetadataFollower;
 use crate::cluster::{ControllerClient, Membership, MetadataCache};
 use crate::config::BrokerConfig;
 use crate::context::{CLIENT, INTERNAL, Rooms};
+use crate::control_runtime::ControlRuntime;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
 use crate::dispatch::Dispatch;
@@ -59,6 +62,7 @@ use crate::salvage::{Salvage, SalvageLimits};
 use crate::transactions::Transactions;
 use crate::transactions::markers::MarkerSender;
 use crate::transactions::verifier::Verifier;
+use crate::watchdog;
 
 /// The file that says whose a directory is.
 const META_PROPERTIES: &str = "meta.properties";
@@ -173,6 +177,8 @@ pub struct Broker {
     doors: Vec<JoinHandle<()>>,
     /// Owns everything that runs here. That it is told to go down asks the controllers for leave.
     supervisor: Supervisor,
+    /// Their threads end with this broker.
+    _control_runtimes: [ControlRuntime; 2],
 }
 
 /// The sockets, bound before anything that takes long.
@@ -195,6 +201,10 @@ pub struct Outside<N> {
     pub network: Arc<N>,
     /// How it reaches the controllers.
     pub carrier: Arc<dyn Carrier>,
+    /// Where heartbeats are sent from.
+    pub heartbeat_runtime: ControlRuntime,
+    /// Where the metadata log is followed. Parsing a large snapshot must not delay a heartbeat.
+    pub metadata_runtime: ControlRuntime,
     /// Who ends the process with what it cannot do without.
     pub supervisor: Supervisor,
     /// Whose lines it writes.
@@ -212,12 +222,18 @@ impl Outside<SystemNetwork> {
             .map_err(|cause| system("threads to flush logs", cause.to_string()))?;
         let client =
             carrier::http_client().map_err(|cause| system("HTTP client", cause.to_string()))?;
+        let dedicated = |name| {
+            ControlRuntime::dedicated(name)
+                .map_err(|cause| system("thread to talk to the controllers", cause.to_string()))
+        };
         Ok(Self {
             clock,
             disks: real_dirs(values).map(AnyDir::new).collect(),
             flusher,
             network: Arc::new(SystemNetwork),
             carrier: Arc::new(client),
+            heartbeat_runtime: dedicated("heartbeats")?,
+            metadata_runtime: dedicated("metadata")?,
             supervisor,
             loggers: Loggers::shared(),
         })
@@ -248,6 +264,8 @@ impl Broker {
             flusher,
             network,
             carrier,
+            heartbeat_runtime,
+            metadata_runtime,
             supervisor,
             loggers,
         } = outside;
@@ -267,7 +285,7 @@ impl Broker {
             supervisor: supervisor.clone(),
             loggers,
         };
-        let rooms = open_rooms(&config, materials, &stop);
+        let rooms = open_rooms(&config, materials, &metadata_runtime, &stop);
         let shut = CancellationToken::new();
         let mut doors = vec![supervisor.spawn(
             "HTTP listener",
@@ -280,10 +298,24 @@ impl Broker {
                 what: "thread to open the logs",
                 cause: error.to_string(),
             })?;
-        let life = supervisor.spawn(
+        let controllers = heartbeat_runtime.client(&rooms.controllers);
+        let life = supervisor.spawn_on(
             "membership in the cluster",
-            live(Arc::clone(&rooms), opened, supervisor.going_down()),
+            live(
+                Arc::clone(&rooms),
+                controllers,
+                opened,
+                supervisor.going_down(),
+            ),
+            heartbeat_runtime.handle(),
         );
+        let watchdog = watchdog::run(
+            Handle::current(),
+            rooms.metrics.produce_requests.clone(),
+            Arc::clone(&rooms.membership),
+        );
+        let watchdog = stop.clone().run_until_cancelled_owned(watchdog).map(drop);
+        supervisor.spawn_on("watchdog", watchdog, heartbeat_runtime.handle());
         for (socket, listener, what) in [
             (sockets.client, CLIENT, "CLIENT listener"),
             (sockets.internal, INTERNAL, "INTERNAL listener"),
@@ -302,6 +334,7 @@ impl Broker {
             life,
             doors,
             supervisor,
+            _control_runtimes: [heartbeat_runtime, metadata_runtime],
         })
     }
 
@@ -470,6 +503,7 @@ async fn listen<N: Network>(
 fn open_rooms(
     config: &Arc<BrokerConfig>,
     materials: Materials,
+    metadata_runtime: &ControlRuntime,
     stop: &CancellationToken,
 ) -> Arc<Rooms> {
     let Materials {
@@ -505,7 +539,7 @@ fn open_rooms(
         Arc::clone(&membership),
         limits,
         Arc::clone(&network),
-        (supervisor.clone(), tokio::runtime::Handle::current()),
+        (supervisor.clone(), Handle::current()),
         stop.clone(),
     ));
     let proposals = Arc::new(IsrProposals::default());
@@ -537,15 +571,16 @@ fn open_rooms(
         salvage: Arc::clone(&salvage),
     };
     let replicas = ReplicaManager::new(log_dirs, defaults, tools);
-    supervisor.spawn(
+    supervisor.spawn_on(
         "metadata follower",
         MetadataFollower {
-            controllers: controllers.clone(),
+            controllers: metadata_runtime.client(&controllers),
             cache: Arc::clone(&metadata),
             replicas: Arc::clone(&replicas),
             membership: Arc::clone(&membership),
         }
         .run(stop.clone()),
+        metadata_runtime.handle(),
     );
     supervisor.spawn(
         "proposer of ISR changes",
@@ -733,7 +768,12 @@ fn compare_file(rooms: &Rooms) {
 }
 
 /// The broker's life in its cluster, from its first look at the metadata to its leave.
-async fn live(rooms: Arc<Rooms>, opened: Opened, leave: CancellationToken) {
+async fn live(
+    rooms: Arc<Rooms>,
+    controllers: ControllerClient,
+    opened: Opened,
+    leave: CancellationToken,
+) {
     // Which replicas are not intact depends on what the cluster agreed on.
     tokio::select! {
         () = leave.cancelled() => return,
@@ -744,7 +784,7 @@ async fn live(rooms: Arc<Rooms>, opened: Opened, leave: CancellationToken) {
     let directories = rooms.replicas.log_dirs().directories();
     let config = &rooms.config;
     let lifecycle = Lifecycle {
-        controllers: rooms.controllers.clone(),
+        controllers,
         cache: Arc::clone(&rooms.metadata),
         membership: Arc::clone(&rooms.membership),
         introduction: Introduction {

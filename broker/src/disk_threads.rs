@@ -79,7 +79,7 @@ pub fn keep_listening(runtime: Handle) -> std::io::Result<()> {
 
 /// Runs what takes microseconds, and seconds when a disk or a lock makes it wait. All workers but
 /// one may be in here; who comes after them leaves his place to another thread first, so that there
-/// is always somebody to send heartbeats and to serve the other directories.
+/// is always somebody to watch the disks and to serve the other directories.
 pub(crate) fn spare_a_worker<R>(work: impl FnOnce() -> R) -> R {
     struct Inside;
     impl Drop for Inside {

@@ -41,6 +41,8 @@ pub mod transaction_watch;
 pub mod transactions;
 
 pub mod cluster;
+pub mod control_runtime;
+mod watchdog;
 
 pub mod broker;
 

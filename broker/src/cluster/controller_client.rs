@@ -71,12 +71,12 @@ impl From<&ControllerError> for ErrorCode {
 /// The controllers as one broker sees them. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ControllerClient {
+    carrier: Arc<dyn Carrier>,
     shared: Arc<Shared>,
 }
 
 #[derive(Debug)]
 struct Shared {
-    carrier: Arc<dyn Carrier>,
     cluster_id: String,
     from: String,
     controllers: Vec<ControllerPeer>,
@@ -117,7 +117,6 @@ impl ControllerClient {
             "a broker without controllers has nobody to follow"
         );
         let shared = Shared {
-            carrier,
             cluster_id,
             from: format!("broker-{me}"),
             controllers,
@@ -126,7 +125,17 @@ impl ControllerClient {
             strangers: watch::Sender::default(),
         };
         Self {
+            carrier,
             shared: Arc::new(shared),
+        }
+    }
+
+    /// A clone that sends its requests through another carrier.
+    #[must_use]
+    pub fn with_carrier(&self, carrier: Arc<dyn Carrier>) -> Self {
+        Self {
+            carrier,
+            shared: Arc::clone(&self.shared),
         }
     }
 
@@ -410,7 +419,7 @@ impl ControllerClient {
         if !body.is_empty() {
             request = request.header(header::CONTENT_TYPE, "application/json");
         }
-        self.shared.carrier.carry(request.body(body)?).await
+        self.carrier.carry(request.body(body)?).await
     }
 
     /// The one believed active, or else the one after the last that failed to answer: a frozen

@@ -46,6 +46,7 @@ pub struct Membership {
     /// Directories whose disk does not answer (`true`), or did not and does again.
     hanging: Mutex<BTreeMap<DirectoryId, bool>>,
     wants_fence: AtomicBool,
+    stalled: AtomicBool,
     nudge: Notify,
 }
 
@@ -68,6 +69,7 @@ impl Membership {
             offline: Mutex::new(Vec::new()),
             hanging: Mutex::default(),
             wants_fence: AtomicBool::new(false),
+            stalled: AtomicBool::new(false),
             nudge: Notify::new(),
         }
     }
@@ -114,6 +116,18 @@ impl Membership {
         if before != wants_fence {
             self.nudge.notify_one();
         }
+    }
+
+    /// Whether the runtime that serves requests has stopped, for which the broker also asks to be
+    /// fenced.
+    pub fn set_stalled(&self, stalled: bool) {
+        self.stalled.store(stalled, Ordering::Relaxed);
+        self.nudge.notify_one();
+    }
+
+    /// Whether heartbeats ask the controllers to fence this broker.
+    pub fn wants_fence(&self) -> bool {
+        self.wants_fence.load(Ordering::Relaxed) || self.stalled.load(Ordering::Relaxed)
     }
 
     /// The log directories that have failed, and those whose disk does not answer.
@@ -321,7 +335,7 @@ impl Lifecycle {
                 broker_id: self.membership.id,
                 broker_epoch: epoch,
                 metadata_offset: self.cache.offset(),
-                want_fence: self.membership.wants_fence.load(Ordering::Relaxed),
+                want_fence: self.membership.wants_fence(),
                 want_shut_down: leaving_until.is_some(),
                 offline_directories: self.membership.offline_directories(),
                 online_again: self.membership.hanging(false),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use kuorum_broker::broker::{Broker, Outside};
 use kuorum_broker::context::Rooms;
+use kuorum_broker::control_runtime::ControlRuntime;
 use kuorum_broker::loggers::Loggers;
 use kuorum_metadata::config_def::{BrokerConfig, parse_properties};
 use kuorum_protocol::DirectoryId;
@@ -99,6 +100,8 @@ async fn start(
             .collect(),
         flusher,
         network: Arc::new(roads.clone()),
+        heartbeat_runtime: ControlRuntime::current(Arc::new(roads.clone())),
+        metadata_runtime: ControlRuntime::current(Arc::new(roads.clone())),
         carrier: Arc::new(roads),
         supervisor: Supervisor::new(),
         loggers: Loggers::shared(),

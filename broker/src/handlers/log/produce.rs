@@ -83,7 +83,7 @@ pub async fn produce(
         outcome.append(cx, terms, Place::Here);
     }
     if outcome.is_to_do() {
-        // Many at once would keep everything else from running, heartbeats too.
+        // Many at once would keep everything else from running.
         let turn = cx.unpacking.acquire().await;
         let turn = turn.expect("nobody closes it");
         with_patience(|| outcome.append(cx, terms, Place::Beside));

@@ -1,0 +1,101 @@
+//! Has the broker fenced while the runtime that serves requests is stuck. Heartbeats have a thread
+//! of their own, so they do not prove that it runs.
+//! Law: any progress, however slow, counts as alive. Time is counted in checks, so a process that
+//! was paused as a whole does not take itself for stuck.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use prometheus_client::metrics::counter::Counter;
+use tokio::runtime::Handle;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{error, info};
+
+use crate::cluster::Membership;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// After this many checks in a row without progress, the runtime is stuck.
+const CHECKS: u32 = 10;
+
+/// Watches `runtime` from another one, until it is dropped.
+///
+/// Progress is a probe task that has run, or a Produce that has begun: large ones can keep the
+/// probe in the run queue for longer than the limit.
+pub(crate) async fn run(runtime: Handle, produce_requests: Counter, membership: Arc<Membership>) {
+    let spawn_probe = || AbortOnDropHandle::new(runtime.spawn(async {}));
+    let mut probe = spawn_probe();
+    let mut missed = 0_u32;
+    loop {
+        let produced = produce_requests.get();
+        sleep(INTERVAL).await;
+        if probe.is_finished() {
+            probe = spawn_probe();
+        } else if produce_requests.get() == produced {
+            missed = missed.saturating_add(1);
+            if missed == CHECKS {
+                membership.set_stalled(true);
+                let seconds = (INTERVAL * CHECKS).as_secs();
+                error!(
+                    seconds,
+                    "no thread serves requests; asking to be fenced until one does"
+                );
+            }
+            continue;
+        }
+        if missed >= CHECKS {
+            membership.set_stalled(false);
+            info!("requests are served again");
+        }
+        missed = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kuorum_protocol::{BrokerId, IncarnationId};
+    use tokio::runtime::Builder;
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn only_a_runtime_without_any_progress_is_fenced() {
+        // One character for each check: the runtime runs (r), begins a Produce (p), or is stuck.
+        for (checks, fenced) in [
+            (".........", false),
+            ("..........", true),
+            ("rrrrrrrrrrrr", false),
+            (".........p.........", false),
+            (".........r.........", false),
+            ("............r", false),
+            ("............p", false),
+            ("..........r..........", true),
+        ] {
+            // Its tasks run only inside `block_on`.
+            let watched = Builder::new_current_thread().build().unwrap();
+            let control = Builder::new_current_thread()
+                .enable_time()
+                .start_paused(true)
+                .build();
+            let control = control.unwrap();
+            let membership = Arc::new(Membership::new(BrokerId(1), IncarnationId(Uuid::nil())));
+            let produces = Counter::default();
+            control.spawn(run(
+                watched.handle().clone(),
+                produces.clone(),
+                Arc::clone(&membership),
+            ));
+            control.block_on(async { sleep(INTERVAL / 2).await });
+            for check in checks.chars() {
+                if check == 'r' {
+                    watched.block_on(watched.spawn(async {})).unwrap();
+                }
+                produces.inc_by(u64::from(check == 'p'));
+                control.block_on(async { sleep(INTERVAL).await });
+            }
+            assert_eq!(membership.wants_fence(), fenced, "{checks}");
+        }
+    }
+}
