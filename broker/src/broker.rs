@@ -37,6 +37,7 @@ use crate::cluster::lifecycle::{Introduction, Lifecycle};
 use crate::cluster::metadata_follower::MetadataFollower;
 use crate::cluster::{ControllerClient, Membership, MetadataCache};
 use crate::config::BrokerConfig;
+use crate::connection_limit::ConnectionLimit;
 use crate::context::{CLIENT, INTERNAL, Rooms};
 use crate::control_runtime::ControlRuntime;
 use crate::coordinators::Coordinators;
@@ -69,9 +70,6 @@ const META_PROPERTIES: &str = "meta.properties";
 
 /// How long after the shutdown of the doors a request may still be answered.
 const DRAIN: Duration = Duration::from_secs(2);
-
-/// CLIENT and INTERNAL, which share what connections may take.
-const LISTENERS: usize = 2;
 
 /// How many threads make records durable in each log directory; each waits for a disk, not for a
 /// processor.
@@ -855,11 +853,11 @@ async fn open_door<L: Accepting>(
         () = shut.cancelled() => return,
         () = joined(&rooms) => {}
     }
+    let limit = ConnectionLimit::new(rooms.config.max_connections, descriptors::for_connections());
+    rooms.metrics.listeners.opened(listener, limit);
     let config = ServerConfig {
-        max_connections: rooms
-            .config
-            .max_connections
-            .min(descriptors::for_connections() / LISTENERS),
+        max_connections: limit.max,
+        max_connections_advice: limit.advice,
         max_request_bytes: rooms.config.socket_request_max_bytes,
         max_idle: rooms.config.connections_max_idle,
         drain: DRAIN,

@@ -238,6 +238,11 @@ impl Service for Dispatch {
 
     fn connected(&self, peer: &Peer) -> Session {
         self.rooms.metrics.connections.inc();
+        self.rooms
+            .metrics
+            .listeners
+            .connections(&peer.listener)
+            .inc();
         self.rooms.metrics.connections_created.inc();
         let is_client = *peer.listener == *CLIENT;
         Session {
@@ -309,8 +314,10 @@ impl Service for Dispatch {
         tracing::debug!(host = %session.host, "closing an admin client's connection: a broker has left");
     }
 
-    fn disconnected(&self, _session: Session) {
-        self.rooms.metrics.connections.dec();
+    fn disconnected(&self, session: Session) {
+        let metrics = &self.rooms.metrics;
+        metrics.connections.dec();
+        metrics.listeners.connections(&session.listener).dec();
     }
 }
 

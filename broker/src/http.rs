@@ -46,6 +46,7 @@ pub fn router(rooms: Weak<Rooms>) -> Router {
         .route("/metrics/partitions", get(metrics_of_partitions))
         .route("/internal/v1/partitions", get(partitions))
         .route("/internal/v1/epochs", get(epochs))
+        .route("/internal/v1/listeners", get(listeners))
         .merge(crate::salvage::http::routes())
         .merge(crate::group_watch::http::routes())
         .merge(crate::transaction_watch::routes())
@@ -124,6 +125,14 @@ async fn metrics_of_partitions(
     let format = MetricsFormat::accepted(&headers);
     let text = partition_metrics::scrape(&rooms, query.topic.as_deref(), groups.as_deref(), format);
     format.response(text)
+}
+
+/// Each listener's open connections and their limit.
+async fn listeners(State(rooms): Visit) -> Response {
+    match rooms.upgrade() {
+        Some(rooms) => Json(rooms.metrics.listeners.report()).into_response(),
+        None => going_down(),
+    }
 }
 
 #[derive(Debug, Deserialize)]

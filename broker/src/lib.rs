@@ -12,6 +12,7 @@ pub mod config;
 pub mod context;
 pub mod loggers;
 
+mod connection_limit;
 pub mod coordinators;
 pub mod disk_threads;
 pub mod disk_watch;

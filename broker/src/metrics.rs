@@ -5,6 +5,7 @@
 
 pub mod clients;
 mod groups;
+pub mod listeners;
 pub mod partitions;
 pub mod traffic;
 
@@ -34,6 +35,7 @@ use crate::handlers::TABLE;
 
 use clients::Clients;
 use groups::GroupCounts;
+use listeners::Listeners;
 use traffic::Topics;
 
 /// The label of per-request series.
@@ -89,6 +91,8 @@ pub struct Metrics {
 
     /// Clients by their software.
     pub clients: Arc<Clients>,
+    /// Connections by listener, and their limits.
+    pub listeners: Listeners,
     /// What clients write and read, by topic; for the page of [`partitions`].
     pub topics: Topics,
 
@@ -255,6 +259,7 @@ impl Metrics {
             "Open connections of clients, by the software that they say they are",
             clients.shown(),
         );
+        let listeners = Listeners::new(&mut registry);
         let flush_seconds = Histogram::new(times());
         registry.register(
             "kafka_log_logflushstats_logflushtime_seconds",
@@ -266,6 +271,7 @@ impl Metrics {
             requests,
             gauges,
             clients,
+            listeners,
             topics: Topics::default(),
             connections,
             connections_created,

@@ -5,6 +5,7 @@
 mod coordinated;
 mod groups;
 mod hanging;
+mod listeners;
 mod salvage;
 mod transactions;
 

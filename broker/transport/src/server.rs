@@ -12,7 +12,7 @@
 use std::convert::Infallible;
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,6 +121,8 @@ pub struct ServerConfig {
     pub listener: Arc<str>,
     /// Connections beyond this wait to be accepted.
     pub max_connections: usize,
+    /// What raises that limit, for the log.
+    pub max_connections_advice: &'static str,
     /// The longest request, in bytes (`socket.request.max.bytes`).
     pub max_request_bytes: usize,
     /// A connection on which nothing happens for this long is closed (`connections.max.idle.ms`).
@@ -140,6 +142,7 @@ impl ServerConfig {
         Self {
             listener: listener.into(),
             max_connections: 20_000,
+            max_connections_advice: "raise max.connections",
             max_request_bytes: 100 * 1024 * 1024,
             max_idle: Duration::from_secs(600),
             max_parked: 256,
@@ -192,7 +195,7 @@ impl<S: Service, L: Accepting> Server<S, L> {
             let accepted = tokio::select! {
                 biased;
                 () = shutdown.cancelled() => break,
-                accepted = accept(&self.socket, &limit) => accepted,
+                accepted = accept(&self.socket, &limit, &self.shared) => accepted,
             };
             let (stream, address, permit) = match accepted {
                 Ok(accepted) => accepted,
@@ -236,16 +239,31 @@ impl<S: Service, L: Accepting> Server<S, L> {
     }
 }
 
-/// A place first, then the connection that takes it.
-async fn accept<L: Accepting>(
+/// The next connection, once the limit has room for it. Later ones wait in the socket's backlog.
+async fn accept<S, L: Accepting>(
     socket: &L,
     limit: &Arc<Semaphore>,
+    shared: &Shared<S>,
 ) -> io::Result<(L::Stream, SocketAddr, tokio::sync::OwnedSemaphorePermit)> {
+    let (stream, address) = socket.accept().await?;
+    let anybody = Ipv4Addr::UNSPECIFIED.into();
+    if limit.available_permits() == 0
+        && let Some(unsaid) = shared.quiet.may_speak(anybody, "limit", Instant::now())
+    {
+        let config = &shared.config;
+        tracing::warn!(
+            listener = %config.listener,
+            limit = config.max_connections,
+            %address,
+            unsaid,
+            "the connection limit is reached, so new clients wait until others disconnect; {}",
+            config.max_connections_advice
+        );
+    }
     let permit = Arc::clone(limit)
         .acquire_owned()
         .await
         .expect("the semaphore is never closed");
-    let (stream, address) = socket.accept().await?;
     Ok((stream, address, permit))
 }
 

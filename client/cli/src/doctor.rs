@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(3);
 #[command(after_help = "\
 listeners  Fails if a bootstrap or advertised address is silent, or leads to the wrong broker.
 clocks     Warns 2 seconds from this machine's clock, and fails at an hour.
-limits     Warns at 80 % of a process's open files or a broker's replicas, and fails at 95 %.
+limits     Warns at 80 % of open files, or a broker's replicas or connections; fails at 95 %.
 disks      Warns at 80 % full, and fails at 95 % or if a log directory is offline.
 
 Clocks and limits need the admin API. Each probe waits for 3 seconds, or for --timeout.

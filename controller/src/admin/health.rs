@@ -29,10 +29,11 @@ const SAMPLE: usize = 10;
 pub(super) async fn get(State(admin): State<Admin>, _: Query<Nothing>) -> Json<Health> {
     let mut reasons = Vec::new();
     let image = admin.quorum.image();
-    let (silent_ids, stuck, hanging) = tokio::join!(
+    let (silent_ids, stuck, hanging, full_listeners) = tokio::join!(
         quorum::silent(&admin),
         stuck_groups(&admin, &image),
-        hanging(&admin, &image)
+        hanging(&admin, &image),
+        admin.fleet.full_listeners(&image, SAMPLE)
     );
     let voters = &admin.config.voters;
     let silent = voters
@@ -51,6 +52,7 @@ pub(super) async fn get(State(admin): State<Admin>, _: Query<Nothing>) -> Json<H
     let now = admin.clock.now().monotonic;
     let (clients_wait, mut notes) = admin.active.demand().health(&image, now);
     reasons.extend(clients_wait);
+    reasons.extend(full_listeners);
     notes.extend(self::notes(&image));
     notes.extend(odd_times(&image, admin.fleet.odd_times(&image)));
     notes.extend(of_groups(stuck));

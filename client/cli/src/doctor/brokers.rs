@@ -1,6 +1,8 @@
 //! Probes over Kafka's protocol: the addresses that a client dials, and the disks behind them.
 
 use std::collections::BTreeMap;
+use std::io::{ErrorKind, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,10 +48,11 @@ pub(super) async fn examine(
                     .silent()
                     .remove(address)
                     .unwrap_or_else(|| error.to_string());
-                findings.push(found(Level::Failed, format!("{address}: {why}")).advise(
-                    "Check that a broker runs at each bootstrap address, that the port is its \
-                     plaintext listener for clients, and that no firewall blocks it.",
-                ));
+                let advice = match accepts_and_ignores(address).await {
+                    true => rules::NO_RESPONSE,
+                    false => rules::BOOTSTRAP,
+                };
+                findings.push(found(Level::Failed, format!("{address}: {why}")).advise(advice));
                 continue;
             }
         };
@@ -77,16 +80,33 @@ pub(super) async fn examine(
             };
             let mut found =
                 disks.unwrap_or_else(|why| vec![Check::Disks.found(&subject, Level::Skipped, why)]);
-            found.push(rules::listener(
-                &subject,
-                bootstrap,
-                address,
-                error.as_deref(),
-            ));
+            let mut listener = rules::listener(&subject, bootstrap, address, error.as_deref());
+            if error.is_some() && accepts_and_ignores(address).await {
+                listener = listener.advise(rules::NO_RESPONSE);
+            }
+            found.push(listener);
             found
         });
     findings.extend(join_all(probes).await.into_iter().flatten());
     Ok(first)
+}
+
+/// Whether `address` accepts a connection and then neither responds nor closes it, for which
+/// neither a firewall nor a wrong address is to blame.
+async fn accepts_and_ignores(address: &str) -> bool {
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    /// ApiVersions, version 0, without a client id.
+    const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 0, 0xff, 0xff];
+    let address = address.to_owned();
+    let probe = move || {
+        let connect = |address| TcpStream::connect_timeout(&address, TIMEOUT).ok();
+        let mut stream = address.to_socket_addrs().ok()?.find_map(connect)?;
+        stream.set_read_timeout(Some(TIMEOUT)).ok()?;
+        stream.write_all(&REQUEST).ok()?;
+        stream.read(&mut [0]).err().map(|error| error.kind())
+    };
+    let error = tokio::task::spawn_blocking(probe).await;
+    matches!(error, Ok(Some(ErrorKind::WouldBlock | ErrorKind::TimedOut)))
 }
 
 /// Dials a broker's advertised address, and says so if something else answers there.
@@ -145,5 +165,21 @@ async fn disks(
             .map(|one| rules::disk(subject, one))
             .collect()),
         code => Err(code.name().to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_listener_that_never_accepts_is_told_from_one_that_closes() {
+        let socket = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = socket.local_addr().unwrap().to_string();
+        assert!(accepts_and_ignores(&address).await);
+        std::thread::spawn(move || socket.incoming().take(2).for_each(drop));
+        assert!(!accepts_and_ignores(&address).await);
     }
 }

@@ -103,7 +103,7 @@ async fn controllers(
     good
 }
 
-async fn process(http: &Client, subject: &str, url: &str) -> reqwest::Result<[Finding; 2]> {
+async fn process(http: &Client, subject: &str, url: &str) -> reqwest::Result<Vec<Finding>> {
     let seconds = |time: SystemTime| {
         time.duration_since(UNIX_EPOCH)
             .unwrap_or_default()
@@ -118,9 +118,12 @@ async fn process(http: &Client, subject: &str, url: &str) -> reqwest::Result<[Fi
         None => Check::Clocks.found(subject, Level::Skipped, "its answer has no date"),
     };
     let metrics = response.error_for_status()?.text().await?;
-    Ok([clock, rules::open_files(subject, &metrics)])
+    let mut findings = vec![clock, rules::open_files(subject, &metrics)];
+    findings.extend(rules::connections(subject, &metrics));
+    Ok(findings)
 }
 
-fn skipped(subject: &str, why: &str) -> [Finding; 2] {
-    [Check::Clocks, Check::Limits].map(|check| check.found(subject, Level::Skipped, why))
+fn skipped(subject: &str, why: &str) -> Vec<Finding> {
+    let skipped = |check: Check| check.found(subject, Level::Skipped, why);
+    vec![skipped(Check::Clocks), skipped(Check::Limits)]
 }

@@ -9,6 +9,14 @@ use serde::Serialize;
 pub(super) const ADVERTISED: &str = "After bootstrap, clients connect to the address that each \
     broker advertises. Check that the broker runs, and set its advertised.listeners to a host and \
     port that lead to it from the clients' machines.";
+pub(super) const BOOTSTRAP: &str = "Check that a broker runs at each bootstrap address, that the \
+    port is its plaintext listener for clients, and that no firewall blocks it.";
+const CONNECTIONS: &str = "At its connection limit a broker leaves new clients waiting. The limit \
+    is max.connections, or a quarter of its open files (LimitNOFILE, ulimit -Hn) if that is less. \
+    Raise it and restart the broker, or close idle clients.";
+pub(super) const NO_RESPONSE: &str = "An address accepts connections but does not respond. The broker may be \
+    starting, paused, or at its connection limit: max.connections, or a quarter of its open files \
+    (ulimit -Hn) if that is less. Its log says which, and so does `kuorum status`.";
 pub(super) const ONE_CLUSTER: &str =
     "The addresses belong to different clusters. Correct --bootstrap-server or --admin.";
 
@@ -135,12 +143,14 @@ pub(super) fn limit(subject: &str, used: f64, most: f64, what: &str) -> Finding 
         )
 }
 
+fn gauge(metrics: &str, series: &str) -> Option<f64> {
+    let mut lines = metrics.lines();
+    lines.find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
+}
+
 /// Judges the file descriptors on a page of Prometheus metrics.
 pub(super) fn open_files(subject: &str, metrics: &str) -> Finding {
-    let gauge = |name: &str| {
-        let mut lines = metrics.lines();
-        lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
-    };
+    let gauge = |series| gauge(metrics, series);
     match (gauge("process_open_fds"), gauge("process_max_fds")) {
         (Some(open), Some(most)) => limit(subject, open, most, "open files"),
         _ => Check::Limits.found(
@@ -149,6 +159,25 @@ pub(super) fn open_files(subject: &str, metrics: &str) -> Finding {
             "its metrics do not count open files",
         ),
     }
+}
+
+/// Judges each listener's connections on a broker's page of Prometheus metrics.
+pub(super) fn connections(subject: &str, metrics: &str) -> Vec<Finding> {
+    let judge = |line: &str| {
+        let rest = line.strip_prefix("kuorum_broker_connections_limit{listener=\"")?;
+        let (listener, rest) = rest.split_once("\",set_by=\"")?;
+        let (set_by, most) = rest.split_once("\"} ")?;
+        let most: f64 = most.parse().ok()?;
+        let series = format!("kuorum_broker_connections{{listener=\"{listener}\"}}");
+        let open = gauge(metrics, &series)?;
+        let detail = format!("{open} of {most} {listener} connections (set by {set_by})");
+        Some(
+            Check::Limits
+                .found(subject, fullness(open, most), detail)
+                .advise(CONNECTIONS),
+        )
+    };
+    metrics.lines().filter_map(judge).collect()
 }
 
 pub(super) fn disk(subject: &str, directory: &DescribeLogDirsResult) -> Finding {
@@ -224,6 +253,27 @@ mod tests {
             let page = format!("process_open_fds {open}\nprocess_max_fds 100\n");
             assert_eq!(open_files("b", &page).level, level, "{open}");
         }
+    }
+
+    #[test]
+    fn connections_are_held_against_their_listeners_limit() {
+        for (open, level) in [
+            (399, Level::Ok),
+            (400, Level::Warning),
+            (500, Level::Failed),
+        ] {
+            let page = format!(
+                "kuorum_broker_connections{{listener=\"INTERNAL\"}} 2\n\
+                 kuorum_broker_connections{{listener=\"CLIENT\"}} {open}\n\
+                 kuorum_broker_connections_limit{{listener=\"CLIENT\",set_by=\"ulimit -n\"}} 500\n"
+            );
+            let [finding] = &connections("b", &page)[..] else {
+                panic!("one listener has a limit");
+            };
+            let detail = format!("{open} of 500 CLIENT connections (set by ulimit -n)");
+            assert_eq!((finding.level, &finding.detail), (level, &detail));
+        }
+        assert!(connections("controller", "process_open_fds 7\n").is_empty());
     }
 
     #[test]

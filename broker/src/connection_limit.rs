@@ -1,0 +1,54 @@
+//! How many connections a listener serves at once, and what an operator must raise for more.
+
+/// CLIENT and INTERNAL share the file descriptors that connections may use.
+const LISTENERS: usize = 2;
+
+/// The limit of one listener.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ConnectionLimit {
+    pub(crate) max: usize,
+    /// Where the limit comes from, as a metric's label.
+    pub(crate) set_by: &'static str,
+    pub(crate) advice: &'static str,
+}
+
+impl ConnectionLimit {
+    /// The lower of `max.connections` and this listener's share of `descriptors`.
+    pub(crate) fn new(max_connections: usize, descriptors: usize) -> Self {
+        let share = descriptors / LISTENERS;
+        if max_connections < share {
+            Self {
+                max: max_connections,
+                set_by: "max.connections",
+                advice: "raise max.connections and restart the broker",
+            }
+        } else {
+            Self {
+                max: share,
+                set_by: "ulimit -n",
+                advice: "raise the hard limit of open files (ulimit -Hn, LimitNOFILE), of which a \
+                         listener may use a quarter, and restart the broker",
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lower_bound_is_the_one_to_raise() {
+        for (setting, max, advice) in [
+            (usize::MAX, 500, "ulimit -Hn"),
+            (500, 500, "ulimit -Hn"),
+            (499, 499, "max.connections"),
+        ] {
+            let limit = ConnectionLimit::new(setting, 1_000);
+            assert!(
+                limit.max == max && limit.advice.contains(advice),
+                "{limit:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Each listener's open connections and their limit, for metrics and for the controllers' health
+//! check.
+
+use parking_lot::Mutex;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use serde::Serialize;
+
+use crate::connection_limit::ConnectionLimit;
+
+/// The listeners that accept connections.
+#[derive(Debug, Default)]
+pub struct Listeners {
+    limits: Mutex<Vec<(&'static str, ConnectionLimit)>>,
+    open_gauges: Family<[(&'static str, String); 1], Gauge>,
+    limit_gauges: Family<[(&'static str, &'static str); 2], Gauge>,
+}
+
+/// One listener, as `GET /internal/v1/listeners` reports it.
+#[derive(Debug, Serialize)]
+pub(crate) struct ListenerReport {
+    name: &'static str,
+    connections: i64,
+    limit: usize,
+    /// What raises the limit.
+    advice: &'static str,
+}
+
+impl Listeners {
+    pub(super) fn new(registry: &mut Registry) -> Self {
+        let listeners = Self::default();
+        registry.register(
+            "kuorum_broker_connections",
+            "Open connections of a listener",
+            listeners.open_gauges.clone(),
+        );
+        registry.register(
+            "kuorum_broker_connections_limit",
+            "How many connections a listener serves at once; further clients wait",
+            listeners.limit_gauges.clone(),
+        );
+        listeners
+    }
+
+    /// A listener begins to accept connections.
+    pub(crate) fn opened(&self, name: &'static str, limit: ConnectionLimit) {
+        self.limits.lock().push((name, limit));
+        self.connections(name).set(0);
+        self.limit_gauges
+            .get_or_create(&[("listener", name), ("set_by", limit.set_by)])
+            .set(i64::try_from(limit.max).unwrap_or(i64::MAX));
+    }
+
+    /// The number of a listener's open connections.
+    pub(crate) fn connections(&self, name: &str) -> Gauge {
+        let labels = [("listener", name.to_owned())];
+        self.open_gauges.get_or_create(&labels).clone()
+    }
+
+    pub(crate) fn report(&self) -> Vec<ListenerReport> {
+        let report = |&(name, limit): &(&'static str, ConnectionLimit)| ListenerReport {
+            name,
+            connections: self.connections(name).get(),
+            limit: limit.max,
+            advice: limit.advice,
+        };
+        self.limits.lock().iter().map(report).collect()
+    }
+}

@@ -1,0 +1,88 @@
+//! Brokers whose listeners are at their connection limit.
+
+use std::collections::BTreeSet;
+
+use kuorum_admin_api::HealthReason;
+use kuorum_metadata::MetadataImage;
+use kuorum_protocol::BrokerId;
+use serde::Deserialize;
+
+use super::{Answer, Fleet};
+
+/// What a broker serves at `GET /internal/v1/listeners`, an array of these.
+#[derive(Debug, Deserialize)]
+struct ListenerReport {
+    name: String,
+    connections: u64,
+    limit: u64,
+    /// What raises the limit.
+    advice: String,
+}
+
+impl Fleet {
+    /// The listeners at which new clients wait, as a reason with at most `sample` of them.
+    pub async fn full_listeners(
+        &self,
+        image: &MetadataImage,
+        sample: usize,
+    ) -> Option<HealthReason> {
+        let brokers = image.brokers().filter(|broker| !broker.fenced);
+        let request = |client: &reqwest::Client, http: &str| {
+            client.get(format!("http://{http}/internal/v1/listeners"))
+        };
+        reason(&self.ask_these(brokers, request).await, sample)
+    }
+}
+
+fn reason(
+    answers: &[(BrokerId, Answer<Vec<ListenerReport>>)],
+    sample: usize,
+) -> Option<HealthReason> {
+    let (mut full, mut advice) = (Vec::new(), BTreeSet::new());
+    for (broker, answer) in answers {
+        let Answer::Said(listeners) = answer else {
+            continue;
+        };
+        for listener in listeners.iter().filter(|it| it.connections >= it.limit) {
+            let (name, limit) = (&listener.name, listener.limit);
+            full.push(format!("broker-{broker} {name} ({limit} connections)"));
+            advice.insert(listener.advice.as_str());
+        }
+    }
+    (!full.is_empty()).then(|| HealthReason {
+        code: "CONNECTION_LIMIT_REACHED".to_owned(),
+        count: full.len(),
+        sample: full.into_iter().take(sample).collect(),
+        cause: "a listener has as many connections as it may have, so new clients hang".to_owned(),
+        cure: format!(
+            "close idle clients, or {}",
+            Vec::from_iter(advice).join("; ")
+        ),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_listener_is_named_with_its_limit_and_what_raises_it() {
+        let answers = |connections| {
+            let listener = ListenerReport {
+                name: "CLIENT".to_owned(),
+                connections,
+                limit: 500,
+                advice: "raise max.connections".to_owned(),
+            };
+            // An older broker does not have the route.
+            [
+                (BrokerId(1), Answer::NotFound),
+                (BrokerId(2), Answer::Said(vec![listener])),
+            ]
+        };
+        assert_eq!(reason(&answers(499), 10), None);
+        let reason = reason(&answers(500), 10).expect("a reason");
+        assert_eq!(reason.sample, ["broker-2 CLIENT (500 connections)"]);
+        assert!(reason.cure.ends_with("raise max.connections"), "{reason:?}");
+    }
+}
