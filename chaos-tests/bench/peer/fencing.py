@@ -1,12 +1,17 @@
 #!/usr/bin/env python3
-"""Light flushed traffic on busy cores and a slow disk. Fails if a broker is fenced."""
+"""Light flushed traffic on busy cores and a slow disk, or with --bursts far too much traffic on
+busy cores. Fails if a broker is fenced, or if a request of a burst is not acknowledged."""
 
 import contextlib
 import os
 import re
 import sys
 import time
+from argparse import Namespace
+from collections.abc import Callable, Iterator
+from pathlib import Path
 
+import burst
 import load
 import machine
 import program
@@ -25,6 +30,9 @@ def parse():
     add("--minutes", type=positive(float), default=60, help="SIGTERM ends it early, with a result")
     add("--burners", type=count, default=2 * os.cpu_count(), help="processes that spin")
     add("--writers", type=count, default=2, help="processes that write and sync in bulk")
+    add("--bursts", type=count, default=0, help="rounds in which each producer sends 4 to 8 MB at "
+        "once; replaces --minutes and --writers")
+    add("--producers", type=positive(int), default=200, help="in a burst")
     return parser.parse_args()
 
 
@@ -41,17 +49,53 @@ def print_news(events):
               f"{event['message']}", flush=True)
 
 
+@contextlib.contextmanager
+def hogs(scratch: Path, burners: int, writers: int) -> Iterator[Callable[[], None]]:
+    """Keeps the machine busy. Yields a function that fails if a hog has ended."""
+    with contextlib.ExitStack() as running:
+        script = [sys.executable, program.HERE / "hog.py"]
+        children = [running.enter_context(program.child([*script, kind, os.getpid(), scratch]))
+                    for kind in ["cpu"] * burners + ["disk"] * writers]
+
+        def check() -> None:
+            if any(child.poll() is not None for child in children):
+                raise Failure("a burner or a writer has ended")
+
+        yield check
+
+
 def endure(options, scratch, stream, events):
     """Keeps the machine busy until the stream ends or a signal comes."""
-    with contextlib.suppress(KeyboardInterrupt), contextlib.ExitStack() as running:
-        script = [sys.executable, program.HERE / "hog.py"]
-        hogs = [running.enter_context(program.child([*script, kind, os.getpid(), scratch]))
-                for kind in ["cpu"] * options.burners + ["disk"] * options.writers]
+    with (contextlib.suppress(KeyboardInterrupt),
+          hogs(scratch, options.burners, options.writers) as check):
         while stream.is_running():
-            if any(hog.poll() is not None for hog in hogs):
-                raise Failure("a burner or a writer has ended")
+            check()
             print_news(events)
             time.sleep(2)
+
+
+def bursts(options: Namespace, scratch: Path) -> list[str]:
+    load.build()
+    batches = [burst.batch(megabytes * 1000) for megabytes in (4, 6, 8)]
+    failed = 0
+    with (Kuorum("kuorum", scratch, options.port, options.bin, options.set) as cluster,
+          hogs(scratch, options.burners, writers=0) as check):
+        events = Events(cluster)
+        print(f"{machine.description(scratch)}: {options.burners} burners, pid {os.getpid()}.\n"
+              f"Timeouts in files: {timeouts(cluster)}.", flush=True)
+        for round_number in range(1, options.bursts + 1):
+            with load.Topic(cluster, 1, "flushed", {"max.message.bytes": 10_000_000}) as topic:
+                start = time.monotonic()
+                results = burst.send(cluster.port, topic.name, batches, options.producers)
+                seconds = time.monotonic() - start
+                failed += options.producers - results[burst.ACKNOWLEDGED]
+                summary = ", ".join(f"{times} {result}" for result, times in results.items())
+                print(f"Round {round_number}: {summary} in {seconds:.1f} s.", flush=True)
+            check()
+            print_news(events)
+        fenced = len(events.of("broker_fenced"))
+    problems = {"brokers fenced": fenced, "requests not acknowledged": failed}
+    return [f"{what}: {times}" for what, times in problems.items() if times]
 
 
 def main(options, scratch):
@@ -80,4 +124,5 @@ def main(options, scratch):
 
 
 if __name__ == "__main__":
-    program.run(main, parse())
+    arguments = parse()
+    program.run(bursts if arguments.bursts else main, arguments)
