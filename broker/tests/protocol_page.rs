@@ -21,12 +21,13 @@ authorizer is asked for; until there is one, everything is allowed.
 
 A request that cannot be understood (an API not in the table, a version not read, a body too short or too long) closes the
 connection without an answer, as clients of Kafka expect. Only ApiVersions always answers: with UNSUPPORTED_VERSION and
-the versions it knows.
+the versions it knows. Earlier requests are still answered first, as they are when a client shuts down its sending side.
 
 Some requests have an answer of their own here:
 
 - **Metadata, DescribeCluster**: the broker that answers names itself as the controller. It passes on what a controller
-  must decide. A broker that is not in service names one that is.
+  must decide. A broker that is not in service names one that is. When a broker leaves, the others close the idle
+  connections of librdkafka's admin client, so that it asks again ([why](adr/0027-overload-and-stale-clients.md)).
 - **ListOffsets**: whoever is not a broker is answered as a consumer, whatever replica he says he is. Fetch refuses him.
 - **AlterReplicaLogDirs** says where a replica is to be made. A replica that is there stays in its directory: the answer is
   INVALID_REQUEST, and the broker's log gives the reason. On a broker with several directories, a replica that a reassignment
@@ -37,6 +38,10 @@ Some requests have an answer of their own here:
   knows one level. `kuorum.version` is 0 or 1 and cannot be lowered. There is no other feature.
 - **UnregisterBroker** forgets a broker that is stopped and holds no replica. Any other is refused.
 - **DescribeAcls, CreateAcls, DeleteAcls**: SECURITY_DISABLED, as there is no authorizer.
+- **SaslHandshake, SaslAuthenticate** (ILLEGAL_SASL_STATE) and **delegation tokens** (DELEGATION_TOKEN_REQUEST_NOT_ALLOWED)
+  are refused as on a PLAINTEXT listener of Kafka.
+- **Client quotas, SCRAM credentials**: none exist. Setting a quota gets INVALID_REQUEST, and setting a credential
+  UNSUPPORTED_SASL_MECHANISM.
 
 A client's name for itself and for its software may hold any bytes: those that are not UTF-8 are replaced. In the name of
 a topic or of a setting they are an error.
