@@ -25,8 +25,9 @@ the versions it knows. Earlier requests are still answered first, as they are wh
 
 Some requests have an answer of their own here:
 
-- **Metadata, DescribeCluster**: the broker that answers names itself as the controller. It passes on what a controller
-  must decide. A broker that is not in service names one that is. When a broker leaves, the others close the idle
+- **Metadata, DescribeCluster**: the broker that answers names itself as the controller, unless only others lead the
+  requested topics. Any broker passes on what a controller must decide.
+  A broker that is not in service names one that is. When a broker leaves, the others close the idle
   connections of librdkafka's admin client, so that it asks again ([why](adr/0027-overload-and-stale-clients.md)).
 - **ListOffsets**: whoever is not a broker is answered as a consumer, whatever replica he says he is. Fetch refuses him.
 - **AlterReplicaLogDirs** says where a replica is to be made. A replica that is there stays in its directory: the answer is

@@ -19,8 +19,7 @@ const GRACE: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Unknown,
-    Librdkafka,
-    /// librdkafka, which has requested the metadata of no topics.
+    /// librdkafka, which has not used this connection to produce or consume.
     Admin,
     /// A producer or a consumer, which refreshes its metadata when a broker fails.
     Data,
@@ -47,14 +46,7 @@ impl AdminClient {
     pub(super) fn observe(&mut self, request: &Request) {
         self.refreshed |= matches!(request, Request::Metadata(_));
         self.kind = match (self.kind, request) {
-            (Kind::Unknown, Request::ApiVersions(client)) if is_librdkafka(client) => {
-                Kind::Librdkafka
-            }
-            (Kind::Librdkafka, Request::Metadata(metadata))
-                if metadata.topics.as_ref().is_some_and(Vec::is_empty) =>
-            {
-                Kind::Admin
-            }
+            (Kind::Unknown, Request::ApiVersions(client)) if is_librdkafka(client) => Kind::Admin,
             (
                 _,
                 Request::Produce(_)

@@ -201,12 +201,12 @@ async fn an_idle_librdkafka_admin_client_is_disconnected_when_a_broker_leaves() 
     // leaves (-) or returns (+).
     for (software, steps, expected) in [
         ("librdkafka", "m-+", true),
+        ("librdkafka", "-+", true),
         ("confluent-kafka-go", "ma-+o", true),
         ("librdkafka", "m-m+-+", true),
         ("librdkafka", "m", false),
         ("librdkafka", "m-a+", false),
         ("librdkafka", "-m+", false),
-        ("librdkafka", "a-+", false),
         ("librdkafka", "mp-+", false),
         ("apache-kafka-java", "m-+", false),
     ] {

@@ -246,7 +246,7 @@ impl Question {
             };
         }
         MetadataResponse {
-            controller_id: view::controller_id(&nodes, &cluster.who),
+            controller_id: controller_id(&nodes, &topics, &cluster.who),
             cluster_id: Some(cluster.id.to_owned()),
             brokers: nodes
                 .into_iter()
@@ -340,6 +340,22 @@ impl Question {
             },
         }
     }
+}
+
+/// Prefers a leader of the topics in the response. librdkafka refreshes its metadata when it cannot
+/// reach the leader of a topic that it uses, but not when it cannot reach the controller.
+fn controller_id(
+    nodes: &[view::Node],
+    topics: &[MetadataResponseTopic],
+    who: &view::Answering,
+) -> i32 {
+    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    let ids: HashSet<i32> = partitions.map(|partition| partition.leader_id).collect();
+    let leaders = nodes
+        .iter()
+        .filter(|node| !node.leaving && ids.contains(&node.id));
+    let leaders: Vec<_> = leaders.cloned().collect();
+    view::controller_id(if leaders.is_empty() { nodes } else { &leaders }, who)
 }
 
 /// Why a topic that was asked for by name is not there. While one is being made the answer is

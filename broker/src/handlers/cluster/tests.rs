@@ -159,6 +159,46 @@ mod of_metadata {
     }
 
     #[test]
+    fn the_controller_is_a_leader_of_the_requested_topics_if_there_is_one() {
+        let mut image = image();
+        image.apply_records(
+            6,
+            &[
+                super::topic("d", 13),
+                super::partition(13, 0, &[2, 1], Some(2)),
+            ],
+        );
+        // Broker 1 responds. It leads a part of `a`, and nobody leads `b`.
+        for (topic, lost, expected) in [
+            ("a", None, 1),
+            ("b", None, 1),
+            ("unknown", None, 1),
+            ("d", None, 2),
+            ("d", Some(BrokerId(2)), 1),
+        ] {
+            let request = MetadataRequest {
+                topics: Some(vec![MetadataRequestTopic {
+                    name: Some(topic.to_owned()),
+                    ..Default::default()
+                }]),
+                ..Default::default()
+            };
+            let cluster = Cluster {
+                id: "c1",
+                listener: "CLIENT",
+                who: Answering {
+                    me: Some(BrokerId(1)),
+                    lost: Vec::from_iter(lost),
+                    draw: 1,
+                },
+                refused: &BTreeMap::new(),
+            };
+            let response = Question::read(&request, 12).answer(&image, &cluster, 12);
+            assert_eq!(response.controller_id, expected, "{topic} without {lost:?}");
+        }
+    }
+
+    #[test]
     fn a_leader_that_was_just_lost_from_sight_is_not_named_and_still_told_of() {
         let answer = ask_without(&[BrokerId(1)], Some(vec![name("a")]), 12);
         let ids: Vec<i32> = answer.brokers.iter().map(|broker| broker.node_id).collect();
