@@ -163,10 +163,7 @@ mod of_metadata {
         let mut image = image();
         image.apply_records(
             6,
-            &[
-                super::topic("d", 13),
-                super::partition(13, 0, &[2, 1], Some(2)),
-            ],
+            &[super::topic("d", 13), partition(13, 0, &[2, 1], Some(2))],
         );
         // Broker 1 responds. It leads a part of `a`, and nobody leads `b`.
         for (topic, lost, expected) in [
