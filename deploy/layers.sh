@@ -8,16 +8,17 @@ allowed="
 kuorum-mutation-macros:
 kuorum-mutations: kuorum-mutation-macros
 kuorum-protocol:
+kuorum-sled:
 kuorum-transport: kuorum-protocol
 kuorum-storage: kuorum-protocol kuorum-mutations
 kuorum-coordinator: kuorum-protocol kuorum-mutations
 kuorum-metadata: kuorum-protocol kuorum-mutations
 kuorum-admin-api:
 kuorum-replication: kuorum-protocol kuorum-metadata kuorum-mutations
-kuorum-client: kuorum-protocol kuorum-transport
+kuorum-client: kuorum-sled kuorum-protocol kuorum-transport
 kuorum-cli: kuorum-client kuorum-admin-api kuorum-protocol
 kuorum-controller: kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-admin-api kuorum-mutations
-kuorum-broker: kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-mutations
+kuorum-broker: kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-mutations
 kuorum-client-bench: kuorum-client
 kuorum-chaos-tests: *
 kuorum-shell-tests: *

@@ -2,16 +2,13 @@
 //! index.
 //! Law: worth nothing. It is rebuilt from the files whenever it does not fit them; a damaged one is
 //! set aside with one log line, and an error in it is never anybody else's.
-//!
-//! sled calls a write flushed that is in the page cache, and takes a snapshot that was never
-//! finished for one: its file is synced here, and what is unfinished is removed before it is opened
-//! (docs/storage.md).
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 
+use kuorum_sled::{Changes, Database};
 use kuorum_storage::salvage::{Item, ItemId, Summary};
 use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
@@ -20,7 +17,7 @@ use tracing::{debug, warn};
 pub const DIRECTORY: &str = ".catalogue";
 /// One that was set aside, beside it.
 const DAMAGED: &str = ".catalogue-damaged";
-/// The largest value: sled keeps larger ones in files that it does not sync.
+/// The largest value: sled rewrites a whole page of them at a time.
 const VALUE_BYTES: usize = 32 * 1024;
 const SEGMENT_BYTES: usize = 8 * 1024 * 1024;
 const CACHE_BYTES: u64 = 4 * 1024 * 1024;
@@ -29,9 +26,7 @@ const VERSION: u16 = 2;
 /// The index.
 #[derive(Debug)]
 pub struct Catalogue {
-    db: sled::Db,
-    /// Opened once: the kernel tells of a failed write only to whoever had the file open.
-    file: File,
+    db: Database,
 }
 
 /// What is remembered of an item.
@@ -76,8 +71,8 @@ impl Catalogue {
     /// What was counted in an item.
     pub fn get(&self, item: &Item) -> Option<Summary> {
         let mut json = Vec::new();
-        for part in self.db.scan_prefix(prefix(&item.id())) {
-            json.extend_from_slice(&part.ok()?.1);
+        for (_, part) in self.db.scan_prefix(prefix(&item.id())).ok()? {
+            json.extend_from_slice(&part);
         }
         let row: Row = serde_json::from_slice(&json).ok()?;
         (row.version == VERSION && row.item == *item).then_some(row.summary)
@@ -96,7 +91,7 @@ impl Catalogue {
         for (at, part) in json.chunks(VALUE_BYTES).enumerate() {
             let mut key = prefix(&id);
             key.extend_from_slice(&(at as u32).to_be_bytes());
-            changes.insert(key, part);
+            changes.insert(key, Some(part.to_vec()));
         }
         self.change(changes);
     }
@@ -108,38 +103,27 @@ impl Catalogue {
 
     /// Forgets every item whose name is not there any more.
     pub fn keep_only(&self, is_there: impl Fn(&str) -> bool) {
-        let mut changes = sled::Batch::default();
-        let mut any = false;
-        for key in self.db.iter().keys().flatten() {
+        let mut changes = Changes::new();
+        for (key, _) in self.db.range(.., usize::MAX).unwrap_or_default() {
             let name = key.split(|byte| *byte == 0).next().unwrap_or_default();
             if !std::str::from_utf8(name).is_ok_and(&is_there) {
-                changes.remove(key);
-                any = true;
+                changes.insert(key.to_vec(), None);
             }
         }
-        if any {
+        if !changes.is_empty() {
             self.change(changes);
         }
     }
 
-    fn removals(&self, id: &ItemId) -> sled::Batch {
-        let mut changes = sled::Batch::default();
-        for key in self.db.scan_prefix(prefix(id)).keys().flatten() {
-            changes.remove(key);
-        }
-        changes
+    fn removals(&self, id: &ItemId) -> Changes {
+        let rows = self.db.scan_prefix(prefix(id)).unwrap_or_default();
+        rows.iter().map(|(key, _)| (key.to_vec(), None)).collect()
     }
 
-    fn change(&self, changes: sled::Batch) {
-        let changed = self
-            .db
-            .apply_batch(changes)
-            .and_then(|()| self.db.flush())
-            .map_err(|error| error.to_string())
-            .and_then(|_| self.file.sync_data().map_err(|error| error.to_string()));
-        if let Err(error) = changed {
+    fn change(&self, changes: Changes) {
+        if let Err(error) = self.db.write(changes) {
             debug!(
-                error,
+                %error,
                 "the catalogue of salvaged items took no note of a change"
             );
         }
@@ -154,48 +138,20 @@ fn prefix(id: &ItemId) -> Vec<u8> {
 }
 
 fn open_carefully(path: &Path) -> Result<Catalogue, String> {
-    remove_unfinished_snapshots(path).map_err(|error| error.to_string())?;
     // What is damaged may also make it panic.
     let opened = panic::catch_unwind(AssertUnwindSafe(|| {
-        let db = sled::Config::new()
-            .path(path)
+        let config = sled::Config::new()
             .segment_size(SEGMENT_BYTES)
-            .cache_capacity(CACHE_BYTES)
-            .flush_every_ms(None)
-            .open()?;
-        for row in db.iter() {
-            row?;
-        }
+            .cache_capacity(CACHE_BYTES);
+        let db = Database::open(path, config)?;
+        db.range(.., usize::MAX)?;
         Ok::<_, sled::Error>(db)
     }));
-    let db = match opened {
-        Ok(Ok(db)) => db,
-        Ok(Err(error)) => return Err(error.to_string()),
-        Err(_) => return Err("it cannot be read".to_owned()),
-    };
-    let blobs = path.join("blobs");
-    let has_blobs = fs::read_dir(blobs).is_ok_and(|mut entries| entries.next().is_some());
-    if has_blobs {
-        return Err("it has values in files of their own, which are not durable".to_owned());
+    match opened {
+        Ok(Ok(db)) => Ok(Catalogue { db }),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err("it cannot be read".to_owned()),
     }
-    let file = File::open(path.join("db")).map_err(|error| error.to_string())?;
-    Ok(Catalogue { db, file })
-}
-
-/// One that a process left half-written would be taken for the newest.
-fn remove_unfinished_snapshots(path: &Path) -> io::Result<()> {
-    let entries = match fs::read_dir(path) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(error),
-    };
-    for entry in entries {
-        let entry = entry?;
-        if entry.file_name().to_string_lossy().ends_with(".generating") {
-            fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
 }
 
 /// What is not there needs no change.

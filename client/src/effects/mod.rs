@@ -30,8 +30,6 @@ pub use self::event_id::{EventId, EventIdError};
 #[cfg(feature = "postgres")]
 pub use self::postgres::{PostgresStore, PostgresTransaction};
 #[cfg(feature = "sled")]
-pub(crate) use self::sled::remove_unfinished_snapshots;
-#[cfg(feature = "sled")]
 pub use self::sled::{SledStore, SledTransaction};
 pub use self::source::Source;
 #[cfg(feature = "sqlite")]

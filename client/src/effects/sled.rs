@@ -1,20 +1,15 @@
 //! Effects, ids and positions in an embedded sled database, which is the application's own small
 //! key-value store.
 //! Law: one transaction at a time, and `Ok` means synced.
-//!
-//! sled calls a write flushed that is in the page cache, keeps large values in files that it does
-//! not sync, and takes a snapshot that was never finished for one. So the file is synced here,
-//! values are limited, and what is unfinished is removed.
 
-use std::collections::{BTreeMap, HashSet};
-use std::fs::{self, File};
+use std::collections::HashSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kuorum_sled::{Changes, Database};
 use kuorum_transport::Clock;
-use sled::Batch;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::ledger::{Positions, forgotten_with, partitions, weigh};
@@ -23,7 +18,7 @@ use crate::consumer::TopicPartition;
 
 /// What is written. Another number when older versions could not read it.
 const FORMAT: u32 = 1;
-/// The largest key or value.
+/// The largest key or value: sled rewrites a whole page of them at a time.
 const LARGEST: usize = 32 * 1024;
 
 /// The first byte of a key says what it is.
@@ -55,9 +50,7 @@ mod kind {
 /// ```
 #[derive(Clone, Debug)]
 pub struct SledStore {
-    db: sled::Db,
-    /// Opened once: the kernel tells of a failed write only to whoever had the file open.
-    file: Arc<File>,
+    db: Arc<Database>,
     retention: Duration,
     clock: Clock,
     turn: Arc<Semaphore>,
@@ -76,8 +69,8 @@ pub struct SledStore {
 /// ```
 #[derive(Debug)]
 pub struct SledTransaction {
-    db: sled::Db,
-    changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    db: Arc<Database>,
+    changes: Changes,
     turn: OwnedSemaphorePermit,
 }
 
@@ -89,10 +82,9 @@ impl SledStore {
     /// If another process has it open, or it cannot be read.
     pub async fn open(path: impl Into<PathBuf>, retention: Duration) -> Result<Self, DedupError> {
         let path = path.into();
-        let (db, file) = blocking(move || open(&path)).await?;
+        let db = blocking(move || open(&path)).await?;
         Ok(Self {
-            db,
-            file: Arc::new(file),
+            db: Arc::new(db),
             retention,
             clock: Clock::system(),
             turn: Arc::new(Semaphore::new(1)),
@@ -147,8 +139,8 @@ impl SledStore {
         let retention = i64::try_from(self.retention.as_millis()).unwrap_or(i64::MAX);
         let oldest = now.saturating_sub(retention).max(0).to_be_bytes();
         let old = row(kind::TIME, &[])..row(kind::TIME, &[&oldest]);
-        for by_time in self.db.range(old).keys().take(forgotten_with(events.len())) {
-            let by_time = by_time?.to_vec();
+        for (by_time, _) in self.db.range(old, forgotten_with(events.len()))? {
+            let by_time = by_time.to_vec();
             let id = by_time.get(1 + oldest.len()..).unwrap_or_default();
             transaction.changes.insert(row(kind::ID, &[id]), None);
             transaction.changes.insert(by_time, None);
@@ -158,18 +150,10 @@ impl SledStore {
 
     fn write(&self, transaction: SledTransaction) -> Result<(), DedupError> {
         let SledTransaction { changes, turn, .. } = transaction;
-        let mut batch = Batch::default();
-        for (key, value) in changes {
-            match value {
-                Some(value) => batch.insert(key, value),
-                None => batch.remove(key),
-            }
-        }
-        self.db.apply_batch(batch)?;
+        self.db.apply(changes)?;
         // The next one may begin: it is synced no earlier than this one.
         drop(turn);
-        self.db.flush()?;
-        Ok(self.file.sync_data()?)
+        Ok(self.db.sync()?)
     }
 }
 
@@ -185,8 +169,8 @@ impl DedupStore for SledStore {
         let (store, events) = (self.clone(), events.to_vec());
         blocking(move || {
             let mut transaction = SledTransaction {
-                db: store.db.clone(),
-                changes: BTreeMap::new(),
+                db: Arc::clone(&store.db),
+                changes: Changes::new(),
                 turn,
             };
             let done = store.note(&mut transaction, &events)?;
@@ -203,11 +187,8 @@ impl DedupStore for SledStore {
     async fn positions(&self) -> Result<Positions, DedupError> {
         let store = self.clone();
         blocking(move || {
-            let rows = store.db.scan_prefix([kind::POSITION]);
-            rows.map(|row| {
-                let (key, position) = row?;
-                Ok((partition(&key)?, number(&position)?))
-            })
+            let rows = store.db.scan_prefix([kind::POSITION])?;
+            rows.iter().map(|(key, position)| Ok((partition(key)?, number(position)?)))
             .collect()
         })
         .await
@@ -268,23 +249,8 @@ async fn blocking<T: Send + 'static>(
     outcome.unwrap_or_else(|panic| Err(DedupError::Store(panic.into())))
 }
 
-/// sled would take a snapshot that a killed process left half-written for the newest.
-pub(crate) fn remove_unfinished_snapshots(path: &Path) -> io::Result<()> {
-    fs::create_dir_all(path)?;
-    for entry in fs::read_dir(path)? {
-        let entry = entry?;
-        if entry.file_name().to_string_lossy().ends_with(".generating") {
-            fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
-}
-
-fn open(path: &Path) -> Result<(sled::Db, File), DedupError> {
-    remove_unfinished_snapshots(path)?;
-    let config = sled::Config::new().path(path).flush_every_ms(None);
-    let db = config.open()?;
-    let file = File::open(path.join("db"))?;
+fn open(path: &Path) -> Result<Database, DedupError> {
+    let db = Database::open(path, sled::Config::new())?;
     let key = [kind::FORMAT];
     match db.get(key)? {
         Some(found) => {
@@ -294,16 +260,13 @@ fn open(path: &Path) -> Result<(sled::Db, File), DedupError> {
                 return Err(DedupError::Newer { found, known });
             }
         }
-        None if db.is_empty() => {
-            db.insert(key, &i64::from(FORMAT).to_be_bytes())?;
-            db.flush()?;
-            file.sync_data()?;
-            // The files have names only once their directory is synced.
-            File::open(path)?.sync_all()?;
+        None if db.range(.., 1)?.is_empty() => {
+            let format = i64::from(FORMAT).to_be_bytes();
+            db.write([(key.to_vec(), Some(format.to_vec()))].into())?;
         }
         None => return Err(damaged("it is no store of effects")),
     }
-    Ok((db, file))
+    Ok(db)
 }
 
 fn row(kind: u8, parts: &[&[u8]]) -> Vec<u8> {

@@ -78,7 +78,7 @@ impl RetryStore for MemoryRetries {
     }
 }
 
-/// A store on the disk, in a folder of its own.
+/// A store on the disk, in a folder of its own. What it has accepted survives a power cut.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -89,7 +89,7 @@ impl RetryStore for MemoryRetries {
 /// ```
 #[cfg(feature = "sled")]
 #[derive(Debug)]
-pub struct SledRetries(sled::Db);
+pub struct SledRetries(kuorum_sled::Database);
 
 #[cfg(feature = "sled")]
 impl SledRetries {
@@ -103,11 +103,10 @@ impl SledRetries {
     /// If the folder cannot be used, or another process has it open.
     /// [`DedupError::Newer`](crate::DedupError::Newer) if a newer version has written it.
     pub fn open(folder: impl AsRef<std::path::Path>) -> Result<Self, BoxError> {
-        crate::effects::remove_unfinished_snapshots(folder.as_ref())?;
-        Self::checked(sled::open(folder)?)
+        Self::checked(kuorum_sled::Database::open(folder.as_ref(), sled::Config::new())?)
     }
 
-    fn checked(db: sled::Db) -> Result<Self, BoxError> {
+    fn checked(db: kuorum_sled::Database) -> Result<Self, BoxError> {
         let known = Self::FORMAT;
         if let Some(found) = db.get(Self::FORMAT_KEY)? {
             let found = i64::from_be_bytes((*found).try_into()?);
@@ -115,7 +114,7 @@ impl SledRetries {
                 return Err(crate::DedupError::Newer { found, known }.into());
             }
         }
-        db.insert(Self::FORMAT_KEY, &known.to_be_bytes())?;
+        db.write([(Self::FORMAT_KEY.into(), Some(known.to_be_bytes().into()))].into())?;
         Ok(Self(db))
     }
 
@@ -130,20 +129,18 @@ impl SledRetries {
 #[cfg(feature = "sled")]
 impl RetryStore for SledRetries {
     fn put(&self, at: &TopicPartition, offset: i64, record: &[u8]) -> Result<(), BoxError> {
-        self.0.insert(Self::key(at, Some(offset)), record)?;
-        self.0.flush()?;
-        Ok(())
+        let key = Self::key(at, Some(offset));
+        Ok(self.0.write([(key, Some(record.to_vec()))].into())?)
     }
 
     fn remove(&self, at: &TopicPartition, offset: i64) -> Result<(), BoxError> {
-        self.0.remove(Self::key(at, Some(offset)))?;
-        Ok(())
+        Ok(self.0.write([(Self::key(at, Some(offset)), None)].into())?)
     }
 
     fn load(&self, at: &TopicPartition) -> Result<Vec<Bytes>, BoxError> {
-        let kept = self.0.scan_prefix(Self::key(at, None)).values();
-        let kept = kept.map(|record| Ok(Bytes::copy_from_slice(&record?)));
-        kept.collect()
+        let kept = self.0.scan_prefix(Self::key(at, None))?;
+        let kept = kept.iter().map(|(_, record)| Bytes::copy_from_slice(record));
+        Ok(kept.collect())
     }
 }
 
@@ -248,8 +245,8 @@ mod tests {
     fn a_newer_store_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let SledRetries(db) = SledRetries::open(folder.path()).unwrap();
-        db.insert(SledRetries::FORMAT_KEY, &2_i64.to_be_bytes())
-            .unwrap();
+        let newer = Some(2_i64.to_be_bytes().into());
+        db.write([(SledRetries::FORMAT_KEY.into(), newer)].into()).unwrap();
         let refused = SledRetries::checked(db).unwrap_err().to_string();
         assert!(refused.contains("update this program"), "{refused}");
     }

@@ -5,6 +5,7 @@
 mod contract;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod power_cut;
 mod sled;
 #[cfg(feature = "sqlite")]
 mod sqlite;

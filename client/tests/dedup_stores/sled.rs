@@ -73,7 +73,7 @@ async fn many_workers_have_each_effect_once() {
 }
 
 #[tokio::test]
-async fn what_would_not_be_synced_is_refused() {
+async fn a_value_above_the_limit_is_refused() {
     let place = tempfile::tempdir().unwrap();
     let store = SledStore::open(place.path(), Duration::from_secs(60))
         .await

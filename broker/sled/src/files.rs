@@ -1,0 +1,97 @@
+//! The files and directories of a database that sled does not sync.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+/// The directory of pages that are too large for the log. Each file is written once, and is named
+/// after its position in the log.
+#[derive(Debug)]
+pub(crate) struct Blobs {
+    path: PathBuf,
+    directory: File,
+    /// The files up to this position are durable.
+    synced: Option<u64>,
+}
+
+impl Blobs {
+    /// Syncs all files: a process that was killed, or an older release, may have written them.
+    pub(crate) fn open(path: PathBuf) -> io::Result<Self> {
+        let mut blobs = Self {
+            directory: File::open(&path)?,
+            path,
+            synced: None,
+        };
+        blobs.sync_listed()?;
+        Ok(blobs)
+    }
+
+    /// Syncs the files that were written since the last call. Costs one `fstat` if there are none.
+    pub(crate) fn sync_new(&mut self) -> io::Result<()> {
+        match self.directory.metadata()?.modified()? == UNIX_EPOCH {
+            true => Ok(()),
+            false => self.sync_listed(),
+        }
+    }
+
+    fn sync_listed(&mut self) -> io::Result<()> {
+        let mut newest = self.synced;
+        for entry in fs::read_dir(&self.path)? {
+            let entry = entry?;
+            let position = entry.file_name().to_str().and_then(|it| it.parse().ok());
+            if position > self.synced {
+                newest = newest.max(position);
+                // sled removes a file once its page is replaced.
+                ignore(ErrorKind::NotFound, sync(&entry.path()))?;
+            }
+        }
+        if newest != self.synced || newest.is_none() {
+            sync(&self.path)?;
+        }
+        self.synced = newest;
+        // Any new file changes this time, however coarse the file system's clock is. If it cannot
+        // be set, the directory is merely listed every time.
+        self.directory.set_modified(UNIX_EPOCH).ok();
+        Ok(())
+    }
+}
+
+/// Syncs a file or a directory.
+pub(crate) fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()?;
+    #[cfg(test)]
+    crate::tests::on_sync(path);
+    Ok(())
+}
+
+/// Creates a directory with its parents, and makes their names durable.
+pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
+    fs::create_dir_all(path)?;
+    // The caller may have created some of them just now, so all are synced. Those that this
+    // process may not read, or that cannot be synced, are not new.
+    for parent in fs::canonicalize(path)?.ancestors().skip(1) {
+        let synced = ignore(ErrorKind::PermissionDenied, sync(parent));
+        let synced = ignore(ErrorKind::ReadOnlyFilesystem, synced);
+        ignore(ErrorKind::InvalidInput, synced)?;
+    }
+    Ok(())
+}
+
+/// sled would take a snapshot that a killed process left half-written for the newest.
+pub(crate) fn remove_unfinished_snapshots(path: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().ends_with(".generating") {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+fn ignore(kind: ErrorKind, result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() == kind => Ok(()),
+        result => result,
+    }
+}

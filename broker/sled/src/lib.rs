@@ -1,0 +1,199 @@
+//! A sled database that survives a power cut.
+//! Law: a write is atomic, and durable once it is synced. sled's log never refers to a blob file
+//! that is not durable.
+//!
+//! sled 0.34 does not sync its log's metadata, its configuration, any directory, or the blob files
+//! that hold pages larger than a quarter of a segment (docs/adr/0023-sled-is-synced-from-outside.md).
+
+mod files;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::mem::ManuallyDrop;
+use std::ops::RangeBounds;
+use std::path::Path;
+
+use parking_lot::{Mutex, MutexGuard};
+use sled::IVec;
+
+use self::files::Blobs;
+
+/// The keys of one write, each with its new value or `None` to remove it.
+pub type Changes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+
+/// An open database. Every method may wait for the disk. After a failed write or sync all of them
+/// fail, because what is in memory may never reach the disk.
+#[derive(Debug)]
+pub struct Database {
+    /// Reads take the lock too: sled splits and merges pages while it reads.
+    state: Mutex<State>,
+    /// Opened once: the kernel reports a failed write only to those who had the file open.
+    log: File,
+}
+
+#[derive(Debug)]
+struct State {
+    db: sled::Db,
+    blobs: Blobs,
+    /// A write has begun whose log entries must not reach the disk.
+    holds_log: bool,
+    failure: Option<sled::Error>,
+}
+
+impl Database {
+    /// Opens the database in a directory, which is created if it is missing.
+    ///
+    /// # Errors
+    /// If another process has it open, or it cannot be read or synced.
+    pub fn open(path: &Path, config: sled::Config) -> sled::Result<Self> {
+        files::create_directory(path)?;
+        files::remove_unfinished_snapshots(path)?;
+        // sled's own flusher would write the log without syncing the blobs first.
+        let db = config.path(path).flush_every_ms(None).open()?;
+        let log = File::open(path.join("db"))?;
+        let blobs = Blobs::open(path.join("blobs"))?;
+        db.flush()?;
+        log.sync_data()?;
+        files::sync(&path.join("conf"))?;
+        files::sync(path)?;
+        let state = State {
+            db,
+            blobs,
+            holds_log: false,
+            failure: None,
+        };
+        Ok(Self {
+            state: Mutex::new(state),
+            log,
+        })
+    }
+
+    /// The value of a key.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    pub fn get(&self, key: impl AsRef<[u8]>) -> sled::Result<Option<IVec>> {
+        self.lock()?.db.get(key)
+    }
+
+    /// The first `limit` keys of a range, with their values.
+    ///
+    /// # Errors
+    /// If they cannot be read.
+    pub fn range(
+        &self,
+        keys: impl RangeBounds<Vec<u8>>,
+        limit: usize,
+    ) -> sled::Result<Vec<(IVec, IVec)>> {
+        let state = self.lock()?;
+        state.db.range(keys).take(limit).collect()
+    }
+
+    /// All keys that begin with `prefix`, with their values.
+    ///
+    /// # Errors
+    /// If they cannot be read.
+    pub fn scan_prefix(&self, prefix: impl AsRef<[u8]>) -> sled::Result<Vec<(IVec, IVec)>> {
+        let state = self.lock()?;
+        state.db.scan_prefix(prefix).collect()
+    }
+
+    /// Applies the changes and makes them durable.
+    ///
+    /// # Errors
+    /// If the disk fails. Then all of the changes are kept, or none.
+    pub fn write(&self, changes: Changes) -> sled::Result<()> {
+        self.apply(changes)?;
+        self.sync()
+    }
+
+    /// The first half of [`write`](Self::write): reads see the changes from now on.
+    ///
+    /// # Errors
+    /// As [`write`](Self::write).
+    pub fn apply(&self, changes: Changes) -> sled::Result<()> {
+        let mut state = self.lock()?;
+        let applied = state.apply(changes);
+        applied.inspect_err(|error| state.failure = Some(error.clone()))
+    }
+
+    /// The second half: all that was applied is durable. Other writes may be applied meanwhile.
+    ///
+    /// # Errors
+    /// As [`write`](Self::write).
+    pub fn sync(&self) -> sled::Result<()> {
+        if let Err(error) = self.log.sync_data() {
+            self.state.lock().failure.get_or_insert(error.into());
+        }
+        // Of two concurrent syncs, only one is told of a failed write.
+        self.lock().map(drop)
+    }
+
+    fn lock(&self) -> sled::Result<MutexGuard<'_, State>> {
+        let state = self.state.lock();
+        match &state.failure {
+            Some(sled::Error::Io(error)) => {
+                let message = format!("{error}; restart the program to use the database again");
+                Err(io::Error::new(error.kind(), message).into())
+            }
+            Some(error) => Err(error.clone()),
+            None if state.holds_log => Err(io::Error::other("an earlier write panicked").into()),
+            None => Ok(state),
+        }
+    }
+}
+
+impl State {
+    fn apply(&mut self, changes: Changes) -> sled::Result<()> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        // What reads have written goes first: sled cannot page in from behind the barrier.
+        self.flush()?;
+
+        // sled does not write a log buffer that has an open reservation, and its recovery stops at
+        // the hole. So until the barrier is released, a power cut loses this write and no other.
+        let log = &self.db.context.pagecache.log;
+        let barrier = log.reserve(sled::LogKind::Free, 0, &(), &sled::pin())?;
+        let barrier = ManuallyDrop::new(barrier);
+        self.holds_log = true;
+        let mut batch = sled::Batch::default();
+        let mut keys = Vec::with_capacity(changes.len());
+        for (key, value) in changes {
+            match value {
+                Some(value) => batch.insert(&*key, value),
+                None => batch.remove(&*key),
+            }
+            keys.push(key);
+        }
+        self.db.apply_batch(batch)?;
+        // The next access to a page splits or merges it. That belongs behind the barrier too.
+        for key in keys {
+            self.db.contains_key(key)?;
+        }
+        self.blobs.sync_new()?;
+        self.holds_log = false;
+        ManuallyDrop::into_inner(barrier).abort()?;
+        self.db.flush().map(drop)
+    }
+
+    fn flush(&mut self) -> sled::Result<()> {
+        self.blobs.sync_new()?;
+        self.db.flush().map(drop)
+    }
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        // Closing flushes the log, unless sled itself has failed. That would wait at the barrier
+        // for ever, or refer to blobs that are not durable.
+        let flushes = self.db.context.global_error().is_ok();
+        let is_unsynced = |error: io::Error| error.kind() != io::ErrorKind::NotFound;
+        if flushes && (self.holds_log || self.blobs.sync_new().is_err_and(is_unsynced)) {
+            std::mem::forget(self.db.clone());
+        }
+    }
+}

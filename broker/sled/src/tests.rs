@@ -1,0 +1,161 @@
+//! Power cuts without privileges. Every sync is recorded, and an image of the disk is built from
+//! the record: a name needs a sync of its directory, and a file's content a sync of the file. The
+//! log is copied as it is, because the kernel may write it at any time.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+
+use tempfile::TempDir;
+
+use super::*;
+
+#[derive(Default)]
+struct Disk {
+    database: PathBuf,
+    names: BTreeSet<PathBuf>,
+    contents: BTreeSet<PathBuf>,
+    /// While this is set, the power is also cut just before each sync of a blob.
+    images: Option<Vec<TempDir>>,
+}
+
+thread_local! {
+    static DISK: RefCell<Disk> = RefCell::default();
+}
+
+pub(crate) fn on_sync(path: &Path) {
+    DISK.with_borrow_mut(|disk| {
+        if disk.images.is_some() {
+            let image = disk.image();
+            disk.images.get_or_insert_default().push(image);
+        }
+        match fs::read_dir(path) {
+            Ok(entries) => disk.names.extend(entries.flatten().map(|it| it.path())),
+            Err(_) => drop(disk.contents.insert(path.to_owned())),
+        }
+    });
+}
+
+impl Disk {
+    fn image(&self) -> TempDir {
+        let image = tempfile::tempdir().unwrap();
+        let is_named = |path: &Path| {
+            let mut ancestors = path.ancestors();
+            ancestors.all(|it| it.parent().is_none() || self.names.contains(it))
+        };
+        for path in self.names.iter().filter(|path| is_named(path)) {
+            let Ok(name) = path.strip_prefix(&self.database) else {
+                continue;
+            };
+            let copy = image.path().join(name);
+            let is_synced_by_sled = name == "db" || name.to_string_lossy().starts_with("snap.");
+            if path.is_dir() {
+                fs::create_dir_all(copy).unwrap();
+            } else if let Ok(content) = fs::read(path) {
+                let is_durable = is_synced_by_sled || self.contents.contains(path);
+                fs::write(copy, if is_durable { content } else { Vec::new() }).unwrap();
+            }
+        }
+        image
+    }
+}
+
+/// A path below directories that do not exist yet.
+fn place() -> (TempDir, PathBuf) {
+    let root = tempfile::tempdir().unwrap();
+    let path = root.path().canonicalize().unwrap().join("state/orders");
+    DISK.set(Disk {
+        database: path.clone(),
+        ..Disk::default()
+    });
+    (root, path)
+}
+
+fn open(path: &Path) -> Database {
+    Database::open(path, sled::Config::new()).unwrap()
+}
+
+type Content = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// Opens it with plain sled, as older releases do.
+fn content(image: &TempDir) -> Content {
+    let db = sled::open(image.path()).unwrap();
+    let rows = db.iter().map(Result::unwrap);
+    rows.map(|(key, value)| (key.to_vec(), value.to_vec()))
+        .collect()
+}
+
+#[test]
+fn a_power_cut_keeps_every_finished_write_and_all_or_none_of_the_next() {
+    // (value size, keys per write, writes). Pages of the second become blobs only when they are
+    // consolidated, and a write of the last fills several segments.
+    for (size, keys, writes) in [
+        (10, 2, 20),
+        (30_000, 1, 30),
+        (1 << 20, 1, 3),
+        (7_000, 200, 2),
+    ] {
+        let (_root, path) = place();
+        let database = open(&path);
+        let mut expected = Content::new();
+        for write in 0..writes {
+            let rows = (0..keys).map(|key| (vec![key, write], vec![write; size]));
+            let mut rows: Content = rows.collect();
+            rows.insert(b"count".to_vec(), vec![write]);
+            let before = expected.clone();
+            expected.extend(rows.clone());
+
+            DISK.with_borrow_mut(|disk| disk.images = Some(Vec::new()));
+            let changes = rows.into_iter().map(|(key, value)| (key, Some(value)));
+            database.write(changes.collect()).unwrap();
+            let during = DISK.with_borrow_mut(|disk| disk.images.take().unwrap());
+            for image in &during {
+                let found = content(image);
+                let is_whole = found == before || found == expected;
+                assert!(is_whole, "during write {write} of {size} bytes");
+            }
+            let found = content(&DISK.with_borrow(Disk::image));
+            assert!(found == expected, "after write {write} of {size} bytes");
+        }
+        let blobs = fs::read_dir(path.join("blobs")).unwrap().count();
+        assert!(blobs > 0 || size < 30_000, "{size} bytes make no blob");
+    }
+}
+
+#[test]
+fn opening_makes_durable_what_plain_sled_has_written() {
+    let (_root, path) = place();
+    let expected = Content::from([(b"large".to_vec(), vec![7; 200_000])]);
+    let old = sled::open(&path).unwrap();
+    old.insert(b"large", vec![7; 200_000]).unwrap();
+    drop(old);
+    // sled's threads may hold its lock for a moment longer.
+    File::open(path.join("db")).unwrap().lock().unwrap();
+    fs::write(path.join("snap.7000000000000000.generating"), b"half").unwrap();
+
+    let _database = open(&path);
+    let image = DISK.with_borrow(Disk::image);
+    assert!(content(&image) == expected);
+    assert!(DISK.with_borrow(|disk| disk.contents.contains(&path.join("conf"))));
+}
+
+#[test]
+fn a_failed_write_is_not_kept_in_part_and_ends_the_use_of_the_database() {
+    let (_root, path) = place();
+    let database = open(&path);
+    let write = |rows: &[(&[u8], usize)]| {
+        let rows = rows.iter();
+        let changes = rows.map(|(key, size)| (key.to_vec(), Some(vec![1; *size])));
+        database.write(changes.collect())
+    };
+    write(&[(b"a", 1)]).unwrap();
+    // No blob can be created.
+    fs::rename(path.join("blobs"), path.join("elsewhere")).unwrap();
+    write(&[(b"b", 1), (b"c", 200_000), (b"d", 1)]).unwrap_err();
+    let refused = database.get(b"b").unwrap_err().to_string();
+    assert!(refused.contains("restart the program"), "{refused}");
+    drop(database);
+    let found = content(&DISK.with_borrow(Disk::image));
+    assert_eq!(found, Content::from([(b"a".to_vec(), vec![1])]));
+}
