@@ -26,9 +26,16 @@ const ASKED_LAST: Duration = Duration::from_secs(10);
 /// Longer timeouts are cut to this: adding `Duration::MAX` to a moment would panic.
 pub(crate) const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
-/// The last version of OffsetCommit and OffsetFetch that names topics. Later ones have their ids,
-/// which this client does not ask for.
+/// The last version of OffsetCommit and OffsetFetch that names topics. Later ones have their ids.
 const OFFSETS_BY_NAME: i16 = 9;
+
+/// The newest version for a caller that does not fill in topic ids.
+pub(crate) fn newest_by_name(api: ApiKey) -> i16 {
+    match api {
+        ApiKey::OffsetCommit | ApiKey::OffsetFetch => OFFSETS_BY_NAME,
+        _ => i16::MAX,
+    }
+}
 
 /// A connection whose other side has said which versions it serves. Clones share it.
 ///
@@ -97,7 +104,7 @@ impl TransactionVersion {
             (_, ApiKey::AddPartitionsToTxn) => 3,
             (Self::One, ApiKey::Produce) => 11,
             (Self::One, ApiKey::EndTxn | ApiKey::TxnOffsetCommit) => 4,
-            _ => i16::MAX,
+            _ => newest_by_name(api),
         }
     }
 }
@@ -153,15 +160,12 @@ impl Link {
     /// # Errors
     /// `UnsupportedApi` if there is none.
     pub fn version(&self, api: ApiKey) -> Result<i16, ClientError> {
-        self.version_up_to(api, i16::MAX)
+        self.version_up_to(api, newest_by_name(api))
     }
 
     fn version_up_to(&self, api: ApiKey, newest: i16) -> Result<i16, ClientError> {
         let ours = api.versions();
-        let newest = match api {
-            ApiKey::OffsetCommit | ApiKey::OffsetFetch => OFFSETS_BY_NAME,
-            _ => newest.min(*ours.end()),
-        };
+        let newest = newest.min(*ours.end());
         let theirs = self.versions.get(&api.key()).copied();
         theirs
             .map(|(min, max)| (min.max(*ours.start()), max.min(newest)))
@@ -183,7 +187,7 @@ impl Link {
         request: &Q,
         deadline: Instant,
     ) -> Result<Q::Response, ClientError> {
-        self.call_up_to(i16::MAX, request, deadline).await
+        self.call_up_to(newest_by_name(Q::API), request, deadline).await
     }
 
     /// The same in no newer version than this.
@@ -298,6 +302,11 @@ impl View {
             .leader
             .filter(|leader| self.brokers.contains_key(leader))?;
         Some((leader, partition.leader_epoch))
+    }
+
+    /// The id of a topic; zero if it is not known to exist.
+    pub(crate) fn topic_id(&self, topic: &str) -> TopicId {
+        self.topics.get(topic).map_or(TopicId::ZERO, |it| it.id)
     }
 
     /// Why [`leader`](Self::leader) finds nobody.
@@ -795,6 +804,39 @@ impl Cluster {
                 waited: Duration::ZERO,
                 last: format!("broker {broker} is not among the live ones"),
             })
+    }
+
+    /// The ids that topics have now. Asking creates none, and changes nothing that is known.
+    pub(crate) async fn current_topic_ids(
+        &self,
+        names: &[String],
+        deadline: Instant,
+    ) -> Result<BTreeMap<String, TopicId>, ClientError> {
+        let topics = names.iter().map(|name| MetadataRequestTopic {
+            name: Some(name.clone()),
+            ..MetadataRequestTopic::default()
+        });
+        let request = MetadataRequest {
+            topics: Some(topics.collect()),
+            allow_auto_topic_creation: false,
+            ..MetadataRequest::default()
+        };
+        let topics = self.ask_any(&request, deadline, |_| None).await?.topics;
+        let ids = topics.into_iter().filter(|topic| !topic.topic_id.is_nil());
+        let ids = ids.filter_map(|topic| Some((topic.name?, TopicId(topic.topic_id))));
+        Ok(ids.collect())
+    }
+
+    /// As [`topic`](Self::topic), but never from what was heard earlier.
+    pub(crate) async fn current_topic(
+        &self,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<Arc<TopicView>, ClientError> {
+        if self.known_topic(name).is_some() {
+            self.refresh(self.view().version, deadline).await?;
+        }
+        self.topic(name, deadline).await
     }
 
     /// The partitions of a topic, asked for until they are known.

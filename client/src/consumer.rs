@@ -1,7 +1,8 @@
 //! A consumer by assignment: it is told which partitions to read and from where, and returns their
 //! records in order.
 //! Law: within a partition no record is returned twice and none is skipped, except where the log
-//! itself has lost it; that is an error, or a jump that `auto.offset.reset` allows.
+//! itself has lost it; that is an error, or a jump that `auto.offset.reset` allows. A topic that
+//! was created again is another log.
 
 mod assigned;
 mod batches;
@@ -10,13 +11,14 @@ mod offsets;
 mod position;
 mod record;
 mod requests;
+mod topics;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_protocol::LeaderEpoch;
+use kuorum_protocol::{LeaderEpoch, TopicId};
 use kuorum_transport::{Clock, Dialing, Instant, SystemNetwork};
 use tokio::task::JoinSet;
 
@@ -60,6 +62,11 @@ pub struct Consumer {
     config: ConsumerConfig,
     cluster: Cluster,
     assigned: BTreeMap<TopicPartition, Assigned>,
+    /// Topics whose added partitions are assigned too.
+    followed: BTreeSet<Arc<str>>,
+    /// The version of the metadata that the assignment was last checked against.
+    checked_view: Option<u64>,
+    keeps_topic_ids: bool,
     links: HashMap<i32, Link>,
     /// Leaders that a Fetch is under way to.
     busy: BTreeSet<i32>,
@@ -101,6 +108,9 @@ impl Consumer {
             config,
             cluster,
             assigned: BTreeMap::new(),
+            followed: BTreeSet::new(),
+            checked_view: None,
+            keeps_topic_ids: false,
             links: HashMap::new(),
             busy: BTreeSet::new(),
             waits: JoinSet::new(),
@@ -128,12 +138,14 @@ impl Consumer {
     /// Reads these partitions from now on and no others.
     pub fn assign(&mut self, partitions: impl IntoIterator<Item = (TopicPartition, StartAt)>) {
         self.assigned.clear();
+        self.followed.clear();
         for (partition, start) in partitions {
             self.add(partition, start);
         }
     }
 
-    /// Also reads all partitions of a topic; returns how many there are.
+    /// Also reads all partitions of a topic; returns how many there are. Those that are added later
+    /// are read from their beginning.
     ///
     /// # Errors
     /// If the topic is not known before `timeout`.
@@ -145,27 +157,35 @@ impl Consumer {
     ) -> Result<i32, ClientError> {
         let known = self
             .cluster
-            .topic(topic, self.cluster.deadline(timeout))
+            .current_topic(topic, self.cluster.deadline(timeout))
             .await?;
         let name: Arc<str> = topic.into();
         let count = i32::try_from(known.partitions.len()).unwrap_or(i32::MAX);
         for partition in 0..count {
             self.add(TopicPartition::new(Arc::clone(&name), partition), start);
         }
+        self.followed.insert(name);
         Ok(count)
     }
 
     fn add(&mut self, partition: TopicPartition, start: StartAt) {
-        self.add_after(partition, start, LeaderEpoch::UNKNOWN);
+        self.add_after(partition, start, LeaderEpoch::UNKNOWN, TopicId::ZERO);
     }
 
     /// Reads a partition from now on, where `epoch` is that of the record before the first, or −1.
+    /// A `topic_id` of zero means the topic that has the name now.
     pub(crate) fn add_after(
         &mut self,
         partition: TopicPartition,
         start: StartAt,
         epoch: LeaderEpoch,
+        topic_id: TopicId,
     ) {
+        let topic_id = match topic_id.is_zero() {
+            true => self.cluster.view().topic_id(&partition.topic),
+            false => topic_id,
+        };
+        self.checked_view = None;
         self.cluster.want(&partition.topic);
         self.generation += 1;
         let place = match start {
@@ -174,6 +194,9 @@ impl Consumer {
         };
         let assigned = Assigned {
             place,
+            topic_id,
+            former_topic_id: None,
+            recreation_reported: false,
             generation: self.generation,
             asking: None,
             answers: false,
@@ -210,8 +233,14 @@ impl Consumer {
     /// # Errors
     /// If the partition is not assigned.
     pub fn seek(&mut self, partition: &TopicPartition, to: StartAt) -> Result<(), ConsumeError> {
-        let paused = self.get(partition)?.paused;
-        self.add(partition.clone(), to);
+        let assigned = self.get(partition)?;
+        let paused = assigned.paused;
+        // Only an application that knows of the new topic can mean an offset in it.
+        let topic_id = match assigned.recreation_reported {
+            true => TopicId::ZERO,
+            false => assigned.topic_id,
+        };
+        self.add_after(partition.clone(), to, LeaderEpoch::UNKNOWN, topic_id);
         self.pause(partition, paused)
     }
 
@@ -320,6 +349,7 @@ impl Consumer {
         while let Some(joined) = self.waits.try_join_next() {
             self.on_joined(joined);
         }
+        self.check_topics();
         self.take_failure()
     }
 

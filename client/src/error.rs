@@ -316,6 +316,20 @@ pub enum ConsumeError {
         /// Where the log that was consumed ends now.
         end_offset: i64,
     },
+    /// The topic was deleted and created again, and `auto.offset.reset` is `none`. After a `seek`
+    /// the new topic is read.
+    #[error(
+        "topic {topic} was deleted and created again, so offset {offset} of partition {partition} \
+         is not in its log; read the new topic from its beginning"
+    )]
+    TopicRecreated {
+        /// The topic.
+        topic: String,
+        /// The partition.
+        partition: i32,
+        /// The position in the deleted topic.
+        offset: i64,
+    },
     /// The broker sent bytes that are not valid batches.
     #[error("{topic}-{partition} at offset {offset}: {reason}; check the broker, or seek past it")]
     Corrupt {

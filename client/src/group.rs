@@ -6,6 +6,7 @@
 mod assignor;
 mod classic;
 mod commits;
+mod history;
 mod holdings;
 mod incremental;
 mod keeper;
@@ -21,7 +22,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_protocol::{ErrorCode, LeaderEpoch, Monotonic};
+use kuorum_protocol::{ErrorCode, LeaderEpoch, Monotonic, TopicId};
 use kuorum_transport::{Clock, Dialing, Instant, SystemNetwork};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -30,6 +31,7 @@ use uuid::Uuid;
 
 use self::classic::Classic;
 use self::commits::{Position, Positions};
+use self::history::{History, Origin};
 use self::holdings::News;
 use self::incremental::Incremental;
 use self::keeper::Shared;
@@ -127,6 +129,7 @@ pub struct GroupConsumer {
     unplaced: BTreeSet<TopicPartition>,
     /// Those of them that the application has not heard of.
     untold: BTreeSet<TopicPartition>,
+    history: History,
     next_commit: Monotonic,
 }
 
@@ -162,7 +165,10 @@ impl GroupConsumer {
     ) -> Result<Self, ConfigError> {
         let settings = settings(&config)?;
         let membership = Mutex::new(membership(&config, settings.clone(), &clock));
-        let reader = Consumer::over(network, clock, config.clone());
+        let mut reader = Consumer::over(network, clock, config.clone());
+        if config.own.group_protocol == GroupProtocol::Consumer {
+            reader.keep_topic_ids();
+        }
         let shared = Arc::new(Shared {
             cluster: reader.cluster().clone(),
             group: settings.group,
@@ -189,6 +195,7 @@ impl GroupConsumer {
             unfinished: BTreeMap::new(),
             unplaced: BTreeSet::new(),
             untold: BTreeSet::new(),
+            history: History::default(),
             next_commit: Monotonic::default(),
         })
     }
@@ -207,6 +214,8 @@ impl GroupConsumer {
         if let Some(name) = names.find(|name| !is_topic_name(name)) {
             return Err(ClientError::UnknownTopic(name.clone()));
         }
+        topics.iter().for_each(|topic| self.cluster().want(topic));
+        self.history.subscribe(&topics);
         self.shared.membership.lock().subscribe(topics);
         self.shared.wake.notify_one();
         Ok(())
@@ -228,6 +237,7 @@ impl GroupConsumer {
         self.give_back(now);
         loop {
             let now = self.now();
+            self.history.observe(&self.shared.cluster.view());
             if self.follow(now)? {
                 return Ok(Vec::new());
             }
@@ -283,6 +293,10 @@ impl GroupConsumer {
     }
 
     fn stop_reading(&mut self, partition: &TopicPartition) {
+        if let Ok(position) = self.reader.position(partition) {
+            let id = self.reader.topic_id(partition);
+            self.history.leave(partition, id, position.unwrap_or(0));
+        }
         self.reader.remove(partition);
         self.unplaced.remove(partition);
         self.untold.remove(partition);
@@ -346,19 +360,36 @@ impl GroupConsumer {
         Ok(true)
     }
 
-    /// Begins a partition where the group has come to, or where `auto.offset.reset` says.
+    /// Begins a partition where the group has come to, or where `auto.offset.reset` says. One that
+    /// is newer than the subscription is read whole.
     fn begin(&mut self, partition: TopicPartition, position: Option<Position>) {
-        let (start, epoch) = match (position, self.config.own.auto_offset_reset) {
-            (Some(Position { offset, epoch }), _) => (StartAt::Offset(offset), epoch),
-            (None, OffsetReset::Earliest) => (StartAt::Beginning, LeaderEpoch::UNKNOWN),
-            (None, OffsetReset::Latest) => (StartAt::End, LeaderEpoch::UNKNOWN),
-            (None, OffsetReset::None) => {
+        let id = self.assigned_topic_id(&partition);
+        let id = id.or(position.map(|position| position.topic_id));
+        let id = id.unwrap_or_else(|| self.cluster().view().topic_id(&partition.topic));
+        if let Some(Position { offset, epoch, .. }) = position {
+            let start = StartAt::Offset(offset);
+            return self.reader.add_after(partition, start, epoch, id);
+        }
+        let origin = self.history.origin(&partition, id);
+        let start = match (self.config.own.auto_offset_reset, origin) {
+            (OffsetReset::None, _) => {
                 self.untold.insert(partition.clone());
                 self.unplaced.insert(partition);
                 return;
             }
+            (_, Origin::Recreated(offset)) => {
+                self.reader.report_recreated(partition.clone(), offset);
+                StartAt::Beginning
+            }
+            (OffsetReset::Latest, Origin::Original) => StartAt::End,
+            (OffsetReset::Earliest, _) | (_, Origin::Added) => StartAt::Beginning,
         };
-        self.reader.add_after(partition, start, epoch);
+        self.reader
+            .add_after(partition, start, LeaderEpoch::UNKNOWN, id);
+    }
+
+    fn assigned_topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+        self.shared.membership.lock().assigned_topic_id(partition)
     }
 
     fn lose_all(&mut self) {
@@ -383,6 +414,7 @@ impl GroupConsumer {
                     "the other members use none of partition.assignment.strategy, or have \
                      group.protocol=consumer and the brokers do not allow a migration"
                 }
+                ErrorCode::UnknownTopicOrPartition => "a topic that was read has been deleted",
                 ErrorCode::GroupIdNotFound => "the group is gone, or has another group.protocol",
                 ErrorCode::UnreleasedInstanceId => {
                     "another consumer has this group.instance.id until it leaves or times out"
@@ -439,7 +471,7 @@ impl GroupConsumer {
             // What lies behind it is still not done.
             self.unfinished.insert(partition.clone(), *offset);
         }
-        self.commit_positions(at_offsets(offsets), timeout).await
+        self.commit_positions(at_offsets(&self.reader, offsets), timeout).await
     }
 
     /// The same without waiting: [`commit_outcome`](Self::commit_outcome) tells what became of it.
@@ -447,7 +479,7 @@ impl GroupConsumer {
         &self,
         offsets: BTreeMap<TopicPartition, i64>,
     ) -> Result<u64, ConsumeError> {
-        self.ask_to_commit(at_offsets(offsets))
+        self.ask_to_commit(at_offsets(&self.reader, offsets))
     }
 
     /// What became of a commit; `None` as long as nobody knows.
@@ -515,11 +547,7 @@ impl GroupConsumer {
         let number = {
             let now = self.now();
             let mut done = positions(&self.reader);
-            for (partition, offset) in &self.unfinished {
-                let epoch = LeaderEpoch::UNKNOWN;
-                let offset = *offset;
-                done.insert(partition.clone(), Position { offset, epoch });
-            }
+            done.extend(at_offsets(&self.reader, self.unfinished.clone()));
             let mut membership = self.shared.membership.lock();
             let commits = self.config.own.enable_auto_commit;
             let number = commits.then(|| membership.commit_held(done));
@@ -546,9 +574,17 @@ impl GroupConsumer {
     pub fn group_metadata(&self) -> GroupMetadata {
         let instance = self.config.own.group_instance_id.as_deref();
         let instance = instance.filter(|name| !name.is_empty());
+        let assigned = self.reader.assignment();
+        let topic_ids = assigned.map(|at| (Arc::clone(&at.topic), self.topic_id(at)));
+        let topic_ids = topic_ids.filter(|(_, id)| !id.is_zero()).collect();
         let membership = self.shared.membership.lock();
         let (generation, id) = (membership.generation_for_offsets(), membership.member_id());
-        GroupMetadata::of_member(&self.shared.group, instance, generation, id)
+        GroupMetadata::of_member(&self.shared.group, instance, generation, id, topic_ids)
+    }
+
+    /// The id of the topic that a partition's position is in; zero if that is not known.
+    pub(crate) fn topic_id(&self, partition: &TopicPartition) -> TopicId {
+        self.reader.topic_id(partition)
     }
 
     /// How far each partition was handed out: the offset of the record that the next poll begins
@@ -594,8 +630,9 @@ impl GroupConsumer {
     pub fn seek(&mut self, partition: &TopicPartition, to: StartAt) -> Result<(), ConsumeError> {
         if self.unplaced.remove(partition) {
             self.untold.remove(partition);
+            let id = self.assigned_topic_id(partition).unwrap_or_default();
             self.reader
-                .add_after(partition.clone(), to, LeaderEpoch::UNKNOWN);
+                .add_after(partition.clone(), to, LeaderEpoch::UNKNOWN, id);
             return Ok(());
         }
         self.unfinished.remove(partition);
@@ -720,20 +757,29 @@ fn is_topic_name(name: &str) -> bool {
 }
 
 /// As they are committed when the epochs before them are not known.
-fn at_offsets(offsets: BTreeMap<TopicPartition, i64>) -> Positions {
-    let epoch = LeaderEpoch::UNKNOWN;
-    let offsets = offsets.into_iter();
-    offsets
-        .map(|(partition, offset)| (partition, Position { offset, epoch }))
-        .collect()
+fn at_offsets(reader: &Consumer, offsets: BTreeMap<TopicPartition, i64>) -> Positions {
+    let positions = offsets.into_iter().map(|(partition, offset)| {
+        let position = Position {
+            offset,
+            epoch: LeaderEpoch::UNKNOWN,
+            topic_id: reader.topic_id_of(&partition, offset),
+        };
+        (partition, position)
+    });
+    positions.collect()
 }
 
 /// How far everything was handed out.
 fn positions(reader: &Consumer) -> Positions {
-    let handed_out = reader.handed_out();
-    handed_out
-        .map(|(partition, offset, epoch)| (partition.clone(), Position { offset, epoch }))
-        .collect()
+    let positions = reader.handed_out().map(|(partition, offset, epoch)| {
+        let position = Position {
+            offset,
+            epoch,
+            topic_id: reader.topic_id(partition),
+        };
+        (partition.clone(), position)
+    });
+    positions.collect()
 }
 
 /// The state machine for `group.protocol`.

@@ -31,6 +31,7 @@ pub use effects::{SledStore, SledTransaction};
 pub use effects::{SqliteStore, SqliteTransaction};
 pub use error::{ClientError, ConsumeError, ProduceError, TransactionError};
 pub use group::{GroupConsumer, GroupMetadata, PartitionChange};
+pub use kuorum_protocol::TopicId;
 pub use kuorum_protocol::record::Codec;
 pub use ordered::{DeadLetters, FailurePolicy, OrderedProcessor, ProcessError, ProcessorHandle};
 pub use partitioner::{DefaultPartitioner, Partitioner, PinnedPartitioner};

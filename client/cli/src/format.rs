@@ -213,6 +213,7 @@ mod tests {
             partition: 2,
             offset: 7,
             timestamp: 1000,
+            topic_id: kuorum_client::TopicId::ZERO,
             leader_epoch: LeaderEpoch(4),
             key: Some(Bytes::from_static(b"user_10")),
             value: Some(Bytes::from_static(b"\xff\x00")),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kuorum_protocol::LeaderEpoch;
+use kuorum_protocol::{LeaderEpoch, TopicId};
 use kuorum_transport::Instant;
 
 use super::TopicPartition;
@@ -14,6 +14,12 @@ use crate::error::{ClientError, ConsumeError};
 #[derive(Debug)]
 pub(super) struct Assigned {
     pub(super) place: Place,
+    /// The topic that the position is in; zero until it is known.
+    pub(super) topic_id: TopicId,
+    /// The deleted topic of the same name that was read before.
+    pub(super) former_topic_id: Option<TopicId>,
+    /// The application has had an error that says that the topic was created again.
+    pub(super) recreation_reported: bool,
     /// What is under way for an older one is ignored when it comes.
     pub(super) generation: u64,
     /// Who is being asked, and since when.
@@ -57,6 +63,14 @@ impl Assigned {
         )
     }
 
+    /// Whether the name now belongs to another topic. The first id that is heard is adopted.
+    pub(super) fn is_replaced(&mut self, current: TopicId) -> bool {
+        if self.topic_id.is_zero() {
+            self.topic_id = current;
+        }
+        !current.is_zero() && current != self.topic_id
+    }
+
     pub(super) fn position(&self) -> Option<i64> {
         match self.place {
             Place::At(offset) => Some(offset),
@@ -98,7 +112,7 @@ impl Assigned {
         let Some(mut fetched) = self.fetched.take_if(|_| !self.paused) else {
             return Ok(());
         };
-        let read = fetched.read(at, out);
+        let read = fetched.read(at, self.topic_id, out);
         self.place = Place::At(fetched.next);
         self.last_epoch = fetched.epoch.unwrap_or(self.last_epoch);
         self.fetched = (read.is_ok() && !fetched.is_empty()).then_some(fetched);

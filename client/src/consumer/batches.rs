@@ -8,11 +8,11 @@ use std::iter::Peekable;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use kuorum_protocol::LeaderEpoch;
 use kuorum_protocol::messages::fetch::{AbortedTransaction, PartitionData};
 use kuorum_protocol::record::{
     BatchError, BatchView, ControlType, DecompressLimit, RecordError, RecordsReader,
 };
+use kuorum_protocol::{LeaderEpoch, TopicId};
 
 use super::{ConsumerRecord, TopicPartition};
 use crate::error::{ConsumeError, corrupt};
@@ -121,6 +121,7 @@ impl Fetched {
     pub(super) fn read(
         &mut self,
         at: &TopicPartition,
+        topic_id: TopicId,
         out: &mut Handout,
     ) -> Result<(), ConsumeError> {
         let fail = |offset, error: RecordError| corrupt(&at.topic, at.partition, offset, &error);
@@ -144,7 +145,7 @@ impl Fetched {
                         reason: "the CRC of a batch does not match".to_owned(),
                     });
                 }
-                let is_read = self.read_batch(at, &batch, out);
+                let is_read = self.read_batch(at, topic_id, &batch, out);
                 if !is_read.map_err(|error| fail(self.next, error))? {
                     break;
                 }
@@ -162,6 +163,7 @@ impl Fetched {
     fn read_batch(
         &mut self,
         at: &TopicPartition,
+        topic_id: TopicId,
         batch: &BatchView<'_>,
         out: &mut Handout,
     ) -> Result<bool, RecordError> {
@@ -190,6 +192,7 @@ impl Fetched {
                 self.epoch = Some(leader_epoch);
                 out.push(ConsumerRecord {
                     topic: Arc::clone(&at.topic),
+                    topic_id,
                     partition: at.partition,
                     offset: record.offset.0,
                     timestamp: record.timestamp.0,
@@ -276,6 +279,19 @@ mod tests {
         placed(offset, &bytes)
     }
 
+    /// What Kafka's cleaner leaves of a batch whose last records, or all, are gone.
+    fn compacted(mut batch: Vec<u8>, last_offset_delta: i32, is_empty: bool) -> Vec<u8> {
+        batch[23..27].copy_from_slice(&last_offset_delta.to_be_bytes());
+        if is_empty {
+            batch.truncate(61);
+            batch[8..12].copy_from_slice(&49_i32.to_be_bytes());
+            batch[57..].fill(0);
+        }
+        let crc = crc32c::crc32c(&batch[21..]);
+        batch[17..21].copy_from_slice(&crc.to_be_bytes());
+        batch
+    }
+
     fn placed(offset: i64, bytes: &Bytes) -> Vec<u8> {
         let mut bytes = bytes.to_vec();
         let mut batch = BatchMut::parse(&mut bytes).unwrap();
@@ -302,7 +318,7 @@ mod tests {
 
     /// The offsets that one poll gets.
     fn poll(fetched: &mut Fetched, mut out: Handout) -> Result<Vec<i64>, ConsumeError> {
-        fetched.read(&TopicPartition::new("t", 0), &mut out)?;
+        fetched.read(&TopicPartition::new("t", 0), TopicId::ZERO, &mut out)?;
         for record in &out.records {
             assert_eq!(record.value.clone().unwrap(), record.offset.to_string());
         }
@@ -324,9 +340,20 @@ mod tests {
         ]
         .concat();
         let cut = &plain[..plain.len() - 1];
+        let gaps = [
+            compacted(batch(5, 1, -1), 3, false),
+            compacted(batch(20, 1, 7), 4, true),
+            compacted(marker(25, 7, commit), 0, true),
+            batch(40, 1, -1),
+            compacted(batch(50, 1, -1), 9, true),
+        ]
+        .concat();
         // (from, bytes, aborted, offsets returned, next)
         type Row<'a> = (i64, &'a [u8], &'a [(i64, i64)], &'a [i64], i64);
-        let rows: [Row<'_>; 8] = [
+        let rows: [Row<'_>; 11] = [
+            (0, &gaps, &[], &[5, 40], 60),
+            (7, &gaps, &[], &[40], 60),
+            (8, &gaps[..gaps.len() - 70], &[], &[], 26),
             (10, &plain, &[], &[10, 11, 12, 13, 14], 15),
             (11, &plain, &[], &[11, 12, 13, 14], 15),
             (14, &plain, &[], &[14], 15),

@@ -71,7 +71,7 @@ impl Consumer {
                 Some(topic) => topic.partitions.push(part),
                 None => topics.push(FetchTopic {
                     topic: partition.topic.to_string(),
-                    topic_id: topic_id(view, partition).0,
+                    topic_id: assigned.topic_id.0,
                     partitions: vec![part],
                 }),
             }
@@ -106,7 +106,8 @@ impl Consumer {
         let mut lost = response.is_none();
         self.last_turn += 1;
         for (partition, generation) in asked {
-            let id = topic_id(&view, &partition);
+            // An answer about a deleted topic is not looked at: its epochs mean nothing now.
+            let id = view.topic_id(&partition.topic);
             let Some(assigned) = self.awaited(&partition, generation) else {
                 continue;
             };
@@ -171,7 +172,7 @@ impl Consumer {
                     assigned.place = Place::At(end_offset.min(offset));
                     assigned.last_epoch = LeaderEpoch::UNKNOWN;
                     let cut_at = Some(end_offset.min(offset));
-                    let reset = PositionReset { offset, cut_at };
+                    let reset = PositionReset { offset, cut_at, recreated: false };
                     self.resets.insert(partition.clone(), reset);
                 }
                 false
@@ -213,6 +214,7 @@ impl Consumer {
                     let reset = PositionReset {
                         offset,
                         cut_at: None,
+ recreated: false,
                     };
                     self.resets.insert(partition.clone(), reset);
                 }
@@ -256,12 +258,6 @@ impl Consumer {
             }
         }
     }
-}
-
-fn topic_id(view: &View, partition: &TopicPartition) -> TopicId {
-    view.topics
-        .get(&*partition.topic)
-        .map_or(TopicId::ZERO, |topic| topic.id)
 }
 
 /// A partition's share of an answer, in which topics stand by name or by id, as the version has it.
@@ -399,7 +395,8 @@ mod tests {
             let told = consumer.take_resets();
             let expected = cut_at.map(|cut_at| PositionReset {
                 offset: 150,
-                cut_at,
+ cut_at,
+ recreated: false,
             });
             assert_eq!(told.get(&partition).copied(), expected, "{policy}");
             assert_eq!(consumer.take_resets(), BTreeMap::new());

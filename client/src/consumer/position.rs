@@ -61,6 +61,9 @@ pub struct PositionReset {
     /// unclean election); `None` if the offset is out of the log's range, and reading goes on at
     /// its beginning or end.
     pub cut_at: Option<i64>,
+    /// The topic was deleted and created again. `offset` is of the deleted one, and reading goes on
+    /// at the beginning of the new one, also with `auto.offset.reset=latest`.
+    pub recreated: bool,
 }
 
 /// The position: the next record to hand out.

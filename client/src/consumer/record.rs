@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kuorum_protocol::LeaderEpoch;
 use kuorum_protocol::record::Header;
+use kuorum_protocol::{LeaderEpoch, TopicId};
 
 /// A partition by its topic's name.
 ///
@@ -50,6 +50,8 @@ impl fmt::Display for TopicPartition {
 pub struct ConsumerRecord {
     /// The topic.
     pub topic: Arc<str>,
+    /// Tells the topic from a deleted one of the same name; zero if the brokers do not say.
+    pub topic_id: TopicId,
     /// The partition.
     pub partition: i32,
     /// Its place in the partition.
@@ -76,6 +78,7 @@ impl ConsumerRecord {
     ) -> Self {
         Self {
             topic: topic.into(),
+            topic_id: TopicId::ZERO,
             partition,
             offset,
             timestamp: 0,

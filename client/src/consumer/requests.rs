@@ -12,8 +12,8 @@ use super::assigned::Assigned;
 use super::position::Place;
 use super::{Consumer, STALLED, StartAt, TopicPartition};
 use crate::cluster::Link;
-use crate::config::IsolationLevel;
-use crate::error::ClientError;
+use crate::config::{IsolationLevel, OffsetReset};
+use crate::error::{ClientError, ConsumeError};
 
 /// One question under way: to whom, about what, as of which generation.
 pub(super) type Asked = Vec<(TopicPartition, u64)>;
@@ -72,6 +72,21 @@ impl Consumer {
             }
             if assigned.retry_at > now {
                 wake_at = wake_at.min(assigned.retry_at);
+                continue;
+            }
+            if assigned.is_replaced(view.topic_id(&partition.topic)) {
+                // The metadata may be that of a broker that lags.
+                wants_metadata |= self.keeps_topic_ids;
+                assigned.retry_at = now + self.config.client.retry_backoff;
+                wake_at = wake_at.min(assigned.retry_at);
+                if self.config.own.auto_offset_reset == OffsetReset::None && !self.keeps_topic_ids {
+                    assigned.recreation_reported = true;
+                    self.failed = Some(ConsumeError::TopicRecreated {
+                        topic: partition.topic.to_string(),
+                        partition: partition.partition,
+                        offset: assigned.position().unwrap_or(0),
+                    });
+                }
                 continue;
             }
             let Some(source) = source else {

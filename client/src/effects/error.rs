@@ -6,6 +6,7 @@ use thiserror::Error;
 
 use super::{BoxError, EventIdError};
 use crate::consumer::TopicPartition;
+use crate::error::ConsumeError;
 
 /// Why an effect did not happen. Nothing of it is kept, unless the store was lost while the
 /// transaction ended: then all of it may be. Calling again is right in both cases.
@@ -42,7 +43,7 @@ pub enum DedupError {
     #[error(
         "{partition} is done up to {position}, but the event id of record {offset} is not known: \
          ids are kept for less time than records are read again, or records are not worked on in order \
-         (then Source::Group is right), or the log has changed (then forget_position)"
+         (then Source::Group is right), or the log has changed (then resume or forget_position)"
     )]
     Behind {
         /// The partition.
@@ -71,6 +72,9 @@ pub enum DedupError {
         /// The largest.
         limit: usize,
     },
+    /// A topic cannot be read from the saved positions.
+    #[error(transparent)]
+    Consume(ConsumeError),
     /// Anything else that the store says.
     #[error("the store failed: {0}")]
     Store(#[source] BoxError),

@@ -146,6 +146,7 @@ mod tests {
         let bytes = |value: &[u8]| Bytes::copy_from_slice(value);
         ConsumerRecord {
             topic: "payments".into(),
+            topic_id: kuorum_protocol::TopicId::ZERO,
             partition: 0,
             offset: 7,
             timestamp: 0,

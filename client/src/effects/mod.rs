@@ -9,6 +9,7 @@ mod event_id;
 mod ledger;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod resume;
 #[cfg(feature = "sled")]
 mod sled;
 mod source;
@@ -23,6 +24,7 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use kuorum_protocol::TopicId;
 
 pub use self::deduplicated::Deduplicated;
 pub use self::error::DedupError;
@@ -34,7 +36,7 @@ pub use self::sled::{SledStore, SledTransaction};
 pub use self::source::Source;
 #[cfg(feature = "sqlite")]
 pub use self::sqlite::{SqliteStore, SqliteTransaction};
-use crate::consumer::TopicPartition;
+use crate::consumer::{Consumer, TopicPartition};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -92,7 +94,7 @@ pub trait DedupStore: Send + Sync {
     ) -> impl Future<Output = Result<(), DedupError>> + Send;
 
     /// The next offset of each partition that was read as [`Source::InOrder`]: where to begin after
-    /// a restart.
+    /// a restart. [`resume`](Self::resume) also checks that the topic is still the same.
     fn positions(
         &self,
     ) -> impl Future<Output = Result<BTreeMap<TopicPartition, i64>, DedupError>> + Send;
@@ -102,6 +104,41 @@ pub trait DedupStore: Send + Sync {
         &self,
         partition: &TopicPartition,
     ) -> impl Future<Output = Result<(), DedupError>> + Send;
+
+    /// The id that was last saved for a topic. By default a store saves none, and
+    /// [`resume`](Self::resume) cannot tell that a topic was created again.
+    fn topic_id(
+        &self,
+        _topic: &str,
+    ) -> impl Future<Output = Result<Option<TopicId>, DedupError>> + Send {
+        async { Ok(None) }
+    }
+
+    /// Saves which topic the positions under a name are in.
+    fn save_topic_id(
+        &self,
+        _topic: &str,
+        _id: TopicId,
+    ) -> impl Future<Output = Result<(), DedupError>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Assigns all partitions of a topic at their [`positions`](Self::positions), and those
+    /// without one at their beginning. If the topic was created again, its positions are forgotten
+    /// and [`Consumer::take_resets`] says so. Call it at the start, and after the consumer has
+    /// reported a reset that is [`recreated`](crate::PositionReset::recreated).
+    ///
+    /// # Errors
+    /// If the store fails, or the topic is not known before `timeout`. With
+    /// `auto.offset.reset=none` also while the store has positions of a deleted topic.
+    fn resume(
+        &self,
+        consumer: &mut Consumer,
+        topic: &str,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<(), DedupError>> + Send {
+        resume::resume(self, consumer, topic, timeout)
+    }
 
     /// Has the effect of an event, unless it was had before. `Ok` means that it is durable.
     ///

@@ -8,9 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kuorum_protocol::TopicId;
 use kuorum_sled::{Changes, Database};
 use kuorum_transport::Clock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use uuid::Uuid;
 
 use super::ledger::{Positions, forgotten_with, partitions, weigh};
 use super::{BoxError, DedupError, DedupStore, Done, EventId, Source};
@@ -30,6 +32,8 @@ mod kind {
     pub(super) const POSITION: u8 = b'p';
     /// That time and the id.
     pub(super) const TIME: u8 = b't';
+    /// The name of a topic; the id that its positions belong to.
+    pub(super) const TOPIC: u8 = b'u';
 }
 
 /// Effects in a directory of this process alone. Clones share it.
@@ -198,6 +202,19 @@ impl DedupStore for SledStore {
         let (mut transaction, _) = self.begin(&[]).await?;
         transaction.changes.insert(position_key(partition), None);
         self.commit(transaction).await
+    }
+
+    async fn topic_id(&self, topic: &str) -> Result<Option<TopicId>, DedupError> {
+        let (db, key) = (Arc::clone(&self.db), row(kind::TOPIC, &[topic.as_bytes()]));
+        let id = blocking(move || Ok(db.get(key)?)).await?;
+        let id = id.map(|id| Uuid::from_slice(&id).map(TopicId)).transpose();
+        id.map_err(|_| damaged("a topic id cannot be read"))
+    }
+
+    async fn save_topic_id(&self, topic: &str, id: TopicId) -> Result<(), DedupError> {
+        let (db, key) = (Arc::clone(&self.db), row(kind::TOPIC, &[topic.as_bytes()]));
+        let id = id.0.as_bytes().to_vec();
+        blocking(move || Ok(db.write([(key, Some(id))].into())?)).await
     }
 }
 

@@ -17,6 +17,12 @@ pub(super) fn ids(events: &[(EventId, Source)]) -> Vec<String> {
     ids
 }
 
+/// The `group_id` under which a group's topic ids are saved, each as two rows of positions. A table
+/// of their own could not be created by the usual role of an application.
+pub(super) fn topic_ids_of(group: &str) -> String {
+    format!("{group}\u{1f}topic-ids")
+}
+
 /// Defines a store on a database of sqlx. The statements that differ come as arguments.
 macro_rules! sql_store {
     (
@@ -214,6 +220,39 @@ macro_rules! sql_store {
                 .bind(self.group.clone())
                 .bind(partition.topic.to_string())
                 .bind(partition.partition)
+                .execute(&self.pool)
+                .await?;
+                Ok(())
+            }
+
+            async fn topic_id(&self, topic: &str) -> Result<Option<TopicId>, DedupError> {
+                let halves: Vec<i64> = sqlx::query_scalar(
+                    "SELECT next_offset FROM kuorum_positions
+                     WHERE group_id = $1 AND topic = $2 ORDER BY partition_index",
+                )
+                .bind(topic_ids_of(&self.group))
+                .bind(topic.to_owned())
+                .fetch_all(&self.pool)
+                .await?;
+                let [high, low] = halves[..] else {
+                    return Ok(None);
+                };
+                let id = uuid::Uuid::from_u64_pair(high.cast_unsigned(), low.cast_unsigned());
+                Ok(Some(TopicId(id)))
+            }
+
+            async fn save_topic_id(&self, topic: &str, id: TopicId) -> Result<(), DedupError> {
+                let (high, low) = id.0.as_u64_pair();
+                sqlx::query(
+                    "INSERT INTO kuorum_positions (group_id, topic, partition_index, next_offset)
+                     VALUES ($1, $2, 0, $3), ($1, $2, 1, $4)
+                     ON CONFLICT (group_id, topic, partition_index)
+                     DO UPDATE SET next_offset = excluded.next_offset",
+                )
+                .bind(topic_ids_of(&self.group))
+                .bind(topic.to_owned())
+                .bind(high.cast_signed())
+                .bind(low.cast_signed())
                 .execute(&self.pool)
                 .await?;
                 Ok(())

@@ -3,10 +3,11 @@
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
+use kuorum_protocol::TopicId;
 use kuorum_transport::Clock;
 
 use super::ledger::{Positions, forgotten_with, partitions, weigh};
-use super::sql::{FORMAT, ids, sql_store};
+use super::sql::{FORMAT, ids, sql_store, topic_ids_of};
 use super::{DedupError, DedupStore, Done, EventId, Source};
 use crate::consumer::TopicPartition;
 

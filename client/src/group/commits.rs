@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use kuorum_protocol::messages::offset_commit::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
 };
-use kuorum_protocol::{ErrorCode, LeaderEpoch};
+use kuorum_protocol::{ErrorCode, LeaderEpoch, TopicId};
 
 use crate::consumer::TopicPartition;
 use crate::coordinator::worst;
@@ -18,6 +18,8 @@ pub(crate) struct Position {
     pub(crate) offset: i64,
     /// The epoch of the record before it, or −1.
     pub(crate) epoch: LeaderEpoch,
+    /// The topic that the offset is in; zero if that is not known.
+    pub(crate) topic_id: TopicId,
 }
 
 pub(crate) type Positions = BTreeMap<TopicPartition, Position>;
@@ -118,14 +120,14 @@ impl Commits {
         let positions = std::mem::take(&mut self.wanted);
         let all: Vec<_> = positions.iter().collect();
         let topics = all
-            .chunk_by(|(one, _), (two, _)| one.topic == two.topic)
+            .chunk_by(|(one, first), (two, second)| (&one.topic, first.topic_id) == (&two.topic, second.topic_id))
             .map(|of_topic| OffsetCommitRequestTopic {
                 name: of_topic[0].0.topic.to_string(),
                 partitions: of_topic
                     .iter()
                     .map(|(at, position)| part(at, **position))
                     .collect(),
-                ..OffsetCommitRequestTopic::default()
+                topic_id: of_topic[0].1.topic_id.0,
             })
             .collect();
         self.under_way = Some(positions);
@@ -177,7 +179,11 @@ fn part(at: &TopicPartition, position: Position) -> OffsetCommitRequestPartition
 /// The one code that says most of an answer.
 pub(super) fn code_of(response: &OffsetCommitResponse) -> ErrorCode {
     let parts = response.topics.iter().flat_map(|topic| &topic.partitions);
-    worst(parts.map(|part| part.error_code))
+    match worst(parts.map(|part| part.error_code)) {
+        // The same for a member, whether the topic was named or given by its id.
+        ErrorCode::UnknownTopicId => ErrorCode::UnknownTopicOrPartition,
+        code => code,
+    }
 }
 
 #[cfg(test)]
@@ -188,7 +194,7 @@ mod tests {
         let epoch = LeaderEpoch(2);
         [(
             TopicPartition::new("t", partition),
-            Position { offset, epoch },
+            Position { offset, epoch, topic_id: TopicId::ZERO },
         )]
         .into()
     }

@@ -298,6 +298,10 @@ impl Membership for Incremental {
         &self.member_id
     }
 
+    fn assigned_topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+        self.taken.get(partition).copied()
+    }
+
     fn leave(&mut self, now: Monotonic, patience: Duration) {
         if self.phase != Phase::Left {
             self.commit_until = now + (patience - patience / 4);

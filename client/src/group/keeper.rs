@@ -10,6 +10,8 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kuorum_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatResponse;
+use kuorum_protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use kuorum_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
 use kuorum_protocol::{ErrorCode, RequestMessage};
 use kuorum_transport::{Clock, Instant};
 use parking_lot::Mutex;
@@ -17,7 +19,7 @@ use tokio::sync::Notify;
 
 use super::assignor::Counts;
 use super::membership::{Answer, Membership, Question, Ticket, TopicNames};
-use crate::cluster::{Cluster, Link, View};
+use crate::cluster::{Cluster, Link, View, newest_by_name};
 use crate::error::ClientError;
 
 /// How long a broker has to say who coordinates now, while another is waited for.
@@ -97,19 +99,13 @@ async fn ask(shared: Arc<Shared>, ticket: Ticket, question: Question) -> (Ticket
             });
             Answer::Describe(answer.await)
         }
-        Question::Locate(request) => {
-            let answer = shared.call(&request, |answer| {
-                let of_group = answer.groups.first().map(|group| group.error_code);
-                code(of_group.unwrap_or(answer.error_code))
-            });
-            Answer::Locate(answer.await)
-        }
+        Question::Locate(request) => Answer::Locate(shared.locate(&request).await),
         Question::Heartbeat(request) => {
             let answer = shared.call(&request, |answer| code(answer.error_code));
             Answer::Heartbeat(answer.await)
         }
         Question::Commit(request) => {
-            Answer::Commit(shared.call(&request, super::commits::code_of).await)
+            Answer::Commit(shared.commit(&request).await)
         }
         Question::Leave(request) => {
             let answer = shared.call(&request, |answer| code(answer.error_code));
@@ -129,11 +125,45 @@ impl Shared {
         self.learn(self.send(request).await, code)
     }
 
+    /// Fetches committed offsets, and marks each with its topic's id. The ids are asked for first:
+    /// if a topic is created again in between, records are repeated and none is skipped.
+    async fn locate(&self, request: &OffsetFetchRequest) -> Result<OffsetFetchResponse, String> {
+        let topics = request.topics.iter().flatten();
+        let topics = topics.map(|topic| topic.name.clone()).collect();
+        let view = self.metadata(&topics).await?;
+        let answer = self.call(request, |answer| {
+            let of_group = answer.groups.first().map(|group| group.error_code);
+            ErrorCode::from(of_group.unwrap_or(answer.error_code))
+        });
+        let mut response = answer.await?;
+        for topic in response.groups.iter_mut().flat_map(|it| &mut it.topics) {
+            topic.topic_id = view.topic_id(&topic.name).0;
+        }
+        Ok(response)
+    }
+
+    /// Commits by topic id where the coordinator can, so that it refuses offsets of a deleted topic.
+    async fn commit(&self, request: &OffsetCommitRequest) -> Result<OffsetCommitResponse, String> {
+        let answer = match request.topics.iter().any(|topic| topic.topic_id.is_nil()) {
+            true => self.send(request).await,
+            false => self.send_up_to(i16::MAX, request).await,
+        };
+        self.learn(answer, super::commits::code_of)
+    }
+
     async fn send<Q: RequestMessage>(&self, request: &Q) -> Result<Q::Response, ClientError> {
+        self.send_up_to(newest_by_name(Q::API), request).await
+    }
+
+    async fn send_up_to<Q: RequestMessage>(
+        &self,
+        newest: i16,
+        request: &Q,
+    ) -> Result<Q::Response, ClientError> {
         let deadline = Instant::now() + self.patience;
         let broker = self.find(deadline).await?;
         let link = self.cluster.link(broker, deadline).await?;
-        let answer = link.call(request, deadline).await;
+        let answer = link.call_up_to(newest, request, deadline).await;
         if answer.is_err() {
             // It may be stopped: the next call begins anew.
             link.close();

@@ -27,6 +27,7 @@ use super::assignor::Counts;
 use super::commits::{Number, Positions};
 use super::holdings::{Holdings, News};
 use crate::config::AssignmentStrategy;
+use crate::consumer::TopicPartition;
 
 /// What a member needs of the consumer's configuration.
 #[derive(Clone, Debug)]
@@ -138,6 +139,11 @@ pub(super) trait Membership: Debug + Send {
     /// Commits what is pending and leaves for good, all within `patience`. The last quarter of it
     /// is kept for the goodbye.
     fn leave(&mut self, now: Monotonic, patience: Duration);
+
+    /// The topic that a partition was assigned of, where the protocol says so.
+    fn assigned_topic_id(&self, _partition: &TopicPartition) -> Option<TopicId> {
+        None
+    }
 
     /// The generation for a transaction's offsets. A member may have joined again since the last
     /// poll; the new generation must not vouch for what was read from partitions lost meanwhile.

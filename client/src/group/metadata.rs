@@ -1,5 +1,10 @@
 //! Who commits a group's offsets.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kuorum_protocol::TopicId;
+
 /// Says for which group, and as which member of it, offsets are committed in a transaction: see
 /// [`Transaction::send_offsets`](crate::Transaction::send_offsets).
 ///
@@ -15,6 +20,8 @@ pub struct GroupMetadata {
     group: String,
     instance: Option<String>,
     standing: Standing,
+    /// The topics that the member's positions are in.
+    pub(crate) topic_ids: BTreeMap<Arc<str>, TopicId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +44,7 @@ impl GroupMetadata {
             group: group_id.into(),
             instance: None,
             standing: Standing::Outside,
+ topic_ids: BTreeMap::new(),
         }
     }
 
@@ -46,6 +54,7 @@ impl GroupMetadata {
         instance: Option<&str>,
         generation: Option<i32>,
         id: &str,
+        topic_ids: BTreeMap<Arc<str>, TopicId>,
     ) -> Self {
         Self {
             group: group.to_owned(),
@@ -57,6 +66,7 @@ impl GroupMetadata {
                 },
                 None => Standing::Missing,
             },
+ topic_ids,
         }
     }
 

@@ -6,7 +6,7 @@ use kuorum_protocol::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
     OffsetFetchResponse,
 };
-use kuorum_protocol::{ErrorCode, LeaderEpoch};
+use kuorum_protocol::{ErrorCode, LeaderEpoch, TopicId};
 
 use super::commits::Position;
 use super::holdings::Starts;
@@ -77,9 +77,9 @@ type Found<'a> = BTreeMap<(&'a str, i32), (Option<Position>, ErrorCode)>;
 /// Reads the form for one group, or that for several.
 fn committed_in(response: &OffsetFetchResponse) -> (ErrorCode, Found<'_>) {
     let mut found = Found::new();
-    let mut take = |topic, partition, offset, epoch, code: i16| {
+    let mut take = |(topic, topic_id), partition, offset, epoch, code: i16| {
         let epoch = LeaderEpoch(epoch);
-        let position = (offset >= 0).then_some(Position { offset, epoch });
+        let position = (offset >= 0).then_some(Position { offset, epoch, topic_id });
         found.insert((topic, partition), (position, ErrorCode::from(code)));
     };
     let code = match response.groups.first() {
@@ -88,7 +88,7 @@ fn committed_in(response: &OffsetFetchResponse) -> (ErrorCode, Found<'_>) {
                 for at in &topic.partitions {
                     let (offset, epoch) = (at.committed_offset, at.committed_leader_epoch);
                     take(
-                        &*topic.name,
+                        (&*topic.name, TopicId(topic.topic_id)),
                         at.partition_index,
                         offset,
                         epoch,
@@ -103,7 +103,7 @@ fn committed_in(response: &OffsetFetchResponse) -> (ErrorCode, Found<'_>) {
                 for at in &topic.partitions {
                     let (offset, epoch) = (at.committed_offset, at.committed_leader_epoch);
                     take(
-                        &*topic.name,
+(&*topic.name, TopicId::ZERO),
                         at.partition_index,
                         offset,
                         epoch,

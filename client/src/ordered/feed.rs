@@ -100,7 +100,6 @@ impl Feed {
             if let Some(ending) = self.shared.take_ending() {
                 return ending;
             }
-            self.note_resets();
             self.look_after_partitions();
             self.commit();
             self.ask_what_was_replayed();
@@ -109,18 +108,32 @@ impl Feed {
                 Some(_) => LOOK,
                 None => LOOK.min(self.next_commit.saturating_duration_since(Instant::now())),
             };
+            let mut polled = None;
             tokio::select! {
-                records = self.consumer.poll(timeout) => self.take_in(records?)?,
+                records = self.consumer.poll(timeout) => polled = Some(records),
                 Some(heard) = self.questions.next(), if !self.questions.is_empty() => self.hear(heard),
                 () = self.shared.news.notified() => {}
+            }
+            self.note_resets();
+            if let Some(records) = polled {
+                self.take_in(records?)?;
             }
             self.follow().await;
         }
     }
 
+    /// Runs right after each poll: nothing of a deleted topic may count in its successor.
     fn note_resets(&mut self) {
+        let new = self.consumer.take_resets();
+        for (at, _) in new.iter().filter(|(_, reset)| reset.recreated) {
+            if let Some((_, offsets)) = &mut self.commit {
+                offsets.remove(at);
+            }
+            self.forget(at);
+            self.open(at.clone());
+        }
         let mut resets = self.shared.resets.lock();
-        resets.extend(self.consumer.take_resets());
+        resets.extend(new);
         resets.retain(|at, _| self.consumer.position(at).is_ok());
     }
 
@@ -299,9 +312,10 @@ impl Feed {
         let number = self.opened;
         self.opening.insert(at.clone(), number);
         let start = self.consumer.position(&at).ok().flatten();
+        let topic_id = self.consumer.topic_id(&at);
         let shared = Arc::clone(&self.shared);
         self.questions.push(Box::pin(async move {
-            let (known, kept) = remember(&shared, &at, start).await;
+            let (known, kept) = remember(&shared, &at, topic_id, start).await;
             Heard::Known(at, number, known, kept)
         }));
     }

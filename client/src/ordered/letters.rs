@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
-use kuorum_protocol::{ErrorCode, LeaderEpoch};
+use kuorum_protocol::{ErrorCode, LeaderEpoch, TopicId};
 
 use super::notes::{self, Notes};
 use super::partition::{Failure, Key, Letter};
@@ -21,9 +21,10 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(100);
 
 /// A topic for records that could not be handled, each with headers that say where it comes from
-/// and why it is there (`__kuorum.errors.topic`, `.partition`, `.epoch`, `.offset`, `.message`,
-/// `.tries`, `.since`). It should have as many partitions as the topic that is read: the records of
-/// a partition go to the one of the same number.
+/// and why it is there (`__kuorum.errors.topic`, `.topic.id`, `.partition`, `.epoch`, `.offset`,
+/// `.timestamp`, `.message`, `.tries`, `.since`). A letter's own timestamp is the time of its
+/// writing. The topic should have as many partitions as the one that is read: the records of a
+/// partition go to the one of the same number.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -90,7 +91,8 @@ impl DeadLetters {
             headers: notes::annotated(&record, failure),
             key: record.key,
             value: record.value,
-            timestamp: (record.timestamp >= 0).then_some(record.timestamp),
+            // With the source's time, retention could delete the letter at once.
+            timestamp: None,
         };
         let sent = async { self.producer.send(letter).await?.await };
         let sent = sent.await.map_err(|error| error.to_string())?;
@@ -154,6 +156,7 @@ impl DeadLetters {
     pub(super) async fn outstanding(
         &self,
         source: &TopicPartition,
+        topic_id: TopicId,
     ) -> Result<HashMap<Key, Letter>, ConsumeError> {
         let mut letters = HashMap::new();
         if !self.keeps_order() {
@@ -183,7 +186,12 @@ impl DeadLetters {
                 if notes.is_from(&source.topic, source.partition)
                     && let Some(offset) = notes.number(notes::OFFSET)
                 {
-                    let epoch = notes.number(notes::EPOCH).unwrap_or(-1);
+                    // A letter of a deleted topic keeps its key aside, but stands for no record
+                    // of the new one.
+                    let (epoch, offset) = match notes::is_other_topic(notes.topic_id(), topic_id) {
+                        true => (-1, -1),
+                        false => (notes.number(notes::EPOCH).unwrap_or(-1), offset),
+                    };
                     let last = Letter {
                         epoch: LeaderEpoch(i32::try_from(epoch).unwrap_or(-1)),
                         offset,

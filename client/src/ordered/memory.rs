@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_protocol::Now;
+use kuorum_protocol::{Now, TopicId};
 use kuorum_transport::Backoff;
 
 use super::partition::Known;
 use super::plan::Plan;
 use super::workers::Shared;
-use super::{BoxError, FailurePolicy, RetryStore, retries};
+use super::{BoxError, FailurePolicy, RetryStore, notes, retries};
 use crate::consumer::{ConsumerRecord, TopicPartition};
 
 /// Records that failed in an earlier assignment, by offset.
@@ -44,13 +44,14 @@ pub(super) fn recall(
 pub(super) async fn remember(
     shared: &Shared,
     at: &TopicPartition,
+    topic_id: TopicId,
     start: Option<i64>,
 ) -> (Known, Kept) {
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     loop {
         let found: Result<_, BoxError> = match &shared.policy {
             FailurePolicy::DeadLetter(letters) => {
-                let aside = letters.outstanding(at).await;
+                let aside = letters.outstanding(at, topic_id).await;
                 let known = aside.map(|aside| Known {
                     aside,
                     ..Known::default()
@@ -59,7 +60,7 @@ pub(super) async fn remember(
             }
             FailurePolicy::PausePartition(store) => {
                 let (store, at, now) = (Arc::clone(store), at.clone(), shared.clock.now());
-                let load = move || failures(&*store, &at, start, now);
+                let load = move || failures(&*store, &at, topic_id, start, now);
                 let loaded = tokio::task::spawn_blocking(load).await;
                 loaded.unwrap_or_else(|panic| Err(panic.into()))
             }
@@ -80,6 +81,7 @@ pub(super) async fn remember(
 fn failures(
     store: &dyn RetryStore,
     at: &TopicPartition,
+    topic_id: TopicId,
     start: Option<i64>,
     now: Now,
 ) -> Result<(Known, Kept), BoxError> {
@@ -89,6 +91,11 @@ fn failures(
             tracing::warn!(%at, "the store of failed records has one that cannot be read");
             continue;
         };
+        if notes::is_other_topic(record.topic_id, topic_id) {
+            let offset = record.offset;
+            tracing::warn!(%at, offset, "a failed record of a deleted topic is not tried again");
+            continue;
+        }
         match start.is_some_and(|start| record.offset < start) {
             true => store.remove(at, record.offset)?,
             false => {
@@ -120,12 +127,18 @@ mod tests {
             until: Now::default().monotonic,
             error: "no account".to_owned(),
         };
-        let record = |offset| ConsumerRecord::new("payments", 0, offset, "").with_key("a");
+        let [old, new] = [1, 2].map(|id| TopicId(uuid::Uuid::from_u128(id)));
+        let record = |offset| ConsumerRecord {
+            topic_id: old,
+            ..ConsumerRecord::new("payments", 0, offset, "").with_key("a")
+        };
         for offset in [3, 7, 9] {
             let bytes = retries::encode(&record(offset), &failure, Now::default());
             store.put(&at, offset, &bytes).unwrap();
         }
-        let (known, kept) = failures(&store, &at, Some(5), Now::default()).unwrap();
+        let (known, kept) = failures(&store, &at, new, Some(5), Now::default()).unwrap();
+        assert!(known.failures.is_empty() && kept.is_empty(), "another log");
+        let (known, kept) = failures(&store, &at, old, Some(5), Now::default()).unwrap();
         assert_eq!(store.load(&at).unwrap().len(), 2, "3 is done");
 
         let mut plan = Plan::new(OrderedProcessor::builder().rules);

@@ -1,12 +1,15 @@
 //! What is written beside a record that failed: where it comes from, and how it failed.
 //! Law: the record's own headers stay as they are, and come first.
 
+use kuorum_protocol::TopicId;
 use kuorum_protocol::record::Header;
 
 use super::partition::Failure;
 use crate::consumer::ConsumerRecord;
 
 const TOPIC: &str = "__kuorum.errors.topic";
+const TOPIC_ID: &str = "__kuorum.errors.topic.id";
+const TIMESTAMP: &str = "__kuorum.errors.timestamp";
 pub(super) const PARTITION: &str = "__kuorum.errors.partition";
 pub(super) const EPOCH: &str = "__kuorum.errors.epoch";
 pub(super) const OFFSET: &str = "__kuorum.errors.offset";
@@ -23,12 +26,19 @@ pub(super) fn annotated(record: &ConsumerRecord, failure: Option<&Failure>) -> V
     note(PARTITION, record.partition.to_string());
     note(EPOCH, record.leader_epoch.0.to_string());
     note(OFFSET, record.offset.to_string());
+    note(TOPIC_ID, record.topic_id.to_string());
+    note(TIMESTAMP, record.timestamp.to_string());
     if let Some(failure) = failure {
         note(MESSAGE, failure.error.clone());
         note(TRIES, failure.tries.to_string());
         note(SINCE, failure.since.0.to_string());
     }
     headers
+}
+
+/// Whether two ids are both known and differ: the topic was created again.
+pub(super) fn is_other_topic(one: TopicId, two: TopicId) -> bool {
+    one != two && !one.is_zero() && !two.is_zero()
 }
 
 /// Notes that were read back.
@@ -49,6 +59,12 @@ impl Notes {
 
     pub(super) fn number(&self, name: &str) -> Option<i64> {
         self.text(name)?.parse().ok()
+    }
+
+    /// Zero in the notes of older releases.
+    pub(super) fn topic_id(&self) -> TopicId {
+        let id = self.text(TOPIC_ID).and_then(|id| id.parse().ok());
+        id.map_or(TopicId::ZERO, TopicId)
     }
 
     /// Whether the record comes from this partition.

@@ -173,6 +173,7 @@ pub(super) fn decode(
         error: notes.text(notes::MESSAGE)?.to_owned(),
     };
     let record = ConsumerRecord {
+        topic_id: notes.topic_id(),
         timestamp: kept.timestamp.0,
         key: kept.key,
         value: kept.value,

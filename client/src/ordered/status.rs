@@ -34,7 +34,8 @@ pub struct PartitionStatus {
     /// seen here.
     pub longest: Option<(i64, Duration)>,
     /// The last time that `auto.offset.reset` moved the position: handled records were truncated,
-    /// or unread ones deleted. With `none`, the processor ends with an error instead.
+    /// unread ones deleted, or the topic created again. With `none`, the processor ends with an
+    /// error instead.
     pub reset: Option<PositionReset>,
 }
 

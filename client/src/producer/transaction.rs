@@ -199,8 +199,8 @@ impl Transaction<'_> {
     /// ```
     ///
     /// # Errors
-    /// If the group's coordinator refuses, or does not answer within `max.block.ms`. Then the
-    /// transaction can only be aborted.
+    /// If the group's coordinator refuses, or does not answer within `max.block.ms`, or a topic
+    /// that the member has read was created again. Then the transaction can only be aborted.
     pub async fn send_offsets(
         &self,
         group: &GroupMetadata,
@@ -215,6 +215,9 @@ impl Transaction<'_> {
             return Ok(());
         }
         let deadline = shared.last_moment();
+        if let Err(why) = self.check_topic_ids(group, &offsets, deadline).await {
+            return Err(shared.give_up(&given_up(&why)));
+        }
         let mut offsets = Some(Offsets {
             group: group.clone(),
             next: offsets,
@@ -234,6 +237,29 @@ impl Transaction<'_> {
             let why = shared.unavailable().to_string();
             Err(shared.give_up(&given_up(&why)))
         })
+    }
+
+    /// TxnOffsetCommit names topics, so a position in a deleted topic would be committed to its
+    /// successor.
+    async fn check_topic_ids(
+        &self,
+        group: &GroupMetadata,
+        offsets: &BTreeMap<TopicPartition, i64>,
+        deadline: Instant,
+    ) -> Result<(), String> {
+        let known = offsets.keys().filter(|at| group.topic_ids.contains_key(&at.topic));
+        let mut topics: Vec<String> = known.map(|at| at.topic.to_string()).collect();
+        topics.dedup();
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let current = self.producer.cluster().current_topic_ids(&topics, deadline);
+        for (topic, id) in current.await.map_err(|error| error.to_string())? {
+            if group.topic_ids.get(&*topic).is_some_and(|read| *read != id) {
+                return Err(format!("topic {topic} was deleted and created again since it was read"));
+            }
+        }
+        Ok(())
     }
 
     /// Waits until every record is delivered, and makes the transaction count. If a record cannot

@@ -33,7 +33,7 @@ fn partitions(numbers: &[i32]) -> BTreeSet<TopicPartition> {
 fn read_up_to(offset: i64, numbers: &[i32]) -> Positions {
     let epoch = LeaderEpoch(3);
     let all = partitions(numbers).into_iter();
-    all.map(|partition| (partition, Position { offset, epoch }))
+    all.map(|partition| (partition, Position { offset, epoch, topic_id: kuorum_protocol::TopicId::ZERO }))
         .collect()
 }
 
@@ -189,7 +189,7 @@ impl Story {
             let position = offset.map(|offset| Position {
                 offset,
                 epoch: LeaderEpoch(3),
-            });
+ topic_id: kuorum_protocol::TopicId::ZERO });
             (TopicPartition::new("t", partition), position)
         });
         assert_eq!(story.member.news(), Some(News::Assign(committed.into())));

@@ -127,7 +127,7 @@ impl Application {
         let position = |offset| Position {
             offset,
             epoch: LeaderEpoch::UNKNOWN,
-        };
+ topic_id: kuorum_protocol::TopicId::ZERO };
         self.reading
             .iter()
             .map(|(at, tenure)| (at.clone(), position(tenure.next)))

@@ -1,0 +1,111 @@
+//! How the subscribed topics have changed since the member first saw them.
+//! Law: pure. A partition that came into being after that has no records from before the member,
+//! so `auto.offset.reset=latest` skips none of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kuorum_protocol::TopicId;
+
+use crate::cluster::View;
+use crate::consumer::TopicPartition;
+
+/// Where an assigned partition comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// It was there when the member first saw its topic.
+    Original,
+    /// It was added since, or its new topic has been reported already.
+    Added,
+    /// Its topic was created again. The member had read the old one up to this offset.
+    Recreated(i64),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct History {
+    /// The id and the partition count with which each subscribed topic was first seen.
+    first: BTreeMap<String, Option<(TopicId, usize)>>,
+    /// Where the member last stood in partitions that it has had.
+    last: BTreeMap<TopicPartition, (TopicId, i64)>,
+}
+
+impl History {
+    pub(super) fn subscribe(&mut self, topics: &BTreeSet<String>) {
+        self.first.retain(|topic, _| topics.contains(topic));
+        self.last.retain(|at, _| topics.contains(&*at.topic));
+        for topic in topics {
+            self.first.entry(topic.clone()).or_default();
+        }
+    }
+
+    pub(super) fn observe(&mut self, view: &View) {
+        for (name, first) in self.first.iter_mut().filter(|(_, first)| first.is_none()) {
+            let topic = view.topics.get(name).filter(|it| !it.partitions.is_empty());
+            *first = topic.map(|topic| (topic.id, topic.partitions.len()));
+        }
+    }
+
+    /// The member stops reading a partition at this position.
+    pub(super) fn leave(&mut self, partition: &TopicPartition, id: TopicId, offset: i64) {
+        self.last.insert(partition.clone(), (id, offset));
+    }
+
+    /// `id` is that of the topic as it is assigned now.
+    pub(super) fn origin(&self, partition: &TopicPartition, id: TopicId) -> Origin {
+        let Some(&Some((first_id, count))) = self.first.get(&*partition.topic) else {
+            return Origin::Original;
+        };
+        if first_id == id || first_id.is_zero() || id.is_zero() {
+            return match usize::try_from(partition.partition).is_ok_and(|index| index >= count) {
+                true => Origin::Added,
+                false => Origin::Original,
+            };
+        }
+        match self.last.get(partition) {
+            Some((last_id, _)) if *last_id == id => Origin::Added,
+            last => Origin::Recreated(last.map_or(0, |(_, offset)| *offset)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::cluster::{PartitionView, TopicView};
+
+    #[test]
+    fn a_partition_is_judged_by_the_topic_as_it_was_first_seen() {
+        let id = |number| TopicId(Uuid::from_u128(number));
+        let at = |partition| TopicPartition::new("t", partition);
+        let mut history = History::default();
+        history.subscribe(&["t".to_owned()].into());
+        for (number, count) in [(0, 0), (1, 2), (2, 5)] {
+            let topic = TopicView {
+                name: "t".to_owned(),
+                id: id(number),
+                partitions: vec![PartitionView::default(); count],
+                error: None,
+            };
+            let mut view = View::default();
+            view.topics.insert("t".to_owned(), Arc::new(topic));
+            history.observe(&view);
+        }
+        history.leave(&at(0), id(1), 3);
+        history.leave(&at(3), id(2), 9);
+        for (partition, number, origin) in [
+            (0, 1, Origin::Original),
+            (1, 0, Origin::Original),
+            (2, 1, Origin::Added),
+            (0, 2, Origin::Recreated(3)),
+            (1, 2, Origin::Recreated(0)),
+            (3, 2, Origin::Added),
+            (3, 3, Origin::Recreated(9)),
+        ] {
+            let found = history.origin(&at(partition), id(number));
+            assert_eq!(found, origin, "partition {partition} of topic {number}");
+        }
+    }
+}
