@@ -13,7 +13,8 @@ use crate::consumer::TopicPartition;
 
 sql_store! {
     /// Effects in the tables of a PostgreSQL database, beside those of the application. Clones and
-    /// processes may share it.
+    /// processes may share it. Once its tables exist, a role needs no more than `SELECT`, `INSERT`,
+    /// `UPDATE` and `DELETE` on `kuorum_store`, `kuorum_events` and `kuorum_positions`.
     ///
     /// ```no_run
     /// # async fn example(record: kuorum_client::ConsumerRecord) -> Result<(), Box<dyn std::error::Error>> {
@@ -33,11 +34,22 @@ sql_store! {
     PostgresStore, PostgresTransaction on sqlx::Postgres {
         // A stricter one would fail where this one waits for the other and finds its id.
         begin: "BEGIN ISOLATION LEVEL READ COMMITTED",
-        // Two that make a table at the same time would fail.
+        // Two that make a table at the same time would fail. IF NOT EXISTS alone is not enough: it
+        // needs the right to create tables even if the table exists.
         format: "
             SELECT pg_advisory_xact_lock(hashtext('kuorum_store'));
-            CREATE TABLE IF NOT EXISTS kuorum_store (format BIGINT NOT NULL)",
+            DO $$ BEGIN
+                IF to_regclass('kuorum_store') IS NULL THEN
+                    CREATE TABLE IF NOT EXISTS kuorum_store (format BIGINT NOT NULL);
+                END IF;
+            EXCEPTION WHEN insufficient_privilege THEN
+                RAISE insufficient_privilege USING MESSAGE = SQLERRM
+                    || ': there is no table kuorum_store in the search path;'
+                    || ' open the store once with a role that may create tables';
+            END $$",
+        // A restored schema has the tables, but no row in kuorum_store.
         tables: "
+            DO $$ BEGIN IF to_regclass('kuorum_events') IS NULL THEN
             CREATE TABLE kuorum_events (
                 group_id TEXT NOT NULL, event_id TEXT NOT NULL, done_at BIGINT NOT NULL,
                 PRIMARY KEY (group_id, event_id)
@@ -47,7 +59,8 @@ sql_store! {
                 group_id TEXT NOT NULL, topic TEXT NOT NULL, partition_index INTEGER NOT NULL,
                 next_offset BIGINT NOT NULL,
                 PRIMARY KEY (group_id, topic, partition_index)
-            )",
+            );
+            END IF; END $$",
         note: "
             INSERT INTO kuorum_events (group_id, event_id, done_at)
             SELECT $1, id, $2 FROM unnest($3::text[]) WITH ORDINALITY AS noted (id, place) ORDER BY place

@@ -39,6 +39,7 @@ async fn postgres_keeps_the_contract() {
     if let Some(server) = Server::start() {
         keeps_the_contract::<PostgresBed>(server.place()).await;
         postgres::an_ignored_failure_does_not_pass_for_done(server.place()).await;
+        postgres::a_role_need_not_create_tables(server.place()).await;
         postgres::a_lost_connection_says_so(server.place()).await;
     }
 }

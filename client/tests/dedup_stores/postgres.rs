@@ -186,3 +186,29 @@ pub async fn an_ignored_failure_does_not_pass_for_done(place: &Path) {
     assert_eq!(bed.count(&store, "a").await, 0);
     assert!(matches!(outcome, Err(DedupError::Store(_))), "{outcome:?}");
 }
+
+pub async fn a_role_need_not_create_tables(place: &Path) {
+    let owner = PostgresBed::new(place, "restricted").await;
+    let run = async |sql: &'static str| sqlx::raw_sql(sql).execute(&owner.0).await.unwrap();
+    run("CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA restricted TO app").await;
+    let options = (*owner.0.connect_options()).clone().username("app");
+    let pool = PgPool::connect_with(options).await.unwrap();
+    let open = || PostgresStore::open(pool.clone(), "tests", Duration::MAX);
+    let refused = open().await.unwrap_err().to_string();
+    assert!(
+        refused.contains("a role that may create tables"),
+        "{refused}"
+    );
+
+    owner.open(Clock::seeded(1), Duration::MAX).await.unwrap();
+    run("GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA restricted TO app").await;
+    for _ in 0..2 {
+        let store = open().await.unwrap();
+        let effect = async |to: &mut PostgresTransaction| PostgresBed::write(to, "a").await;
+        let id = EventId::random();
+        let done = store.once(&id, Source::Group, effect).await;
+        assert_eq!(done.unwrap(), Done::Now);
+        // As after a restore of the schema alone.
+        run("DELETE FROM kuorum_store").await;
+    }
+}
