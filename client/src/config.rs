@@ -40,6 +40,27 @@ pub enum ConfigError {
     /// Two settings contradict each other.
     #[error("{0}")]
     Conflict(&'static str),
+    /// More than one thing is wrong. Each gets a line.
+    #[error("{}", .0.iter().map(Self::to_string).collect::<Vec<_>>().join("\n"))]
+    Several(Vec<ConfigError>),
+}
+
+impl ConfigError {
+    /// Fails with all of these, if there are any.
+    fn of_all(errors: impl IntoIterator<Item = Self>) -> Result<(), Self> {
+        let mut errors: Vec<Self> = errors.into_iter().collect();
+        match errors.len() {
+            0 => Ok(()),
+            1 => Err(errors.remove(0)),
+            _ => Err(Self::Several(errors)),
+        }
+    }
+
+    /// Fails with every rule that is broken.
+    pub(crate) fn check(rules: &[(bool, &'static str)]) -> Result<(), Self> {
+        let broken = rules.iter().filter(|(is_broken, _)| *is_broken);
+        Self::of_all(broken.map(|(_, why)| Self::Conflict(why)))
+    }
 }
 
 /// How many replicas must have a record before it is acknowledged.
@@ -528,6 +549,21 @@ macro_rules! whole {
                 Ok(self)
             }
 
+            /// The same with many settings changed.
+            ///
+            /// # Errors
+            /// With every setting that is unknown or does not fit.
+            pub fn with_all(
+                mut self,
+                settings: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
+            ) -> Result<Self, ConfigError> {
+                let settings = settings.into_iter();
+                let errors = settings
+                    .filter_map(|(name, value)| self.set(name.as_ref(), value.as_ref()).err());
+                ConfigError::of_all(errors)?;
+                Ok(self)
+            }
+
             /// Changes one setting.
             ///
             /// # Errors
@@ -615,24 +651,6 @@ impl ProducerConfig {
     /// If two that were set on purpose contradict each other, or a number makes no sense.
     pub fn validate(&self) -> Result<Idempotence, ConfigError> {
         let own = &self.own;
-        let conflict = |why| Err(ConfigError::Conflict(why));
-        if own.max_in_flight < 1 {
-            return conflict("max.in.flight.requests.per.connection must be at least 1");
-        }
-        if own.batch_size > own.buffer_memory {
-            return conflict("batch.size must not exceed buffer.memory");
-        }
-        if own.delivery_timeout < own.linger + self.client.request_timeout {
-            return conflict(
-                "delivery.timeout.ms must be at least linger.ms plus request.timeout.ms",
-            );
-        }
-        if let Codec::Unknown(_) = own.compression_type {
-            return conflict("compression.type must be one of the known codecs");
-        }
-        if own.transactional_id.as_deref() == Some("") {
-            return conflict("transactional.id must not be empty");
-        }
         let ruled_out_by = match own {
             ProducerSettings {
                 acks: Acks::None | Acks::Leader,
@@ -641,23 +659,41 @@ impl ProducerConfig {
             ProducerSettings { retries: 0, .. } => Some("retries is 0"),
             _ => None,
         };
-        let enabled = match (own.enable_idempotence, ruled_out_by) {
-            (Some(true), Some(_)) => {
-                return conflict("enable.idempotence needs acks=all and retries above 0");
-            }
-            (Some(false), _) | (None, Some(_)) => false,
-            (Some(true) | None, None) => true,
-        };
-        if own.transactional_id.is_some() && !enabled {
-            return conflict(
+        let enabled = own.enable_idempotence.unwrap_or(ruled_out_by.is_none());
+        ConfigError::check(&[
+            (
+                own.max_in_flight < 1,
+                "max.in.flight.requests.per.connection must be at least 1",
+            ),
+            (
+                own.batch_size > own.buffer_memory,
+                "batch.size must not exceed buffer.memory",
+            ),
+            (
+                own.delivery_timeout < own.linger + self.client.request_timeout,
+                "delivery.timeout.ms must be at least linger.ms plus request.timeout.ms",
+            ),
+            (
+                matches!(own.compression_type, Codec::Unknown(_)),
+                "compression.type must be one of the known codecs",
+            ),
+            (
+                own.transactional_id.as_deref() == Some(""),
+                "transactional.id must not be empty",
+            ),
+            (
+                enabled && ruled_out_by.is_some(),
+                "enable.idempotence needs acks=all and retries above 0",
+            ),
+            (
+                own.transactional_id.is_some() && !enabled,
                 "transactional.id needs enable.idempotence, acks=all and retries above 0",
-            );
-        }
-        if enabled && own.max_in_flight > 5 {
-            return conflict(
+            ),
+            (
+                enabled && own.max_in_flight > 5,
                 "max.in.flight.requests.per.connection above 5 needs enable.idempotence=false",
-            );
-        }
+            ),
+        ])?;
         let ruled_out_by = ruled_out_by.filter(|_| own.enable_idempotence.is_none());
         Ok(Idempotence {
             enabled,
@@ -735,6 +771,23 @@ mod tests {
         );
         let invalid = set("acks", "2").unwrap_err().to_string();
         assert_eq!(invalid, "acks cannot be \"2\": all, 1 or 0 is expected");
+    }
+
+    #[test]
+    fn all_problems_are_reported_at_once() {
+        let keys_of = |error: ConfigError, keys: &[&str]| {
+            let text = error.to_string();
+            assert_eq!(text.lines().count(), keys.len(), "{text}");
+            let mut lines = text.lines().zip(keys);
+            assert!(lines.all(|(line, key)| line.contains(key)), "{text}");
+        };
+        let wrong = [("acks", "2"), ("retries", "3"), ("linger.sm", "5")];
+        let refused = ProducerConfig::default().with_all(wrong).unwrap_err();
+        keys_of(refused, &["acks", "linger.sm"]);
+        let conflicting = [("buffer.memory", "1"), ("delivery.timeout.ms", "1")];
+        let config = ProducerConfig::default().with_all(conflicting).unwrap();
+        let refused = config.validate().unwrap_err();
+        keys_of(refused, &["buffer.memory", "delivery.timeout.ms"]);
     }
 
     #[test]

@@ -471,7 +471,8 @@ impl GroupConsumer {
             // What lies behind it is still not done.
             self.unfinished.insert(partition.clone(), *offset);
         }
-        self.commit_positions(at_offsets(&self.reader, offsets), timeout).await
+        self.commit_positions(at_offsets(&self.reader, offsets), timeout)
+            .await
     }
 
     /// The same without waiting: [`commit_outcome`](Self::commit_outcome) tells what became of it.
@@ -799,50 +800,50 @@ fn remote_assignor(own: &ConsumerSettings) -> Option<String> {
         .filter(|name| !name.is_empty())
 }
 
-/// Names a setting that the chosen protocol would ignore.
-fn misfit(own: &ConsumerSettings) -> Option<&'static str> {
-    let default = ConsumerSettings::default();
-    if own.group_protocol == GroupProtocol::Classic {
-        remote_assignor(own).map(|_| "group.remote.assignor needs group.protocol=consumer")
-    } else if own.partition_assignment_strategy != default.partition_assignment_strategy {
-        Some(
-            "partition.assignment.strategy cannot be set with group.protocol=consumer; \
-             use group.remote.assignor",
-        )
-    } else if own.session_timeout != default.session_timeout {
-        Some(
-            "session.timeout.ms cannot be set with group.protocol=consumer; \
-             the brokers' group.consumer.session.timeout.ms applies",
-        )
-    } else if own.heartbeat_interval != default.heartbeat_interval {
-        Some(
-            "heartbeat.interval.ms cannot be set with group.protocol=consumer; \
-             the brokers' group.consumer.heartbeat.interval.ms applies",
-        )
-    } else {
-        None
-    }
-}
-
 /// The member's settings, weighed against each other.
 fn settings(config: &ConsumerConfig) -> Result<Settings, ConfigError> {
-    let own = &config.own;
-    let conflict = |why| Err(ConfigError::Conflict(why));
-    let Some(group) = own.group_id.clone().filter(|group| !group.is_empty()) else {
-        return conflict("group.id must be set for a member of a group");
-    };
-    if let Some(why) = misfit(own) {
-        return conflict(why);
-    }
-    if own.partition_assignment_strategy.is_empty() {
-        return conflict("partition.assignment.strategy must name one");
-    }
-    if own.heartbeat_interval.is_zero() || own.heartbeat_interval >= own.session_timeout {
-        return conflict("heartbeat.interval.ms must be above 0 and below session.timeout.ms");
-    }
-    if own.max_poll_interval.is_zero() {
-        return conflict("max.poll.interval.ms must be above 0");
-    }
+    let (own, default) = (&config.own, ConsumerSettings::default());
+    let group = own.group_id.clone().unwrap_or_default();
+    let is_classic = own.group_protocol == GroupProtocol::Classic;
+    let (heartbeat, session) = (own.heartbeat_interval, own.session_timeout);
+    let strategies = &own.partition_assignment_strategy;
+    ConfigError::check(&[
+        (
+            group.is_empty(),
+            "group.id must be set for a member of a group",
+        ),
+        (
+            is_classic && remote_assignor(own).is_some(),
+            "group.remote.assignor needs group.protocol=consumer",
+        ),
+        (
+            !is_classic && *strategies != default.partition_assignment_strategy,
+            "partition.assignment.strategy cannot be set with group.protocol=consumer; \
+             use group.remote.assignor",
+        ),
+        (
+            !is_classic && session != default.session_timeout,
+            "session.timeout.ms cannot be set with group.protocol=consumer; \
+             the brokers' group.consumer.session.timeout.ms applies",
+        ),
+        (
+            !is_classic && heartbeat != default.heartbeat_interval,
+            "heartbeat.interval.ms cannot be set with group.protocol=consumer; \
+             the brokers' group.consumer.heartbeat.interval.ms applies",
+        ),
+        (
+            is_classic && strategies.is_empty(),
+            "partition.assignment.strategy must name one",
+        ),
+        (
+            is_classic && (heartbeat.is_zero() || heartbeat >= session),
+            "heartbeat.interval.ms must be above 0 and below session.timeout.ms",
+        ),
+        (
+            own.max_poll_interval.is_zero(),
+            "max.poll.interval.ms must be above 0",
+        ),
+    ])?;
     Ok(Settings {
         group,
         instance: own

@@ -17,6 +17,7 @@ use self::read::Reader;
 use self::report::{Pause, Report};
 use self::tally::{Run, STAMP};
 use self::write::Writer;
+use crate::assignments;
 use crate::failure::Failure;
 use crate::output::note;
 use crate::{Bootstrap, Global};
@@ -126,13 +127,10 @@ impl Bench {
         consumer.set("auto.offset.reset", "earliest")?;
         producer.own.delivery_timeout = global.timeout();
         producer.own.max_block = global.timeout();
-        for property in &topic.property {
-            let (name, value) = property.split_once('=').ok_or_else(|| {
-                Failure::usage(format!("property {property:?} is not NAME=VALUE"))
-            })?;
+        assignments::properties(&topic.property, |name, value| {
             match (self, producer.set(name, value), consumer.set(name, value)) {
-                (Self::Produce(_), result, _) | (Self::Consume(_), _, result) => result?,
-                (_, Err(ConfigError::Unknown { .. }), Ok(())) => {}
+                (Self::Produce(_), result, _) | (Self::Consume(_), _, result) => result,
+                (_, Err(ConfigError::Unknown { .. }), Ok(())) => Ok(()),
                 (
                     _,
                     Err(ConfigError::Unknown {
@@ -140,9 +138,9 @@ impl Bench {
                     }),
                     result,
                 )
-                | (_, result, _) => result?,
+                | (_, result, _) => result,
             }
-        }
+        })?;
         let room = producer
             .own
             .delivery_timeout

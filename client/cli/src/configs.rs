@@ -20,6 +20,7 @@ use reqwest::Method;
 
 use crate::Global;
 use crate::admin::{Admin, escaped};
+use crate::assignments;
 use crate::failure::Failure;
 use crate::output::{Output, json, note, or_dash, say, table};
 use crate::{topics, waiting};
@@ -59,7 +60,7 @@ pub(crate) struct Configs {
         long,
         requires = "alter",
         value_name = "NAME=VALUE,…",
-        help = "What to set; a value with commas stands in brackets: cleanup.policy=[compact,delete]"
+        help = "What to set; a list may stand in brackets: cleanup.policy=[compact,delete]"
     )]
     add_config: Vec<String>,
     /// What goes back to what it would be if this were not said here, which --describe shows
@@ -201,9 +202,7 @@ impl Configs {
             dry_run: self.dry_run,
             ..ConfigPatch::default()
         };
-        for text in &self.add_config {
-            patch.set.extend(assignments(text)?);
-        }
+        patch.set.extend(assignments::settings(&self.add_config)?);
         patch.unset.extend(self.delete_config.iter().cloned());
         if patch.set.is_empty() && patch.unset.is_empty() {
             return Err(Failure::usage(
@@ -212,34 +211,6 @@ impl Configs {
         }
         Ok(Some(patch))
     }
-}
-
-/// Takes `a=1,b=[x,y],c=` apart.
-fn assignments(text: &str) -> Result<Vec<(String, String)>, Failure> {
-    let wrong = || Failure::usage(format!("{text:?} is not NAME=VALUE,…"));
-    let mut found = Vec::new();
-    let mut rest = text;
-    while !rest.is_empty() {
-        let (name, after) = rest.split_once('=').ok_or_else(wrong)?;
-        let value;
-        if let Some(bracketed) = after.strip_prefix('[') {
-            let (inside, behind) = bracketed.split_once(']').ok_or_else(wrong)?;
-            value = inside;
-            rest = match behind.strip_prefix(',') {
-                Some(behind) => behind,
-                None if behind.is_empty() => "",
-                None => return Err(wrong()),
-            };
-        } else {
-            (value, rest) = after.split_once(',').unwrap_or((after, ""));
-        }
-        let name = name.trim();
-        if name.is_empty() {
-            return Err(wrong());
-        }
-        found.push((name.to_owned(), value.trim().to_owned()));
-    }
-    Ok(found)
 }
 
 /// Who is asked.
@@ -484,32 +455,6 @@ mod tests {
             };
             let found = entry(config, ConfigSource::Topic).fallback;
             assert_eq!(found.as_deref(), Some(expected), "{synonyms:?}");
-        }
-    }
-
-    #[test]
-    fn assignments_may_have_lists() {
-        let pairs = |pairs: &[(&str, &str)]| -> Vec<(String, String)> {
-            pairs
-                .iter()
-                .map(|(n, v)| ((*n).to_owned(), (*v).to_owned()))
-                .collect()
-        };
-        let rows = [
-            ("a=1", pairs(&[("a", "1")])),
-            ("a=1,b=2", pairs(&[("a", "1"), ("b", "2")])),
-            (
-                "cleanup.policy=[compact,delete],b=2",
-                pairs(&[("cleanup.policy", "compact,delete"), ("b", "2")]),
-            ),
-            ("a=", pairs(&[("a", "")])),
-            ("a=x=y", pairs(&[("a", "x=y")])),
-        ];
-        for (text, expected) in rows {
-            assert_eq!(assignments(text).unwrap(), expected, "{text}");
-        }
-        for wrong in ["a", "=1", "a=[1", "a=[1]b=2"] {
-            assert!(assignments(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -2,8 +2,9 @@
 //! Law: records of a partition are written in their order.
 
 mod group;
+mod tail;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -14,6 +15,7 @@ use kuorum_client::{
     StartAt, TopicPartition,
 };
 
+use crate::assignments;
 use crate::failure::{Exit, Failure, WHY_NOT};
 use crate::format::{Format, to_json};
 use crate::output::{Output, note, unread, written};
@@ -28,6 +30,10 @@ const TO_BE_KNOWN: Duration = Duration::from_secs(1);
 
 /// How long the ends of all partitions are waited for before those that are known are read.
 const AT_ONCE: Duration = Duration::from_secs(1);
+
+/// How soon added partitions are found. The usual five minutes would look like a fault to someone
+/// who watches the output.
+const METADATA_MAX_AGE: Duration = Duration::from_secs(5);
 
 /// Read records until you stop it; with --timeout until none came for so long (exit code 0; 3 if -c
 /// or -e asked for more; 4 if a partition could not be read)
@@ -82,6 +88,9 @@ pub(crate) struct Consume {
     property: Vec<String>,
 }
 
+/// Where to begin, and the settings for a search of the last records.
+type Start<'a> = (StartAt, &'a ConsumerConfig);
+
 impl Consume {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let format = Format::parse(&self.format)?;
@@ -97,12 +106,8 @@ impl Consume {
         if self.read_committed {
             config.set("isolation.level", "read_committed")?;
         }
-        for property in &self.property {
-            let (name, value) = property.split_once('=').ok_or_else(|| {
-                Failure::usage(format!("property {property:?} is not NAME=VALUE"))
-            })?;
-            config.set(name, value)?;
-        }
+        config.client.metadata_max_age = METADATA_MAX_AGE;
+        assignments::properties(&self.property, |name, value| config.set(name, value))?;
         if let Some(group) = &self.group {
             config.set("group.id", group)?;
         }
@@ -129,9 +134,9 @@ impl Consume {
             ));
         };
         let start = self.start()?;
-        let consumer = Consumer::new(config);
+        let consumer = Consumer::new(config.clone());
         let cluster = consumer.cluster().clone();
-        let reading = Box::pin(self.read_topic(consumer, topic, start, &format, global));
+        let reading = Box::pin(self.read_topic(consumer, topic, (start, &config), &format, global));
         waiting::for_brokers(&cluster, reading).await
     }
 
@@ -139,7 +144,7 @@ impl Consume {
         &self,
         mut consumer: Consumer,
         topic: &str,
-        start: StartAt,
+        start: Start<'_>,
         format: &Format,
         global: &Global,
     ) -> Result<(), Failure> {
@@ -167,13 +172,13 @@ impl Consume {
         &self,
         consumer: &mut Consumer,
         mut partitions: Vec<TopicPartition>,
-        start: StartAt,
+        start: Start<'_>,
         format: &Format,
         global: &Global,
     ) -> Result<(), Failure> {
         let mut left = self.count.unwrap_or(u64::MAX);
         if !self.exit {
-            let ends = match start {
+            let ends = match start.0 {
                 StartAt::Offset(offset) if offset < 0 => {
                     consumer
                         .offsets(&partitions, StartAt::End, global.timeout())
@@ -181,9 +186,13 @@ impl Consume {
                 }
                 _ => BTreeMap::new(),
             };
-            consumer.assign(begin_at(partitions, start, &ends));
+            let topic = partitions.first().map(|at| Arc::clone(&at.topic));
+            consumer.assign(begin_at(partitions, start, &ends, global).await?);
+            if let Some(topic) = topic.filter(|_| self.partition.is_empty()) {
+                consumer.follow_topic(&topic);
+            }
             return self
-                .read(consumer, &BTreeMap::new(), format, global, &mut left)
+                .read(consumer, BTreeMap::new(), format, global, &mut left)
                 .await;
         }
         let mut all_ends = BTreeMap::new();
@@ -195,8 +204,10 @@ impl Consume {
             partitions.retain(|partition| !ends.contains_key(partition));
             let others = names(&partitions);
             if !known.is_empty() {
-                consumer.assign(begin_at(known, start, &ends));
-                let read = self.read(consumer, &ends, format, global, &mut left).await;
+                consumer.assign(begin_at(known, start, &ends, global).await?);
+                let read = self
+                    .read(consumer, ends.clone(), format, global, &mut left)
+                    .await;
                 read.map_err(|failure| match partitions.is_empty() {
                     true => failure,
                     false => Failure {
@@ -207,7 +218,7 @@ impl Consume {
                 all_ends.extend(ends);
             }
             match missing {
-                None => return is_there(start, &all_ends),
+                None => return is_there(start.0, &all_ends),
                 Some(_) if left == 0 => return Ok(()),
                 Some(error) if patience == global.timeout() || !error.is_retriable() => {
                     let Failure { exit, message } = error.into();
@@ -277,15 +288,16 @@ impl Consume {
     async fn read(
         &self,
         consumer: &mut Consumer,
-        ends: &BTreeMap<TopicPartition, i64>,
+        mut ends: BTreeMap<TopicPartition, i64>,
         format: &Format,
         global: &Global,
         left: &mut u64,
     ) -> Result<(), Failure> {
         let mut last_progress = Instant::now();
         let mut out = Vec::new();
+        let mut known: BTreeSet<TopicPartition> = consumer.assignment().cloned().collect();
         while *left > 0 {
-            if self.exit && is_at_end(consumer, ends)? {
+            if self.exit && is_at_end(consumer, &ends)? {
                 break;
             }
             let records = match consumer.poll(POLL).await {
@@ -294,6 +306,19 @@ impl Consume {
             };
             for (partition, reset) in consumer.take_resets() {
                 note(&told(&partition, reset));
+                if reset.recreated && self.exit {
+                    let new = consumer
+                        .offsets(&[partition], StartAt::End, global.timeout())
+                        .await;
+                    ends.extend(new?);
+                }
+            }
+            for partition in consumer.assignment() {
+                if known.insert(partition.clone()) {
+                    note(&format!(
+                        "{partition} was added, and is read from its beginning"
+                    ));
+                }
             }
             if !records.is_empty() {
                 last_progress = Instant::now();
@@ -356,15 +381,25 @@ fn names<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> String
 }
 
 /// Where to begin in each partition, of which some ends are known.
-fn begin_at(
+async fn begin_at(
     partitions: Vec<TopicPartition>,
-    start: StartAt,
+    (start, config): Start<'_>,
     ends: &BTreeMap<TopicPartition, i64>,
-) -> Vec<(TopicPartition, StartAt)> {
+    global: &Global,
+) -> Result<Vec<(TopicPartition, StartAt)>, Failure> {
+    if let StartAt::Offset(offset @ ..0) = start {
+        let search = tail::starts(
+            config.clone(),
+            ends,
+            offset.unsigned_abs(),
+            global.timeout(),
+        );
+        let starts = Box::pin(search).await?.into_iter();
+        return Ok(starts
+            .map(|(at, first)| (at, StartAt::Offset(first)))
+            .collect());
+    }
     let place = |partition: &TopicPartition| match (start, ends.get(partition)) {
-        (StartAt::Offset(offset), Some(end)) if offset < 0 => {
-            StartAt::Offset((end + offset).max(0))
-        }
         (StartAt::End, Some(end)) => StartAt::Offset(*end),
         (start, _) => start,
     };
@@ -372,7 +407,7 @@ fn begin_at(
         let place = place(&partition);
         (partition, place)
     };
-    partitions.into_iter().map(with_place).collect()
+    Ok(partitions.into_iter().map(with_place).collect())
 }
 
 /// Who names an offset and wants to stop at the end must find it in some partition.
@@ -397,6 +432,10 @@ fn is_there(start: StartAt, ends: &BTreeMap<TopicPartition, i64>) -> Result<(), 
 fn told(partition: &TopicPartition, reset: PositionReset) -> String {
     let offset = reset.offset;
     match reset.cut_at {
+        None if reset.recreated => format!(
+            "{partition}: the topic was deleted and created again; reading goes on at the \
+             beginning of the new one"
+        ),
         Some(cut_at) => format!(
             "{partition}: the log was cut at {cut_at} by an unclean election, and what was read from there to {offset} is not in \
              it any more; reading goes on at {cut_at} (`kuorum salvage list` shows what was set aside)"

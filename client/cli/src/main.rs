@@ -3,6 +3,7 @@
 //! what happened: 0 done, 1 usage, 2 refused, 3 unreachable or out of time, 4 done in part.
 
 mod admin;
+mod assignments;
 mod bench;
 mod brokers;
 mod completion;

@@ -21,6 +21,7 @@ use kuorum_protocol::{ErrorCode, text};
 use serde_json::json;
 use tokio::sync::mpsc;
 
+use crate::assignments;
 use crate::failure::{Exit, Failure, where_to_look};
 use crate::format::separator;
 use crate::output::{Output, counted, note};
@@ -262,12 +263,7 @@ impl Produce {
         // The limit of the whole command is the limit of every wait in it.
         config.own.delivery_timeout = global.timeout();
         config.own.max_block = global.timeout();
-        for property in &self.property {
-            let (name, value) = property.split_once('=').ok_or_else(|| {
-                Failure::usage(format!("property {property:?} is not NAME=VALUE"))
-            })?;
-            config.set(name, value)?;
-        }
+        assignments::properties(&self.property, |name, value| config.set(name, value))?;
         let room = config
             .own
             .delivery_timeout

@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 
 use kuorum_client::ConsumerConfig;
 use kuorum_protocol::text;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::Serialize;
 use serde_json::json;
+use toml::{Table, Value};
 
 use crate::failure::Failure;
 use crate::output::{Output, json, note, or_dash, table};
@@ -24,33 +25,47 @@ const EXAMPLE: &str = "A profile looks like this:\n\n[prod]\n\
     bootstrap-server = \"node1:9092,node2:9092\"\nadmin = \"http://node1:9132,http://node2:9132\"";
 
 /// One table of the profile file.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields, rename_all(deserialize = "kebab-case"))]
-#[serde(expecting = "a [name] line above the settings")]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Profile {
-    #[serde(default, deserialize_with = "addresses")]
     pub(crate) bootstrap_server: Option<String>,
-    #[serde(default, deserialize_with = "addresses")]
     pub(crate) admin: Option<String>,
     pub(crate) timeout: Option<NonZeroU32>,
 }
 
 type Profiles = BTreeMap<String, Profile>;
 
-fn addresses<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(
-        untagged,
-        expecting = "expected addresses in quotes, or a list of them"
-    )]
-    enum Addresses {
-        Joined(String),
-        List(Vec<String>),
+impl Profile {
+    fn set(&mut self, key: &str, value: &Value) -> Result<(), String> {
+        match key {
+            "bootstrap-server" => {
+                let servers = addresses(value)?;
+                ConsumerConfig::new(&servers).map_err(|error| error.to_string())?;
+                self.bootstrap_server = Some(servers);
+            }
+            "admin" => {
+                let controllers = addresses(value)?;
+                admin::addresses(&controllers).map_err(|failure| failure.message)?;
+                self.admin = Some(controllers);
+            }
+            "timeout" => {
+                let seconds = value.as_integer().and_then(|it| u32::try_from(it).ok());
+                let seconds = seconds.and_then(NonZeroU32::new);
+                self.timeout =
+                    Some(seconds.ok_or("a nonzero number of seconds is expected, without quotes")?);
+            }
+            _ => return Err("unknown; there are `bootstrap-server`, `admin` and `timeout`".into()),
+        }
+        Ok(())
     }
-    Ok(Some(match Addresses::deserialize(from)? {
-        Addresses::Joined(text) => text.trim().to_owned(),
-        Addresses::List(list) => list.join(","),
-    }))
+}
+
+fn addresses(value: &Value) -> Result<String, &'static str> {
+    let list = value
+        .as_array()
+        .map_or(std::slice::from_ref(value), Vec::as_slice);
+    let list: Option<Vec<&str>> = list.iter().map(|it| it.as_str().map(str::trim)).collect();
+    let list = list.ok_or("addresses in quotes are expected, or a list of them")?;
+    Ok(list.join(","))
 }
 
 /// The cluster that a command talks to unless its options name another.
@@ -166,21 +181,46 @@ fn parse(file: &[u8]) -> Result<Profiles, String> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     // Text pasted from a web page has no-break spaces, which an error could not show.
     let text = text.replace('\u{a0}', " ");
-    let profiles: Profiles = toml::from_str(&text).map_err(|error| format!("{error}{EXAMPLE}"))?;
-    for (name, profile) in &profiles {
-        check(profile).map_err(|why| format!("profile {name:?}: {}", why.message))?;
+    let file: Table = toml::from_str(&text).map_err(|_| syntax_errors(&text) + EXAMPLE)?;
+    let (mut profiles, mut problems) = (Profiles::new(), Vec::new());
+    for (key, value) in &file {
+        match value.as_table() {
+            Some(table) => read_profiles(key, table, &mut profiles, &mut problems),
+            None => problems.push(format!("{key}: needs a [name] line above it")),
+        }
     }
-    Ok(profiles)
+    match problems.is_empty() {
+        true => Ok(profiles),
+        false => Err(format!("{}\n{EXAMPLE}", problems.join("\n"))),
+    }
 }
 
-fn check(profile: &Profile) -> Result<(), Failure> {
-    if let Some(servers) = &profile.bootstrap_server {
-        ConsumerConfig::new(servers)?;
+/// The first error of each line, with that line.
+fn syntax_errors(text: &str) -> String {
+    let (_, errors) = toml::de::DeTable::parse_recoverable(text);
+    let mut by_line = BTreeMap::new();
+    for error in errors {
+        let start = error.span().map_or(0, |span| span.start);
+        let line = text.bytes().take(start).filter(|it| *it == b'\n').count();
+        by_line.entry(line).or_insert(error);
     }
-    if let Some(controllers) = &profile.admin {
-        admin::addresses(controllers)?;
+    by_line.values().map(ToString::to_string).collect()
+}
+
+/// Reads one table. TOML takes `[eu.prod]` for a table inside `eu`; here it is a name with a dot.
+fn read_profiles(name: &str, table: &Table, profiles: &mut Profiles, problems: &mut Vec<String>) {
+    let mut profile = Profile::default();
+    for (key, value) in table {
+        if let Some(inner) = value.as_table() {
+            read_profiles(&format!("{name}.{key}"), inner, profiles, problems);
+        } else if let Err(why) = profile.set(key, value) {
+            problems.push(format!("profile {name:?}: {key}: {why}"));
+        }
     }
-    Ok(())
+    let is_prefix = !table.is_empty() && table.values().all(Value::is_table);
+    if !is_prefix && profiles.insert(name.to_owned(), profile).is_some() {
+        problems.push(format!("profile {name:?} is there twice"));
+    }
 }
 
 /// `kuorum profiles`. It lists them even if the chosen one is missing, because that error points
@@ -267,6 +307,38 @@ mod tests {
         for end in ["\r\n", "\r"] {
             let saved = format!("\u{feff}{}", FILE.replace('\n', end).replace(' ', "\u{a0}"));
             assert_eq!(parse(saved.as_bytes()).unwrap(), plain);
+        }
+    }
+
+    #[test]
+    fn a_name_may_have_dots() {
+        let file = "[eu.prod]\nadmin = 'a:1'\n[us]\nadmin = 'b:1'\n[us.test.1]\n['ap.prod']";
+        let profiles = parse(file.as_bytes()).unwrap();
+        let names: Vec<&String> = profiles.keys().collect();
+        assert_eq!(names, ["ap.prod", "eu.prod", "us", "us.test.1"]);
+        assert_eq!(profiles["eu.prod"].admin.as_deref(), Some("a:1"));
+    }
+
+    #[test]
+    fn all_mistakes_are_reported_at_once() {
+        let rows: [(&str, &[&str]); 2] = [
+            (
+                "[a]\nadmn = 'a:1'\ntimeout = -1\n[b.c]\nbootstrap-server = 5\n['b.c']",
+                &[
+                    "\"a\": admn",
+                    "\"a\": timeout",
+                    "\"b.c\": bootstrap-server",
+                    "twice",
+                ],
+            ),
+            (
+                "[a]\nadmin = a:1\ntimeout = 5\n[b]\ntimeout = 5s",
+                &["line 2", "line 5"],
+            ),
+        ];
+        for (file, wanted) in rows {
+            let why = parse(file.as_bytes()).unwrap_err();
+            assert!(wanted.iter().all(|words| why.contains(words)), "{why}");
         }
     }
 

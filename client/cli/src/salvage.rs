@@ -5,19 +5,20 @@
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Args, Subcommand, ValueEnum};
 use kuorum_admin_api::{
-    ReplaySalvage, ReplayState, SalvageDeleted, SalvageDetail, SalvageItem, SalvagePage,
-    SalvageRecords, SalvageReplay,
+    ConfigEntry, ReplaySalvage, ReplayState, SalvageDeleted, SalvageDetail, SalvageItem,
+    SalvagePage, SalvageRecords, SalvageReplay,
 };
 use reqwest::Method;
 
-use crate::Global;
 use crate::admin::{Admin, escaped};
 use crate::failure::Failure;
 use crate::output::{Output, confirmed, counted, exactly, json, list, note, or_dash, say, table};
 use crate::time::rfc3339;
+use crate::{Global, topics};
 
 /// Raw bytes asked for at once.
 const CHUNK: u64 = 4 * 1024 * 1024;
@@ -418,6 +419,9 @@ impl Replay {
             let admin = Admin::new(global)?;
             let replay: SalvageReplay = admin.send(Method::POST, &path, &request).await?;
             if replay.state == ReplayState::Done {
+                if let Ok(Some(warning)) = expiry(&admin, &self.id, &replay.target).await {
+                    note(&warning);
+                }
                 return match global.output {
                     Output::Json => json(&replay),
                     Output::Table => say(&sentence(&replay)),
@@ -426,6 +430,30 @@ impl Replay {
             note(&sentence(&replay));
         }
     }
+}
+
+/// Replayed records keep their timestamps, so the target's retention may delete them at once.
+async fn expiry(admin: &Admin, id: &str, target: &str) -> Result<Option<String>, Failure> {
+    let detail: SalvageDetail = admin.get(&path_of(id)).await?;
+    let path = format!("/topics/{}/configs", escaped(target));
+    let configs: Vec<ConfigEntry> = admin.list(&path).await?;
+    let value = |name| topics::value(&configs, name).unwrap_or_default();
+    let retention = value("retention.ms").parse::<u64>().ok();
+    let deletes = value("cleanup.policy").contains("delete")
+        && value("message.timestamp.type") != "LogAppendTime";
+    let first = detail
+        .item
+        .first_timestamp
+        .and_then(|at| u64::try_from(at).ok());
+    let age = first.and_then(|at| (UNIX_EPOCH + Duration::from_millis(at)).elapsed().ok());
+    let is_due = deletes && retention.is_some_and(|ms| age > Some(Duration::from_millis(ms)));
+    Ok(is_due.then(|| {
+        format!(
+            "warning: the records keep their timestamps, and some are older than retention.ms of \
+             {target}, which may delete them at once; keep the item, and replay it into a topic \
+             with a longer retention"
+        )
+    }))
 }
 
 impl Delete {

@@ -14,6 +14,7 @@ use serde_json::json;
 
 use crate::Global;
 use crate::admin::{Admin, escaped};
+use crate::assignments;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, confirmed, counted, json, list, note, or_dash, say, table};
 use crate::time;
@@ -45,7 +46,7 @@ pub(crate) struct Create {
     /// How many replicas; the cluster's default.replication.factor by default
     #[arg(long)]
     replication_factor: Option<i16>,
-    /// A setting of the topic
+    /// A setting of the topic; a list is written cleanup.policy=compact,delete
     #[arg(long, value_name = "NAME=VALUE")]
     config: Vec<String>,
     /// Only check
@@ -131,16 +132,7 @@ fn replicas_of(topic: &Topic) -> String {
 
 impl Create {
     async fn run(self, admin: &Admin, output: Output) -> Result<(), Failure> {
-        let configs = self
-            .config
-            .iter()
-            .map(|config| match config.split_once('=') {
-                Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
-                None => Err(Failure::usage(format!(
-                    "config {config:?} is not NAME=VALUE"
-                ))),
-            })
-            .collect::<Result<BTreeMap<_, _>, _>>()?;
+        let configs = assignments::settings(&self.config)?;
         let set = configs.clone();
         let request = CreateTopic {
             name: self.name.clone(),
@@ -490,7 +482,7 @@ fn surviving(configs: &[ConfigEntry], replicas: usize) -> Option<String> {
     survives(value(configs, ACKS_DURABILITY)?, min_isr, unclean)
 }
 
-fn value<'a>(configs: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
+pub(crate) fn value<'a>(configs: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
     let entry = configs.iter().find(|entry| entry.name == name)?;
     entry.value.as_deref()
 }

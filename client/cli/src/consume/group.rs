@@ -180,6 +180,9 @@ impl Consume {
             let records = consumer.poll(POLL).await?;
             for (partition, reset) in consumer.take_resets() {
                 note(&told(&partition, reset));
+                if reset.recreated {
+                    progress.ends.remove(&partition);
+                }
             }
             let changes = consumer.take_changes();
             if !changes.is_empty() {

@@ -1,0 +1,158 @@
+//! `--offset -N`: finds where the last N records of each partition begin.
+//! Law: it counts records, not offsets. Markers, aborted records and compacted ones have offsets
+//! too, so it reads backwards in windows that double until it has seen enough.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use kuorum_client::{Consumer, ConsumerConfig, OffsetReset, StartAt, TopicPartition};
+
+use super::{POLL, names};
+use crate::failure::{Failure, WHY_NOT};
+
+/// The smallest window: one more round trip costs more than reading this many records.
+const FIRST_WINDOW: i64 = 64;
+
+/// The search in one partition.
+#[derive(Debug)]
+struct Search {
+    log_start: i64,
+    /// The offsets that are being read.
+    window: std::ops::Range<i64>,
+    /// How many records are wanted beyond those of the later windows.
+    wanted: usize,
+    /// The last offsets of this window that are records, at most `wanted`.
+    seen: VecDeque<i64>,
+}
+
+impl Search {
+    fn new(log_start: i64, end: i64, count: u64) -> Self {
+        let size = i64::try_from(count).unwrap_or(i64::MAX).max(FIRST_WINDOW);
+        let mut search = Self {
+            log_start,
+            window: end.saturating_sub(size).max(log_start)..end,
+            wanted: usize::try_from(count).unwrap_or(usize::MAX),
+            seen: VecDeque::new(),
+        };
+        // A log with no more offsets than that is wanted whole, and need not be read twice.
+        if u64::try_from(end - log_start).unwrap_or(0) <= count {
+            search.window = log_start..log_start;
+        }
+        search
+    }
+
+    fn see(&mut self, offset: i64) {
+        if self.window.contains(&offset) {
+            if self.seen.len() == self.wanted {
+                self.seen.pop_front();
+            }
+            self.seen.push_back(offset);
+        }
+    }
+
+    /// The window has been read. Returns where to begin, or moves to the window before it.
+    fn advance(&mut self) -> Option<i64> {
+        let std::ops::Range { start, end } = self.window;
+        if self.seen.len() == self.wanted || start <= self.log_start {
+            return Some(self.seen.front().copied().unwrap_or(end));
+        }
+        self.wanted -= std::mem::take(&mut self.seen).len();
+        let size = (end - start).saturating_mul(2);
+        self.window = start.saturating_sub(size).max(self.log_start)..start;
+        None
+    }
+}
+
+/// For each partition the offset of the `count`th record before its end.
+pub(super) async fn starts(
+    mut config: ConsumerConfig,
+    ends: &BTreeMap<TopicPartition, i64>,
+    count: u64,
+    timeout: Duration,
+) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
+    // A fetch at the end of one window must not delay the next.
+    config.own.fetch_max_wait = Duration::from_millis(10);
+    config.own.auto_offset_reset = OffsetReset::Earliest;
+    let mut consumer = Consumer::new(config);
+    let partitions: Vec<TopicPartition> = ends.keys().cloned().collect();
+    let log_starts = consumer.offsets(&partitions, StartAt::Beginning, timeout);
+    let mut searches = BTreeMap::new();
+    for (at, log_start) in log_starts.await? {
+        let search = Search::new(log_start, ends[&at], count);
+        searches.insert(at, search);
+    }
+    let window_start = |search: &Search| StartAt::Offset(search.window.start);
+    consumer.assign(
+        searches
+            .iter()
+            .map(|(at, it)| (at.clone(), window_start(it))),
+    );
+
+    let mut found = BTreeMap::new();
+    let mut last_progress = Instant::now();
+    loop {
+        for (at, search) in &mut searches {
+            if consumer.position(at)? < Some(search.window.end) {
+                continue;
+            }
+            last_progress = Instant::now();
+            match search.advance() {
+                Some(start) => {
+                    found.insert(at.clone(), start);
+                    consumer.pause(at, true)?;
+                }
+                None => consumer.seek(at, window_start(search))?,
+            }
+        }
+        searches.retain(|at, _| !found.contains_key(at));
+        if searches.is_empty() {
+            return Ok(found);
+        }
+        if last_progress.elapsed() > timeout {
+            let silent = names(searches.keys());
+            let message = format!("the last records of {silent} cannot be read: {WHY_NOT}");
+            return Err(Failure::unreachable(message));
+        }
+        for record in consumer.poll(POLL).await? {
+            last_progress = Instant::now();
+            let at = TopicPartition::new(record.topic, record.partition);
+            if let Some(search) = searches.get_mut(&at) {
+                search.see(record.offset);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_records_are_found_whatever_lies_between_them() {
+        let dense: Vec<i64> = (0..500).collect();
+        // (log start, end, the offsets that are records)
+        let logs: [(i64, i64, &[i64]); 6] = [
+            (0, 0, &[]),
+            (0, 2, &[0]),
+            (0, 500, &dense),
+            (0, 9_000, &[]),
+            (0, 9_000, &[3, 4, 700, 8_935, 8_936]),
+            (690, 9_000, &[700, 701]),
+        ];
+        for (log_start, end, records) in logs {
+            for count in [1, 2, 3, 100, 1 << 63] {
+                let mut search = Search::new(log_start, end, count);
+                let start = loop {
+                    records.iter().for_each(|offset| search.see(*offset));
+                    if let Some(start) = search.advance() {
+                        break start;
+                    }
+                };
+                let found: Vec<i64> = records.iter().copied().filter(|it| *it >= start).collect();
+                let expected = &records[records.len().saturating_sub(count as usize)..];
+                assert_eq!(found, expected, "the last {count} of {log_start}..{end}");
+                assert!((log_start..=end).contains(&start));
+            }
+        }
+    }
+}
