@@ -187,7 +187,8 @@ impl Link {
         request: &Q,
         deadline: Instant,
     ) -> Result<Q::Response, ClientError> {
-        self.call_up_to(newest_by_name(Q::API), request, deadline).await
+        self.call_up_to(newest_by_name(Q::API), request, deadline)
+            .await
     }
 
     /// The same in no newer version than this.

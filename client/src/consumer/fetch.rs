@@ -172,7 +172,11 @@ impl Consumer {
                     assigned.place = Place::At(end_offset.min(offset));
                     assigned.last_epoch = LeaderEpoch::UNKNOWN;
                     let cut_at = Some(end_offset.min(offset));
-                    let reset = PositionReset { offset, cut_at, recreated: false };
+                    let reset = PositionReset {
+                        offset,
+                        cut_at,
+                        recreated: false,
+                    };
                     self.resets.insert(partition.clone(), reset);
                 }
                 false
@@ -214,7 +218,7 @@ impl Consumer {
                     let reset = PositionReset {
                         offset,
                         cut_at: None,
- recreated: false,
+                        recreated: false,
                     };
                     self.resets.insert(partition.clone(), reset);
                 }
@@ -395,8 +399,8 @@ mod tests {
             let told = consumer.take_resets();
             let expected = cut_at.map(|cut_at| PositionReset {
                 offset: 150,
- cut_at,
- recreated: false,
+                cut_at,
+                recreated: false,
             });
             assert_eq!(told.get(&partition).copied(), expected, "{policy}");
             assert_eq!(consumer.take_resets(), BTreeMap::new());

@@ -192,8 +192,9 @@ impl DedupStore for SledStore {
         let store = self.clone();
         blocking(move || {
             let rows = store.db.scan_prefix([kind::POSITION])?;
-            rows.iter().map(|(key, position)| Ok((partition(key)?, number(position)?)))
-            .collect()
+            rows.iter()
+                .map(|(key, position)| Ok((partition(key)?, number(position)?)))
+                .collect()
         })
         .await
     }

@@ -120,7 +120,9 @@ impl Commits {
         let positions = std::mem::take(&mut self.wanted);
         let all: Vec<_> = positions.iter().collect();
         let topics = all
-            .chunk_by(|(one, first), (two, second)| (&one.topic, first.topic_id) == (&two.topic, second.topic_id))
+            .chunk_by(|(one, first), (two, second)| {
+                (&one.topic, first.topic_id) == (&two.topic, second.topic_id)
+            })
             .map(|of_topic| OffsetCommitRequestTopic {
                 name: of_topic[0].0.topic.to_string(),
                 partitions: of_topic
@@ -194,7 +196,11 @@ mod tests {
         let epoch = LeaderEpoch(2);
         [(
             TopicPartition::new("t", partition),
-            Position { offset, epoch, topic_id: TopicId::ZERO },
+            Position {
+                offset,
+                epoch,
+                topic_id: TopicId::ZERO,
+            },
         )]
         .into()
     }

@@ -104,9 +104,7 @@ async fn ask(shared: Arc<Shared>, ticket: Ticket, question: Question) -> (Ticket
             let answer = shared.call(&request, |answer| code(answer.error_code));
             Answer::Heartbeat(answer.await)
         }
-        Question::Commit(request) => {
-            Answer::Commit(shared.commit(&request).await)
-        }
+        Question::Commit(request) => Answer::Commit(shared.commit(&request).await),
         Question::Leave(request) => {
             let answer = shared.call(&request, |answer| code(answer.error_code));
             Answer::Leave(answer.await)

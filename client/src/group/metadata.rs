@@ -44,7 +44,7 @@ impl GroupMetadata {
             group: group_id.into(),
             instance: None,
             standing: Standing::Outside,
- topic_ids: BTreeMap::new(),
+            topic_ids: BTreeMap::new(),
         }
     }
 
@@ -66,7 +66,7 @@ impl GroupMetadata {
                 },
                 None => Standing::Missing,
             },
- topic_ids,
+            topic_ids,
         }
     }
 

@@ -79,7 +79,11 @@ fn committed_in(response: &OffsetFetchResponse) -> (ErrorCode, Found<'_>) {
     let mut found = Found::new();
     let mut take = |(topic, topic_id), partition, offset, epoch, code: i16| {
         let epoch = LeaderEpoch(epoch);
-        let position = (offset >= 0).then_some(Position { offset, epoch, topic_id });
+        let position = (offset >= 0).then_some(Position {
+            offset,
+            epoch,
+            topic_id,
+        });
         found.insert((topic, partition), (position, ErrorCode::from(code)));
     };
     let code = match response.groups.first() {
@@ -103,7 +107,7 @@ fn committed_in(response: &OffsetFetchResponse) -> (ErrorCode, Found<'_>) {
                 for at in &topic.partitions {
                     let (offset, epoch) = (at.committed_offset, at.committed_leader_epoch);
                     take(
-(&*topic.name, TopicId::ZERO),
+                        (&*topic.name, TopicId::ZERO),
                         at.partition_index,
                         offset,
                         epoch,

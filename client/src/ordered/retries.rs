@@ -103,7 +103,10 @@ impl SledRetries {
     /// If the folder cannot be used, or another process has it open.
     /// [`DedupError::Newer`](crate::DedupError::Newer) if a newer version has written it.
     pub fn open(folder: impl AsRef<std::path::Path>) -> Result<Self, BoxError> {
-        Self::checked(kuorum_sled::Database::open(folder.as_ref(), sled::Config::new())?)
+        Self::checked(kuorum_sled::Database::open(
+            folder.as_ref(),
+            sled::Config::new(),
+        )?)
     }
 
     fn checked(db: kuorum_sled::Database) -> Result<Self, BoxError> {
@@ -139,7 +142,9 @@ impl RetryStore for SledRetries {
 
     fn load(&self, at: &TopicPartition) -> Result<Vec<Bytes>, BoxError> {
         let kept = self.0.scan_prefix(Self::key(at, None))?;
-        let kept = kept.iter().map(|(_, record)| Bytes::copy_from_slice(record));
+        let kept = kept
+            .iter()
+            .map(|(_, record)| Bytes::copy_from_slice(record));
         Ok(kept.collect())
     }
 }
@@ -247,7 +252,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let SledRetries(db) = SledRetries::open(folder.path()).unwrap();
         let newer = Some(2_i64.to_be_bytes().into());
-        db.write([(SledRetries::FORMAT_KEY.into(), newer)].into()).unwrap();
+        db.write([(SledRetries::FORMAT_KEY.into(), newer)].into())
+            .unwrap();
         let refused = SledRetries::checked(db).unwrap_err().to_string();
         assert!(refused.contains("update this program"), "{refused}");
     }

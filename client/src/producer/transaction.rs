@@ -247,7 +247,9 @@ impl Transaction<'_> {
         offsets: &BTreeMap<TopicPartition, i64>,
         deadline: Instant,
     ) -> Result<(), String> {
-        let known = offsets.keys().filter(|at| group.topic_ids.contains_key(&at.topic));
+        let known = offsets
+            .keys()
+            .filter(|at| group.topic_ids.contains_key(&at.topic));
         let mut topics: Vec<String> = known.map(|at| at.topic.to_string()).collect();
         topics.dedup();
         if topics.is_empty() {
@@ -256,7 +258,9 @@ impl Transaction<'_> {
         let current = self.producer.cluster().current_topic_ids(&topics, deadline);
         for (topic, id) in current.await.map_err(|error| error.to_string())? {
             if group.topic_ids.get(&*topic).is_some_and(|read| *read != id) {
-                return Err(format!("topic {topic} was deleted and created again since it was read"));
+                return Err(format!(
+                    "topic {topic} was deleted and created again since it was read"
+                ));
             }
         }
         Ok(())

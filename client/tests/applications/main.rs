@@ -12,3 +12,4 @@ mod kills;
 mod outage;
 #[path = "../../examples/support/mod.rs"]
 mod support;
+mod topic_changes;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use kuorum_client::{DedupError, DedupStore, Done, EventId, Source, TopicPartition};
+use kuorum_client::{DedupError, DedupStore, Done, EventId, Source, TopicId, TopicPartition};
 use kuorum_transport::Clock;
 
 /// Tells a process in which store, and where, to die.
@@ -35,6 +35,7 @@ pub async fn keeps_the_contract<B: Bed>(place: &Path) {
     a_failed_effect_leaves_nothing(&B::new(place, "failed").await).await;
     a_batch_counts_as_one(&B::new(place, "batch").await).await;
     positions_are_kept_with_effects(&B::new(place, "positions").await).await;
+    topic_ids_are_no_positions(&B::new(place, "topics").await).await;
     ids_are_kept_for_as_long_as_said(&B::new(place, "retention").await).await;
     a_crash_leaves_nothing_half_done::<B>(place).await;
     a_newer_store_is_refused(&B::new(place, "newer").await).await;
@@ -77,6 +78,17 @@ async fn an_effect_happens_once<B: Bed>(bed: &B) {
     let again = once::<B>(&store, "a", Source::Group).await;
     assert_eq!(again.unwrap(), Done::Before);
     assert_eq!(bed.count(&store, "a").await, 1);
+}
+
+async fn topic_ids_are_no_positions<B: Bed>(bed: &B) {
+    let store = open(bed).await;
+    assert_eq!(store.topic_id("payments").await.unwrap(), None);
+    for id in [u128::MAX - 1, 7].map(|id| TopicId(uuid::Uuid::from_u128(id))) {
+        store.save_topic_id("payments", id).await.unwrap();
+        assert_eq!(store.topic_id("payments").await.unwrap(), Some(id));
+    }
+    assert_eq!(store.topic_id("stock").await.unwrap(), None);
+    assert!(store.positions().await.unwrap().is_empty());
 }
 
 async fn a_failed_effect_leaves_nothing<B: Bed>(bed: &B) {

@@ -33,8 +33,17 @@ fn partitions(numbers: &[i32]) -> BTreeSet<TopicPartition> {
 fn read_up_to(offset: i64, numbers: &[i32]) -> Positions {
     let epoch = LeaderEpoch(3);
     let all = partitions(numbers).into_iter();
-    all.map(|partition| (partition, Position { offset, epoch, topic_id: kuorum_protocol::TopicId::ZERO }))
-        .collect()
+    all.map(|partition| {
+        (
+            partition,
+            Position {
+                offset,
+                epoch,
+                topic_id: kuorum_protocol::TopicId::ZERO,
+            },
+        )
+    })
+    .collect()
 }
 
 impl Story {
@@ -189,7 +198,8 @@ impl Story {
             let position = offset.map(|offset| Position {
                 offset,
                 epoch: LeaderEpoch(3),
- topic_id: kuorum_protocol::TopicId::ZERO });
+                topic_id: kuorum_protocol::TopicId::ZERO,
+            });
             (TopicPartition::new("t", partition), position)
         });
         assert_eq!(story.member.news(), Some(News::Assign(committed.into())));

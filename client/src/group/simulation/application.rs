@@ -127,7 +127,8 @@ impl Application {
         let position = |offset| Position {
             offset,
             epoch: LeaderEpoch::UNKNOWN,
- topic_id: kuorum_protocol::TopicId::ZERO };
+            topic_id: kuorum_protocol::TopicId::ZERO,
+        };
         self.reading
             .iter()
             .map(|(at, tenure)| (at.clone(), position(tenure.next)))
