@@ -12,7 +12,7 @@ mod coordinator;
 mod partitions;
 mod producer;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -185,6 +185,8 @@ struct World {
     numbers: u64,
     /// What producers were told of their transactions.
     told: BTreeMap<u64, bool>,
+    /// The clients that were given each producer id and epoch.
+    holders: BTreeMap<(i64, i16), BTreeSet<usize>>,
     tally: Tally,
     trace: Option<Vec<String>>,
 }
@@ -209,6 +211,7 @@ impl World {
             questions: 0,
             numbers: 1,
             told: BTreeMap::new(),
+            holders: BTreeMap::new(),
             tally: Tally::default(),
             trace: trace.then(Vec::new),
         };
@@ -299,6 +302,12 @@ impl World {
                     });
                 }
             }
+        }
+        if let Some((producer, clients)) = self.holders.iter().find(|(_, all)| all.len() > 1) {
+            return Some(Violation {
+                checker: "one-producer-per-epoch",
+                what: format!("producers {clients:?} were all given {producer:?}"),
+            });
         }
         let is_idle = |id: usize| {
             let id = format!("id {id}");
@@ -567,6 +576,10 @@ impl World {
             return;
         };
         let is_refused = told.is_err();
+        if let Ok(Answer::Producer(given)) = told {
+            let holders = self.holders.entry((given.id.0, given.epoch.0));
+            holders.or_default().insert(client);
+        }
         if let Some((transaction, is_commit)) = self.clients[client].hear(&asked.want, told) {
             self.told.insert(transaction, is_commit);
             let count = match is_commit {

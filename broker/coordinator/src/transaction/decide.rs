@@ -159,7 +159,7 @@ fn begin(id: ProducerId, timeout_ms: i32, now: Timestamp) -> Decision {
 impl Transaction {
     /// Whether somebody who thinks to be this producer is the one who has the id now, or was when
     /// it last heard.
-    fn is_of(&self, expected: Producer) -> bool {
+    pub(super) fn is_of(&self, expected: Producer) -> bool {
         let is_last = expected.epoch == self.last_epoch;
         match expected.id == self.producer.id {
             true => is_last || expected.epoch == self.producer.epoch,
@@ -270,7 +270,7 @@ impl Transaction {
         }
         match self.state.outcome() {
             None if self.state == State::Ongoing => self.prepare(end, now),
-            Some(outcome) if outcome == end.is_commit => self.is_ended_already(),
+            Some(outcome) if outcome == end.is_commit => self.is_ended_already(end),
             _ => Decision::refuse(ErrorCode::InvalidTxnState),
         }
     }
@@ -293,11 +293,11 @@ impl Transaction {
             return Decision::refuse(ErrorCode::InvalidProducerIdMapping);
         }
         match self.state.outcome() {
-            Some(outcome) if is_again && outcome == end.is_commit => self.is_ended_already(),
-            // Somebody else has ended it.
+            // A successor or an operator has ended it.
             Some(_) if is_again && asks.epoch != self.last_epoch => {
                 Decision::refuse(ErrorCode::ProducerFenced)
             }
+            Some(outcome) if is_again && outcome == end.is_commit => self.is_ended_already(end),
             Some(_) if is_again => Decision::refuse(ErrorCode::InvalidTxnState),
             _ if asks != current => Decision::refuse(ErrorCode::ProducerFenced),
             // It ends a transaction that never got here, while the one before is still ending.
@@ -318,11 +318,26 @@ impl Transaction {
         }
     }
 
-    fn is_ended_already(&self) -> Decision {
-        match self.state.is_prepared() {
-            true => Decision::Wait,
-            false => Decision::Answer(Ok(Answer::Producer(self.producer))),
+    fn is_ended_already(&self, end: &End) -> Decision {
+        if self.state.is_prepared() {
+            return Decision::Wait;
         }
+        if self.producer.epoch <= LAST_EPOCH {
+            return Decision::Answer(Ok(Answer::Producer(self.producer)));
+        }
+        // A timeout used up the epochs of this producer id.
+        let Some(id) = end.fresh else {
+            return Decision::Answer(Ok(Answer::NeedsId));
+        };
+        let producer = Producer {
+            id,
+            epoch: ProducerEpoch(0),
+        };
+        let next = Self {
+            producer,
+            ..self.clone()
+        };
+        Decision::Record(next, Answer::Producer(producer))
     }
 
     /// The outcome is decided.
@@ -357,8 +372,8 @@ impl Transaction {
         end.version >= RAISES_EPOCHS
     }
 
-    /// What its producer has begun is aborted, in an epoch that nobody has. Only one that asked for
-    /// that itself `goes_on`, and may ask with its old epoch for the new one.
+    /// Aborts the open transaction in an epoch that nobody has. A producer that `goes_on` can get
+    /// that epoch by presenting its old one, in InitProducerId or in an abort of version 2.
     pub(super) fn fence(&self, goes_on: bool, now: Timestamp) -> Self {
         let mut next = self.clone();
         next.state = State::PrepareAbort;

@@ -25,7 +25,8 @@ pub struct Fenced {
 /// Why a producer is cut off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
-    /// It did not end its transaction in so many milliseconds, and that was aborted.
+    /// It did not end its transaction in so many milliseconds, and that was aborted. It may
+    /// continue in the next epoch.
     TimedOut(i32),
     /// Another one began with its id, and what it had not ended was aborted.
     TakenOver,

@@ -135,6 +135,7 @@ impl<T> Shard<T> {
             Decision::Answer(outcome) => {
                 if outcome == Err(ErrorCode::ProducerFenced)
                     && let Some(producer) = waiting.ask.producer()
+                    && !self.get(id).is_some_and(|known| known.is_of(producer))
                 {
                     self.tell_fenced(id, producer, Why::Late, now.wall, fx);
                 }
@@ -387,7 +388,8 @@ impl<T> Shard<T> {
             known.state == State::Ongoing && age > i64::from(known.timeout_ms)
         };
         for (id, known) in self.settled(is_late) {
-            let next = known.fence(false, now);
+            // Nobody else has claimed the id, so its producer may go on (KIP-588).
+            let next = known.fence(true, now);
             let why = Why::TimedOut(next.timeout_ms);
             self.write(vec![(id, Some(next))], Then::Fence(why, Vec::new()), fx);
         }

@@ -23,7 +23,7 @@ pub(super) enum Want {
 
 #[derive(Clone, Debug)]
 enum Phase {
-    /// It does not know who it is.
+    /// It needs a producer id, or the next epoch.
     Begins,
     /// Between two transactions.
     Rests,
@@ -72,14 +72,14 @@ impl Client {
     ) -> Option<Want> {
         let fresh = Some(ProducerId(*numbers as i64));
         *numbers += 1;
-        let Some(producer) = self.producer else {
+        let (Some(producer), false) = (self.producer, matches!(self.phase, Phase::Begins)) else {
             return Some(Want::Ask(Ask::Init(Init {
                 timeout_ms: 10_000,
-                expected: None,
+                expected: self.producer,
                 fresh,
             })));
         };
-        if let Phase::Begins | Phase::Rests = self.phase {
+        if let Phase::Rests = self.phase {
             if !begins {
                 return None;
             }
@@ -136,10 +136,21 @@ impl Client {
             (_, Err(ErrorCode::TransactionAbortable)) => {
                 self.phase = Phase::Ends { is_commit: false };
             }
+            // The transaction may have timed out: the producer tries to get the next epoch.
+            (Want::Write(..), Err(ErrorCode::InvalidProducerEpoch | ErrorCode::ProducerFenced)) => {
+                self.phase = match self.version >= RAISES_EPOCHS {
+                    true => Phase::Ends { is_commit: false },
+                    false => Phase::Begins,
+                };
+            }
+            (Want::Ask(Ask::End(end)), Err(ErrorCode::InvalidTxnState)) if end.is_commit => {
+                self.phase = Phase::Ends { is_commit: false };
+            }
             (_, Err(_)) => self.is_over = true,
-            (Want::Ask(Ask::Init(_)), Ok(Answer::Producer(producer))) => {
+            (Want::Ask(Ask::Init(init)), Ok(Answer::Producer(producer))) => {
                 self.producer = Some(producer);
                 self.phase = Phase::Rests;
+                return init.expected.map(|_| (self.transaction, false));
             }
             (Want::Ask(Ask::Add(add)), Ok(_)) => {
                 self.added.extend(add.partitions.values().flatten());

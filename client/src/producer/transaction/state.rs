@@ -644,6 +644,14 @@ fn meaning(asked: &Asked, code: ErrorCode, version: TransactionVersion) -> Meani
         // It never heard of the transaction: there is nothing to abort.
         (Asked::End { is_commit: false }, ErrorCode::InvalidTxnState) if is_first => Meaning::Done,
         (Asked::End { is_commit: true }, ErrorCode::TransactionAbortable) => Meaning::Abortable,
+        // The transaction may have timed out. The abort then returns the next epoch, and fails if
+        // the producer has a successor.
+        (Asked::End { is_commit: true }, ErrorCode::InvalidTxnState)
+        | (Asked::Offsets, ErrorCode::InvalidProducerEpoch)
+            if !is_first =>
+        {
+            Meaning::Abortable
+        }
         (Asked::Identity | Asked::End { .. }, _) => Meaning::Fatal,
         (
             _,
@@ -663,6 +671,9 @@ fn explain(code: ErrorCode) -> String {
         }
         ErrorCode::InvalidProducerIdMapping | ErrorCode::UnknownProducerId => {
             "the cluster has forgotten the transactional.id, or given it another producer"
+        }
+        ErrorCode::InvalidTxnState => {
+            "the transaction is not open, perhaps because it took longer than transaction.timeout.ms"
         }
         ErrorCode::InvalidTransactionTimeout => {
             "transaction.timeout.ms is above what the brokers allow (transaction.max.timeout.ms)"

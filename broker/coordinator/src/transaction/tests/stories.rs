@@ -8,6 +8,7 @@ use super::{
     Answer, Ask, ID, MINUTE, Markers, State, Why, World, add, end, init, partitions, producer,
 };
 use crate::machine::Machine;
+use crate::transaction::LAST_EPOCH;
 
 const ADDED: Option<Result<Answer, ErrorCode>> = Some(Ok(Answer::Added));
 
@@ -194,7 +195,7 @@ fn a_new_producer_waits_until_what_the_old_one_began_is_aborted() {
 }
 
 #[test]
-fn a_transaction_that_nobody_ends_is_aborted_and_its_producer_fenced() {
+fn a_transaction_that_nobody_ends_is_aborted() {
     let mut world = ongoing();
     world.pass(MINUTE);
     assert_eq!(world.known().state, State::Ongoing);
@@ -204,15 +205,87 @@ fn a_transaction_that_nobody_ends_is_aborted_and_its_producer_fenced() {
     world.mark(aborted, "a", 0);
     world.mark(aborted, "b", 1);
     assert_eq!(world.known().state, State::CompleteAbort);
-    for version in [1, 2] {
-        let late = world.ask(end(producer(99, 0), true, version));
-        assert_eq!(late, Some(Err(ErrorCode::ProducerFenced)), "{version}");
-    }
     // Partitions may take as long as they need.
     let mut world = ongoing();
     world.ask(end(producer(99, 0), true, 2));
     world.pass(10 * MINUTE);
     assert_eq!(world.known().state, State::PrepareCommit);
+}
+
+/// Lets the open transaction time out, and delivers its markers.
+fn time_out(world: &mut World) {
+    world.pass(2 * MINUTE);
+    complete(world);
+    assert_eq!(world.known().state, State::CompleteAbort);
+}
+
+fn complete(world: &mut World) {
+    let aborted = world.known().producer;
+    world.mark(aborted, "a", 0);
+    world.mark(aborted, "b", 1);
+}
+
+/// The expected responses are those of Kafka 4.4.
+#[test]
+fn after_a_timeout_the_producer_gets_the_next_epoch_unless_it_has_a_successor() {
+    let (old, next) = (producer(99, 0), producer(99, 1));
+    let (fenced, resumed) = (Err(ErrorCode::ProducerFenced), Ok(Answer::Producer(next)));
+    for (request, expected) in [
+        (init(Some(old)), resumed),
+        (end(old, false, 2), resumed),
+        (end(old, true, 2), Err(ErrorCode::InvalidTxnState)),
+        (end(old, false, 1), fenced),
+        (end(old, true, 1), fenced),
+        (add(old, partitions(&[("a", &[0])])), fenced),
+    ] {
+        let mut world = ongoing();
+        time_out(&mut world);
+        for _ in 0..2 {
+            assert_eq!(world.ask(request.clone()), Some(expected), "{request:?}");
+            world.fail_over();
+        }
+        assert_eq!(world.fenced(), [(old, Why::TimedOut(60_000))]);
+        assert_eq!(world.ask(init(Some(old))), Some(resumed), "{request:?}");
+        assert_eq!(world.ask(add(next, partitions(&[("a", &[0])]))), ADDED);
+
+        let mut world = ongoing();
+        time_out(&mut world);
+        world.ask(init(None));
+        assert_eq!(world.ask(request.clone()), Some(fenced), "{request:?}");
+    }
+}
+
+#[test]
+fn a_producer_fenced_by_a_successor_or_an_operator_cannot_resume() {
+    let old = producer(99, 0);
+    for fence in [init(None), Ask::Abort] {
+        let mut world = ongoing();
+        world.ask(fence.clone());
+        // The successor's request times out, so it has no epoch of its own yet.
+        world.pass(Duration::from_secs(1));
+        complete(&mut world);
+        assert_eq!(world.known().state, State::CompleteAbort);
+        for request in [init(Some(old)), end(old, false, 2), end(old, true, 2)] {
+            let fenced = Some(Err(ErrorCode::ProducerFenced));
+            assert_eq!(world.ask(request.clone()), fenced, "{fence:?} {request:?}");
+        }
+    }
+}
+
+#[test]
+fn a_timeout_in_the_last_epoch_leads_to_a_new_producer_id() {
+    let last = producer(7, LAST_EPOCH.0);
+    for request in [init(Some(last)), end(last, false, 2)] {
+        let mut known = ongoing().known().clone();
+        known.producer = last;
+        let mut world = World::with(&known);
+        time_out(&mut world);
+        for _ in 0..2 {
+            let resumed = Some(Ok(Answer::Producer(producer(99, 0))));
+            assert_eq!(world.ask(request.clone()), resumed, "{request:?}");
+            world.fail_over();
+        }
+    }
 }
 
 #[test]

@@ -167,12 +167,12 @@ fn what_each_code_means_as_the_answer_to_each_question() {
         (ErrorCode::CoordinatorLoadInProgress, "r r r r r r"),
         (ErrorCode::UnknownTopicOrPartition, "r r r r r r"),
         (ErrorCode::ProducerFenced, "f f f f f f"),
-        (ErrorCode::InvalidProducerEpoch, "f f f f f f"),
+        (ErrorCode::InvalidProducerEpoch, "f f f a f f"),
         (ErrorCode::InvalidProducerIdMapping, "f f f f f f"),
         (ErrorCode::UnknownProducerId, "f f f f f f"),
         (ErrorCode::TransactionalIdAuthorizationFailed, "f f f f f f"),
         (ErrorCode::UnsupportedVersion, "f f f f f f"),
-        (ErrorCode::InvalidTxnState, "f f f f f f"),
+        (ErrorCode::InvalidTxnState, "f f f f a f"),
         (ErrorCode::InvalidTransactionTimeout, "f a a a f f"),
         (ErrorCode::TransactionAbortable, "f a a a a f"),
         (ErrorCode::TopicAuthorizationFailed, "f a a a f f"),
@@ -446,6 +446,20 @@ fn whoever_is_fenced_hears_whether_the_commit_may_have_come_first() {
         assert_eq!(possibly_committed, expected);
         assert_eq!(desk.asks(), "");
     }
+}
+
+#[test]
+fn a_commit_after_the_timeout_is_aborted_and_the_producer_continues() {
+    let mut desk = asked("commit");
+    desk.gets(ErrorCode::InvalidTxnState);
+    assert_eq!(desk.transactions.outcome(), None, "it is being aborted");
+    assert_eq!(desk.asks(), "abort");
+    desk.gives(7, 1);
+    let Some(Err(TransactionError::Abortable(why))) = desk.transactions.outcome() else {
+        panic!("{:?}", desk.transactions);
+    };
+    assert!(why.contains("transaction.timeout.ms"), "{why}");
+    assert_eq!(desk.begin(), Ok(true));
 }
 
 #[test]
