@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
+use kuorum_protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use kuorum_protocol::messages::end_txn::EndTxnRequest;
 use kuorum_protocol::messages::init_producer_id::InitProducerIdRequest;
 use kuorum_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -22,6 +23,7 @@ use crate::chaos::watch::wall_clock;
 
 const INIT_PRODUCER_ID: i16 = 4;
 const PRODUCE: i16 = 12;
+const ADD_OFFSETS_TO_TXN: i16 = 3;
 const END_TXN: i16 = 5;
 
 /// How long leaders and coordinators may take to change.
@@ -154,6 +156,22 @@ impl Teller {
             .flat_map(|topic| &topic.partition_responses);
         let written = written.next().context("an answer about nothing")?;
         Ok(ErrorCode::from(written.error_code))
+    }
+
+    /// Adds a group's offsets to the transaction, without looking up the group's coordinator.
+    ///
+    /// # Errors
+    /// When it is refused.
+    pub async fn add_offsets(&mut self, group: &str) -> Result<()> {
+        let (id, epoch) = self.producer;
+        let request = AddOffsetsToTxnRequest {
+            transactional_id: self.id.clone().context("it writes in no transactions")?,
+            producer_id: id.0,
+            producer_epoch: epoch.0,
+            group_id: group.to_owned(),
+        };
+        let added = self.ask(ADD_OFFSETS_TO_TXN, &request, |answer| answer.error_code);
+        added.await.map(drop)
     }
 
     /// Commits the transaction, or aborts it. Returns as soon as that is decided.

@@ -4,14 +4,17 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_chaos_tests::admin::Admin;
+use kuorum_chaos_tests::brokers::Brokers;
 use kuorum_chaos_tests::cluster::{LocalCluster, Process};
 use kuorum_chaos_tests::handover::{Handover, Policy};
 use kuorum_chaos_tests::many_replicas::ManyReplicas;
 use kuorum_chaos_tests::read_work_write::ReadWorkWrite;
 use kuorum_chaos_tests::stories::{KillTheLeader, WithoutAController};
+use kuorum_chaos_tests::teller::Teller;
 use kuorum_client::{Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord, StartAt};
 
 const SETTLE: Duration = Duration::from_secs(90);
@@ -40,6 +43,16 @@ async fn a_killed_leader_and_then_a_killed_cluster_lose_nothing() {
         .expect("the story runs to its end");
     println!("{report}");
     assert!(report.holds(), "{report:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_takes_offsets_before_any_group_was_looked_up() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let cluster = cluster(&folder, 14_092);
+    let brokers = Arc::new(Brokers::new(&cluster.bootstrap()?));
+    let mut producer = Teller::begin(brokers, Some("mirror"), "unused", 0).await?;
+    producer.add_offsets("of-another-cluster").await?;
+    producer.end(true).await
 }
 
 /// What stays after `make up` keeps nothing open that its caller had open, such as a lock.

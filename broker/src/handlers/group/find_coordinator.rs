@@ -35,11 +35,8 @@ pub async fn find_coordinator(
         TRANSACTION => Some(TRANSACTION_STATE),
         _ => None,
     };
-    let is_missing = |name: &&str| cx.metadata.image().topic(name).is_none();
-    if let Some(name) = recorded_in.filter(is_missing) {
-        // Whether it could be made is seen in the image; why it could not, in this broker's log and
-        // the cluster's health.
-        forward::create_missing_topics(cx, vec![name.to_owned()], PATIENCE).await;
+    if let Some(name) = recorded_in {
+        create_if_missing(cx, name).await;
     }
     let image = cx.metadata.image();
     let find = |key: String| match locate(cx, &image, recorded_in, &key) {
@@ -73,6 +70,14 @@ pub async fn find_coordinator(
         host: found.host,
         port: found.port,
         ..FindCoordinatorResponse::default()
+    }
+}
+
+/// Creates a coordinators' topic on first use. The image shows whether that worked; this broker's
+/// log and the cluster's health say why it did not.
+pub(super) async fn create_if_missing(cx: &Context, name: &str) {
+    if cx.metadata.image().topic(name).is_none() {
+        forward::create_missing_topics(cx, vec![name.to_owned()], PATIENCE).await;
     }
 }
 

@@ -14,6 +14,7 @@ use kuorum_protocol::messages::txn_offset_commit::{
 use kuorum_protocol::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 use super::allowed;
+use super::find_coordinator::create_if_missing;
 use super::offset_commit::{check, reaches_group};
 use crate::authorizer::{Operation, Resource};
 use crate::context::Context;
@@ -100,9 +101,7 @@ async fn commit(
         id: ProducerId(request.producer_id),
         epoch: ProducerEpoch(request.producer_epoch),
     };
-    let index = Coordinators::<Groups>::partition_of(&cx.metadata.image(), group);
-    let index = index.ok_or(ErrorCode::CoordinatorNotAvailable)?;
-    let place = Partitions::from([(CONSUMER_OFFSETS.to_owned(), BTreeSet::from([index]))]);
+    let place = offsets_partition(cx, group).await?;
     let wish = match version >= ADDS {
         true => Wish::Add,
         false => Wish::Verify,
@@ -125,6 +124,15 @@ async fn commit(
     groups
         .commit_in_transaction(group, &who, producer, commits, is_open)
         .await
+}
+
+/// The partition of `__consumer_offsets` that a transaction writes a group's offsets to. A producer
+/// may name a group before anybody has looked up a group coordinator, so this creates the topic.
+pub(crate) async fn offsets_partition(cx: &Context, group: &str) -> Result<Partitions, ErrorCode> {
+    create_if_missing(cx, CONSUMER_OFFSETS).await;
+    let index = Coordinators::<Groups>::partition_of(&cx.metadata.image(), group);
+    let index = index.ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    Ok([(CONSUMER_OFFSETS.to_owned(), BTreeSet::from([index]))].into())
 }
 
 /// What a client hears that knows fewer errors: the one that makes it do the right thing.

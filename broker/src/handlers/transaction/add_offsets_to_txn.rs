@@ -1,10 +1,7 @@
 //! AddOffsetsToTxn (API 25): the offsets that a group is about to commit become part of a
 //! transaction, as a partition like any other.
 
-use std::collections::BTreeSet;
-
-use kuorum_coordinator::transaction::{Add, Ask, Partitions, Producer};
-use kuorum_metadata::image::configs::CONSUMER_OFFSETS;
+use kuorum_coordinator::transaction::{Add, Ask, Producer};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::add_offsets_to_txn::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
@@ -14,8 +11,7 @@ use kuorum_protocol::{ProducerEpoch, ProducerId};
 use super::{allowed, in_words_of};
 use crate::authorizer::{Operation, Resource};
 use crate::context::Context;
-use crate::coordinators::Coordinators;
-use crate::coordinators::groups::Groups;
+use crate::handlers::group::txn_offset_commit::offsets_partition;
 
 /// From this version on clients know PRODUCER_FENCED.
 const KNOWS_FENCED: i16 = 2;
@@ -42,14 +38,12 @@ async fn add(cx: &Context, request: &AddOffsetsToTxnRequest) -> Result<(), Error
     if !cx.may(Operation::Read, Resource::Group(group)) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
-    let index = Coordinators::<Groups>::partition_of(&cx.metadata.image(), group);
-    let index = index.ok_or(ErrorCode::CoordinatorNotAvailable)?;
     let add = Ask::Add(Add {
         producer: Producer {
             id: ProducerId(request.producer_id),
             epoch: ProducerEpoch(request.producer_epoch),
         },
-        partitions: Partitions::from([(CONSUMER_OFFSETS.to_owned(), BTreeSet::from([index]))]),
+        partitions: offsets_partition(cx, group).await?,
         version: 0,
     });
     let added = cx.transactions.take(id, add, &cx.producer_ids).await;
