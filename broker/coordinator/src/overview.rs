@@ -220,6 +220,7 @@ mod tests {
                     metadata: String::new(),
                     committed_at: ago(minutes),
                     topic_id: None,
+                    expires_at: None,
                 };
                 offsets.replay("t".to_owned(), partition, Some(value));
             }

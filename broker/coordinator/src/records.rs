@@ -16,6 +16,8 @@ const OFFSET_KEY: i16 = 1;
 const GROUP_KEY: i16 = 2;
 /// The versions of values that are written.
 const OFFSET_VALUE: i16 = 4;
+/// The only version with an expiry time.
+const EXPIRING_OFFSET_VALUE: i16 = 1;
 const GROUP_VALUE: i16 = 3;
 /// From this version on values have compact lengths and tagged fields.
 const FLEXIBLE_VALUE: i16 = 4;
@@ -148,6 +150,9 @@ fn string(input: &mut Decoder) -> Result<String, WireError> {
 }
 
 fn encode_offset(offset: &CommittedOffset) -> Result<Bytes, WireError> {
+    if let Some(expires_at) = offset.expires_at {
+        return encode_expiring_offset(offset, expires_at);
+    }
     let mut out = Encoder::new();
     out.put_i16(OFFSET_VALUE);
     out.set_flexible(OFFSET_VALUE >= FLEXIBLE_VALUE);
@@ -166,6 +171,25 @@ fn encode_offset(offset: &CommittedOffset) -> Result<Bytes, WireError> {
     Ok(out.finish())
 }
 
+/// This version has no leader epoch, and neither have the requests with a retention. The topic id
+/// follows Kafka's fields, where other readers ignore it: a recreated topic must not inherit the
+/// offset.
+fn encode_expiring_offset(
+    offset: &CommittedOffset,
+    expires_at: Timestamp,
+) -> Result<Bytes, WireError> {
+    let mut out = Encoder::new();
+    out.put_i16(EXPIRING_OFFSET_VALUE);
+    out.put_i64(offset.offset.0);
+    out.put_string(Some(&offset.metadata))?;
+    out.put_i64(offset.committed_at.0);
+    out.put_i64(expires_at.0);
+    if let Some(TopicId(id)) = offset.topic_id {
+        out.put_uuid(id);
+    }
+    Ok(out.finish())
+}
+
 fn decode_offset(value: &Bytes) -> Result<CommittedOffset, WireError> {
     let mut input = Decoder::new(value.clone());
     let version = input.get_i16()?;
@@ -180,8 +204,13 @@ fn decode_offset(value: &Bytes) -> Result<CommittedOffset, WireError> {
         leader_epoch,
         metadata: string(&mut input)?,
         committed_at: Timestamp(input.get_i64()?),
+        expires_at: None,
         topic_id: None,
     };
+    if version == EXPIRING_OFFSET_VALUE {
+        offset.expires_at = Some(Timestamp(input.get_i64()?)).filter(|at| *at != Timestamp::NONE);
+        offset.topic_id = input.get_uuid().ok().map(TopicId);
+    }
     if input.flexible() {
         input.get_tagged(|tag, input| {
             if tag == TOPIC_ID {

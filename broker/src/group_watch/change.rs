@@ -248,6 +248,7 @@ impl GroupWatch {
                     offset: Offset(step.new_offset?),
                     leader_epoch: LeaderEpoch::UNKNOWN,
                     metadata: String::new(),
+                    retention_ms: None,
                 })
             })
             .collect();

@@ -292,6 +292,7 @@ mod tests {
                 metadata: String::new(),
                 committed_at: Timestamp(NOW.0 - 600_000),
                 topic_id: None,
+                expires_at: None,
             };
             offsets.replay("t".to_owned(), partition, Some(value));
         }

@@ -111,6 +111,7 @@ impl Office {
             offset: Offset(offset),
             leader_epoch: LeaderEpoch::UNKNOWN,
             metadata: String::new(),
+            retention_ms: None,
         };
         let coordinators = &self.desk.rooms.coordinators;
         let committed = async {

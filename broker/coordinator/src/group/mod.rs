@@ -135,6 +135,9 @@ impl<T> Group<T> {
                 leader_epoch: commit.leader_epoch,
                 metadata: commit.metadata,
                 committed_at: now.wall,
+                expires_at: commit
+                    .retention_ms
+                    .map(|ms| Timestamp(now.wall.0.saturating_add(ms).max(0))),
             }),
             topic: commit.topic,
             partition: commit.partition,
@@ -195,6 +198,9 @@ impl<T> Group<T> {
             .places()
             .filter(|(topic, _, place)| {
                 let is_over = place.all().all(|offset| {
+                    if let Some(expires_at) = offset.expires_at {
+                        return now >= expires_at;
+                    }
                     let since = offset.committed_at;
                     is_over(empty_since.map_or(since, |empty| empty.max(since)))
                 });

@@ -16,6 +16,8 @@ pub struct CommittedOffset {
     /// The application's note.
     pub metadata: String,
     pub committed_at: Timestamp,
+    /// Replaces `offsets.retention.minutes`, if the commit named its own retention.
+    pub expires_at: Option<Timestamp>,
     /// The topic that was read. Records of earlier versions do not say it.
     pub topic_id: Option<TopicId>,
 }
@@ -35,6 +37,8 @@ pub struct Commit {
     pub offset: Offset,
     pub leader_epoch: LeaderEpoch,
     pub metadata: String,
+    /// The retention in OffsetCommit 2 to 4, unless it is left to the broker.
+    pub retention_ms: Option<i64>,
 }
 
 /// What is known of one partition.

@@ -3,8 +3,8 @@ use std::time::Duration;
 
 use kuorum_protocol::error_code::ErrorCode;
 
-use super::world::{GROUP, World, member, who};
-use crate::{Answer, Effects, Join, Machine, State};
+use super::world::{GROUP, World, commit, member, who};
+use crate::{Answer, Commit, Effects, Join, Machine, Settings, State};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -133,6 +133,41 @@ fn offsets_expire_only_when_nobody_needs_them() {
     assert!(world.shard.is_empty());
     world.fail_over();
     assert!(world.shard.is_empty(), "the log says so too");
+}
+
+#[test]
+fn the_retention_of_a_commit_replaces_that_of_the_broker() {
+    // The commit's retention, and for how many whole minutes of the next ten its offset is kept.
+    for (retention_ms, minutes) in [
+        (None, 2),
+        (Some(330_000), 5),
+        (Some(90_000), 1),
+        (Some(0), 0),
+        (Some(-2), 0),
+        (Some(i64::MIN), 0),
+        (Some(i64::MAX), 10),
+    ] {
+        let mut world = World::with(Settings {
+            offsets_retention: Duration::from_secs(150),
+            expiry_interval: Duration::from_secs(1),
+            ..Settings::default()
+        });
+        let commits = vec![Commit {
+            retention_ms,
+            ..commit(5)
+        }];
+        let (mut fx, now) = (Effects::default(), world.now);
+        world
+            .shard
+            .commit(GROUP, &who("", -1), commits, 0, now, &mut fx);
+        world.take(fx);
+        for minute in 1..=10 {
+            world.fail_over();
+            world.pass(Duration::from_secs(60));
+            let expected = (minute <= minutes).then_some(5);
+            assert_eq!(world.committed(), expected, "{retention_ms:?}, {minute}");
+        }
+    }
 }
 
 #[test]

@@ -24,6 +24,7 @@ fn offset(topic_id: Option<u128>) -> Entry {
             metadata: "note".to_owned(),
             committed_at: Timestamp(1234),
             topic_id: topic_id.map(|id| TopicId(Uuid::from_u128(id))),
+            expires_at: None,
         }),
     }
 }
@@ -105,4 +106,26 @@ fn a_classic_member_of_a_consumer_group_is_written_as_kafka_does() {
     let read = Entry::decode(&key, Some(&value)).unwrap();
     assert_eq!(read.as_ref(), Some(&entry));
     assert_eq!(entry.encode().unwrap(), (key, Some(value)));
+}
+
+#[test]
+fn an_offset_with_its_own_retention_is_written_in_version_1() {
+    // 42 with a note, committed at 1234, expiring at 1280.
+    let kafka = b"\0\x01\0\0\0\0\0\0\0\x2a\0\x04note\0\0\0\0\0\0\x04\xd2\0\0\0\0\0\0\x05\0";
+    let with_id = [&kafka[..], &7_u128.to_be_bytes()].concat();
+    for (value, topic_id) in [(&kafka[..], None), (&with_id, Some(7))] {
+        let mut entry = offset(topic_id);
+        if let Entry::Offset {
+            value: Some(offset),
+            ..
+        } = &mut entry
+        {
+            offset.leader_epoch = LeaderEpoch::UNKNOWN;
+            offset.expires_at = Some(Timestamp(1280));
+        }
+        let (key, bytes) = (Bytes::from_static(KEY), Bytes::copy_from_slice(value));
+        let read = Entry::decode(&key, Some(&bytes)).unwrap();
+        assert_eq!(read.as_ref(), Some(&entry));
+        assert_eq!(entry.encode().unwrap(), (key, Some(bytes)));
+    }
 }

@@ -372,6 +372,7 @@ pub fn commit(offset: i64) -> Commit {
         offset: Offset(offset),
         leader_epoch: LeaderEpoch(3),
         metadata: "note".to_owned(),
+        retention_ms: None,
     }
 }
 

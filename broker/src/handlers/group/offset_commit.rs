@@ -16,6 +16,8 @@ use crate::context::Context;
 const MEMBER_EPOCHS: i16 = 9;
 /// From this version on topics go by their ids.
 pub(super) const BY_ID: i16 = 10;
+/// Leaves the retention to the broker. Versions without the field decode to this too.
+const DEFAULT_RETENTION: i64 = -1;
 
 /// Commits what can be committed; each partition hears for itself.
 pub async fn offset_commit(
@@ -24,6 +26,7 @@ pub async fn offset_commit(
     version: i16,
 ) -> OffsetCommitResponse {
     let image = cx.metadata.image();
+    let retention_ms = Some(request.retention_time_ms).filter(|ms| *ms != DEFAULT_RETENTION);
     let mut commits = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
@@ -56,6 +59,7 @@ pub async fn offset_commit(
                     offset: Offset(partition.committed_offset),
                     leader_epoch: LeaderEpoch(partition.committed_leader_epoch),
                     metadata: partition.committed_metadata.unwrap_or_default(),
+                    retention_ms,
                 });
             }
         }

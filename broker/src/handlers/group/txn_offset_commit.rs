@@ -59,6 +59,7 @@ pub async fn txn_offset_commit(
                     offset: Offset(partition.committed_offset),
                     leader_epoch: LeaderEpoch(partition.committed_leader_epoch),
                     metadata: note,
+                    retention_ms: None,
                 });
             }
         }

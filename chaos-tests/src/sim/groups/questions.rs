@@ -195,6 +195,7 @@ pub(super) fn commits(offsets: Vec<(i32, i64)>) -> Vec<Commit> {
         offset: Offset(offset),
         leader_epoch: LeaderEpoch::UNKNOWN,
         metadata: String::new(),
+        retention_ms: None,
     });
     commits.collect()
 }

@@ -293,6 +293,7 @@ fn commit(topic: &str, partition: i32, offset: i64) -> Commit {
         offset: Offset(offset),
         leader_epoch: LeaderEpoch::UNKNOWN,
         metadata: String::new(),
+        retention_ms: None,
     }
 }
 

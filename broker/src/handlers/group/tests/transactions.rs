@@ -23,6 +23,7 @@ fn commit(offset: i64) -> Commit {
         offset: Offset(offset),
         leader_epoch: LeaderEpoch(0),
         metadata: String::new(),
+        retention_ms: None,
     }
 }
 
