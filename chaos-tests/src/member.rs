@@ -55,7 +55,7 @@ pub enum Told {
 impl From<Outcome> for Told {
     fn from(outcome: Outcome) -> Self {
         let found = match outcome {
-            Ok(Answer::Offsets(found)) if !found.unstable => found,
+            Ok(Answer::Offsets(found)) if found.unstable.is_empty() => found,
             Ok(Answer::Offsets(_)) => return Self::Outcome(Err(ErrorCode::UnstableOffsetCommit)),
             outcome => return Self::Outcome(outcome),
         };

@@ -12,6 +12,7 @@ use crate::machine;
 use crate::records::Entry;
 use crate::records::consumer::ConsumerRecord;
 use crate::shard::offsets::OffsetsWanted;
+use crate::transaction::Partitions;
 
 /// What a parked request hears.
 pub type Outcome = Result<Answer, ErrorCode>;
@@ -41,9 +42,26 @@ pub type FoundPartitions = Vec<(i32, Option<CommittedOffset>)>;
 pub struct FoundOffsets {
     /// By topic.
     pub topics: Vec<(String, FoundPartitions)>,
-    /// An open transaction may change one of them, and who asks wants them final: all are to be
-    /// asked for again (KIP-447).
-    pub unstable: bool,
+    /// Partitions whose offset an open transaction may change, if stable offsets were requested
+    /// (KIP-447). They are in `topics` too, without an offset.
+    pub unstable: Partitions,
+}
+
+impl FoundOffsets {
+    /// Whether the client must request this partition's offset again.
+    pub fn is_unstable(&self, topic: &str, partition: i32) -> bool {
+        let unstable = self.unstable.get(topic);
+        unstable.is_some_and(|partitions| partitions.contains(&partition))
+    }
+
+    /// Whether there are partitions and every one is unstable, so that no consumer starts on this.
+    pub(crate) fn is_all_unstable(&self) -> bool {
+        !self.unstable.is_empty()
+            && self.topics.iter().all(|(topic, partitions)| {
+                let mut partitions = partitions.iter();
+                partitions.all(|(partition, _)| self.is_unstable(topic, *partition))
+            })
+    }
 }
 
 /// Everything that one or more calls have led to. The events are generations that began, with their

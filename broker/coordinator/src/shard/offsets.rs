@@ -121,7 +121,7 @@ impl<T> Shard<T> {
         fx: &mut Effects<T>,
     ) {
         let found = self.find_offsets(group, &wanted);
-        let is_final = found.as_ref().is_ok_and(|found| !found.unstable);
+        let is_final = found.as_ref().is_ok_and(|found| !found.is_all_unstable());
         if wanted.stable && is_final {
             let then = Then::Find { token, wanted };
             return self.write(group, vec![Entry::nothing()], None, then, fx);
@@ -155,11 +155,15 @@ impl<T> Shard<T> {
                 }
             }
         }
-        found.unstable = wanted.stable
-            && found.topics.iter().any(|(topic, partitions)| {
-                let mut partitions = partitions.iter();
-                partitions.any(|(partition, _)| self.is_unstable(group, topic, *partition))
-            });
+        for (topic, partitions) in &mut found.topics {
+            for (partition, offset) in partitions {
+                if wanted.stable && self.is_unstable(group, topic, *partition) {
+                    *offset = None;
+                    let unstable = found.unstable.entry(topic.clone()).or_default();
+                    unstable.insert(*partition);
+                }
+            }
+        }
         Ok(found)
     }
 

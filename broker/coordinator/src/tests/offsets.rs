@@ -4,7 +4,7 @@ use std::time::Duration;
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::world::{GROUP, World, commit, member, who};
-use crate::{Answer, Commit, Effects, Join, Machine, Settings, State};
+use crate::{Answer, Commit, Effects, Join, Machine, OffsetsWanted, Settings, State};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -70,7 +70,9 @@ fn who_begins_at_an_offset_hears_it_from_who_still_coordinates() {
         let asked = world.ask_offset(stable);
         let heard = |world: &mut World| {
             Some(match world.outcome(asked)? {
-                Ok(Answer::Offsets(found)) if found.unstable => Err(UnstableOffsetCommit),
+                Ok(Answer::Offsets(found)) if found.is_unstable("t", 0) => {
+                    Err(UnstableOffsetCommit)
+                }
                 Ok(Answer::Offsets(found)) => {
                     let (_, offset) = &found.topics[0].1[0];
                     Ok(offset.as_ref().expect("something is committed").offset.0)
@@ -85,6 +87,43 @@ fn who_begins_at_an_offset_hears_it_from_who_still_coordinates() {
             fate => world.settle(fate),
         }
         assert_eq!(heard(&mut world), at_last, "{row:?}");
+    }
+}
+
+#[test]
+fn only_partitions_in_an_open_transaction_are_unstable() {
+    for topics in [Some(vec![("t".to_owned(), vec![0, 1])]), None] {
+        let mut world = World::new();
+        let (mut fx, now, outsider) = (Effects::default(), world.now, who("", -1));
+        let commits = [0, 1].map(|partition| Commit {
+            partition,
+            ..commit(5)
+        });
+        world
+            .shard
+            .commit(GROUP, &outsider, commits.into(), 98, now, &mut fx);
+        world.take(fx);
+        world.stage(1, &outsider, 6);
+        world.held = Some(Vec::new());
+        let wanted = OffsetsWanted {
+            member_id: None,
+            member_epoch: -1,
+            topics,
+            stable: true,
+        };
+        let mut fx = Effects::default();
+        world.shard.fetch_offsets(GROUP, wanted, 99, &mut fx);
+        world.take(fx);
+        assert_eq!(world.outcome(99), None, "the replicas confirm partition 1");
+        world.settle(Ok(()));
+        let Some(Ok(Answer::Offsets(found))) = world.outcome(99) else {
+            panic!("no offsets");
+        };
+        let partitions = found.topics[0].1.iter().map(|(partition, offset)| {
+            let offset = offset.as_ref().map(|offset| offset.offset.0);
+            (found.is_unstable("t", *partition), offset)
+        });
+        assert_eq!(Vec::from_iter(partitions), [(true, None), (false, Some(5))]);
     }
 }
 

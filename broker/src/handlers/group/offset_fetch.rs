@@ -155,14 +155,18 @@ async fn fetch(cx: &Context, group: &str, wanted: OffsetsWanted) -> Result<Found
     }
 }
 
-fn entries(found: FoundOffsets) -> Found {
-    let topics = found.topics.into_iter().map(|(topic, partitions)| {
+fn entries(mut found: FoundOffsets) -> Found {
+    let topics = std::mem::take(&mut found.topics).into_iter();
+    let topics = topics.map(|(topic, partitions)| {
         let partitions = partitions.into_iter().map(|(index, offset)| match offset {
-            _ if found.unstable => nothing(index, ErrorCode::UnstableOffsetCommit),
+            _ if found.is_unstable(&topic, index) => {
+                nothing(index, ErrorCode::UnstableOffsetCommit)
+            }
             Some(offset) => entry(index, offset),
             None => nothing(index, ErrorCode::None),
         });
-        (topic, partitions.collect())
+        let partitions = partitions.collect();
+        (topic, partitions)
     });
     topics.collect()
 }
