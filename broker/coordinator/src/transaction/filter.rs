@@ -4,12 +4,10 @@ use std::time::Duration;
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{ProducerId, Timestamp};
-use regex::{Regex, RegexBuilder};
+use regex::bytes::Regex;
 
 use super::{State, Transaction};
-
-/// The most memory that a compiled expression takes, in bytes.
-const MEMORY_LIMIT: usize = 1024 * 1024;
+use crate::group::consumer::expression::{Alphabet, compile};
 
 /// Nothing named in a list, and every `None`, means all.
 #[derive(Clone, Debug, Default)]
@@ -23,20 +21,12 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Understands an expression.
+    /// Compiles an expression in RE2's syntax.
     ///
     /// # Errors
     /// INVALID_REGULAR_EXPRESSION.
     pub fn pattern(expression: &str) -> Result<Regex, ErrorCode> {
-        let compiled = |expression: &str| {
-            RegexBuilder::new(expression)
-                .size_limit(MEMORY_LIMIT)
-                .build()
-                .map_err(|_| ErrorCode::InvalidRegularExpression)
-        };
-        // It must be one by itself: a bracket may not close ours.
-        compiled(expression)?;
-        compiled(&format!("^(?:{expression})$"))
+        compile(expression, Alphabet::Unicode)
     }
 
     /// Whether an id is wanted.
@@ -49,6 +39,6 @@ impl Filter {
             && self
                 .pattern
                 .as_ref()
-                .is_none_or(|pattern| pattern.is_match(id))
+                .is_none_or(|pattern| pattern.is_match(id.as_bytes()))
     }
 }

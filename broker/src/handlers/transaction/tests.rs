@@ -274,7 +274,7 @@ async fn transactions_are_listed_by_state_producer_age_and_name() {
         ),
         (
             ListTransactionsRequest {
-                transactional_id_pattern: Some("sh.p".to_owned()),
+                transactional_id_pattern: Some(r"(?i)S[\w-.]+".to_owned()),
                 ..all()
             },
             true,

@@ -211,8 +211,12 @@ fn look_up_expressions(
     }
     for expression in used {
         if all || !known.contains(&expression) {
-            let found = topics::matching(&expression, topics)?;
-            draft.put(ConsumerRecord::Expression(expression, Some(found)));
+            match topics::matching(&expression, topics) {
+                Ok(found) => draft.put(ConsumerRecord::Expression(expression, Some(found))),
+                // An earlier release accepted more than RE2. Such an expression keeps its topics.
+                Err(_) if known.contains(&expression) => {}
+                Err(error) => return Err(error),
+            }
         }
     }
     Ok(())

@@ -1,151 +1,405 @@
-//! Regular expressions of members, in RE2's syntax.
-//! Law: an expression describes whole names, and names of topics are ASCII.
+//! Regular expressions in the syntax of RE2/J, which Kafka uses for subscriptions and for listing
+//! transactions.
+//! Law: an expression matches whole names, in time linear in the name.
+//!
+//! The regex crate has a similar syntax but differs in classes, braces and escapes. So an
+//! expression is parsed here, and the crate gets only groups, repetitions and explicit ranges.
+
+mod class;
+
+use std::collections::BTreeSet;
 
 use kuorum_protocol::error_code::ErrorCode;
 use regex::bytes::{Regex, RegexBuilder};
 
-/// The most memory that a compiled expression takes, in bytes.
-const MEMORY_LIMIT: usize = 1024 * 1024;
+use class::Class;
 
-/// No byte of a topic's name.
-const NOTHING: &str = r"\x80-\xff";
+/// The longest string in Kafka's protocol, in bytes.
+const MAX_LENGTH: usize = i16::MAX as usize;
+/// The most memory that a compiled expression takes, in bytes. It bounds the time of a match too.
+const MEMORY_LIMIT: usize = 2 * 1024 * 1024;
+/// The highest count in `{n,m}`.
+const MAX_REPEAT: u32 = 1000;
 
-/// Understands an expression.
+/// The characters that names can contain. An expression for ASCII names compiles much smaller.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Alphabet {
+    Ascii,
+    /// `\p` and `(?i)` still know the properties of ASCII characters only.
+    Unicode,
+}
+
+/// Compiles an expression for names in `alphabet`.
 ///
 /// # Errors
-/// INVALID_REGULAR_EXPRESSION.
-pub(super) fn compile(expression: &str) -> Result<Regex, ErrorCode> {
-    let compiled = |expression: &str| {
-        RegexBuilder::new(expression)
-            .unicode(false)
-            .size_limit(MEMORY_LIMIT)
-            .build()
-            .map_err(|_| ErrorCode::InvalidRegularExpression)
+/// INVALID_REGULAR_EXPRESSION, also if it is too large or too deeply nested.
+pub(crate) fn compile(expression: &str, alphabet: Alphabet) -> Result<Regex, ErrorCode> {
+    let translator = Translator {
+        rest: expression,
+        alphabet,
+        out: String::new(),
+        flags: Flags::default(),
+        open_groups: Vec::new(),
+        group_names: BTreeSet::new(),
+        operand: None,
     };
-    let expression = translated(expression).ok_or(ErrorCode::InvalidRegularExpression)?;
-    // It must be one by itself: a bracket may not close ours.
-    compiled(&expression)?;
-    compiled(&format!("^(?:{expression})$"))
+    let translated = (expression.len() <= MAX_LENGTH).then(|| translator.run());
+    let compiled = translated.flatten().and_then(|translated| {
+        let mut builder = RegexBuilder::new(&format!(r"\A(?:{translated})\z"));
+        builder.size_limit(MEMORY_LIMIT).build().ok()
+    });
+    compiled.ok_or(ErrorCode::InvalidRegularExpression)
 }
 
-/// The same for the regex crate, which has no `\Q…\E`, and no `\pL` where names are bytes.
-fn translated(expression: &str) -> Option<String> {
-    let mut out = String::with_capacity(expression.len());
-    let mut rest = expression;
-    while let Some(at) = rest.find('\\') {
-        out.push_str(&rest[..at]);
-        let escape = &rest[at..];
-        let mut characters = escape.chars();
-        characters.next();
-        rest = match characters.next() {
-            Some('Q') => {
-                let quoted = &escape[2..];
-                let (text, after) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
-                out.push_str(&regex::escape(text));
-                after
+/// The flags that affect whether a whole name matches. Greediness does not.
+#[derive(Clone, Copy, Default)]
+struct Flags {
+    ignore_case: bool,
+    multi_line: bool,
+    dot_matches_newline: bool,
+}
+
+/// Rewrites an expression for the regex crate. Its methods return `None` on a syntax error.
+struct Translator<'a> {
+    rest: &'a str,
+    alphabet: Alphabet,
+    out: String,
+    flags: Flags,
+    /// Where each group starts in `out`, and the flags outside it.
+    open_groups: Vec<(usize, Flags)>,
+    group_names: BTreeSet<&'a str>,
+    /// Where the item that a repetition would apply to starts in `out`.
+    operand: Option<usize>,
+}
+
+impl Translator<'_> {
+    fn run(mut self) -> Option<String> {
+        let mut after_operator = false;
+        while let Some(next) = self.next() {
+            match next {
+                '*' | '+' | '?' => self.repeat(&next.to_string(), after_operator)?,
+                '{' => match self.counts() {
+                    None => self.literal('{'.into()),
+                    Some((min, None)) if min <= MAX_REPEAT => {
+                        self.repeat(&format!("{{{min},}}"), after_operator)?;
+                    }
+                    Some((min, Some(max))) if min <= max && max <= MAX_REPEAT => {
+                        self.repeat(&format!("{{{min},{max}}}"), after_operator)?;
+                    }
+                    Some(_) => return None,
+                },
+                '(' => self.open_group()?,
+                ')' => {
+                    let (start, flags) = self.open_groups.pop()?;
+                    self.out.push(')');
+                    (self.operand, self.flags) = (Some(start), flags);
+                }
+                '|' => {
+                    self.out.push('|');
+                    self.operand = None;
+                }
+                '^' if self.flags.multi_line => self.item("(?m:^)"),
+                '$' if self.flags.multi_line => self.item("(?m:$)"),
+                '^' => self.item(r"\A"),
+                '$' => self.item(r"\z"),
+                '.' if self.flags.dot_matches_newline => self.class(Class::default().negated()),
+                '.' => self.class(Class::of("\n\n").negated()),
+                '[' => {
+                    let class = self.bracketed_class()?;
+                    self.class(class);
+                }
+                '\\' => self.escape()?,
+                _ => self.literal(next.into()),
             }
-            Some(sign @ ('p' | 'P')) => {
-                let (name, after) = property_name(&escape[2..])?;
-                let (is_not, name) = match name.strip_prefix('^') {
-                    Some(name) => (sign == 'p', name),
-                    None => (sign == 'P', name),
-                };
-                out.push_str(if is_not { "[^" } else { "[" });
-                out.push_str(in_names(name)?);
-                out.push(']');
-                after
+            // RE2/J counts a literal brace as an operator too.
+            after_operator = matches!(next, '*' | '+' | '?' | '{');
+        }
+        self.open_groups.is_empty().then_some(self.out)
+    }
+
+    fn next(&mut self) -> Option<char> {
+        let next = self.rest.chars().next()?;
+        self.rest = &self.rest[next.len_utf8()..];
+        Some(next)
+    }
+
+    /// Consumes `prefix` if it comes next.
+    fn eat(&mut self, prefix: &str) -> bool {
+        let rest = self.rest.strip_prefix(prefix);
+        self.rest = rest.unwrap_or(self.rest);
+        rest.is_some()
+    }
+
+    fn item(&mut self, text: &str) {
+        self.operand = Some(self.out.len());
+        self.out.push_str(text);
+    }
+
+    fn class(&mut self, class: Class) {
+        self.item(&class.to_regex(self.alphabet));
+    }
+
+    fn literal(&mut self, code: u32) {
+        self.class(self.with_case(Class::range(code, code)));
+    }
+
+    fn with_case(&self, class: Class) -> Class {
+        match self.flags.ignore_case {
+            true => class.in_both_cases(),
+            false => class,
+        }
+    }
+
+    fn repeat(&mut self, operator: &str, after_operator: bool) -> Option<()> {
+        let start = self.operand.filter(|_| !after_operator)?;
+        self.eat("?");
+        // A repetition can be repeated after something empty, as in `a+(?i)?`.
+        if self.out.ends_with(['*', '+', '?', '}']) {
+            self.out.insert_str(start, "(?:");
+            self.out.push(')');
+        }
+        self.out.push_str(operator);
+        Some(())
+    }
+
+    /// Consumes `n}`, `n,}` or `n,m}`. Before anything else, a brace is a literal.
+    fn counts(&mut self) -> Option<(u32, Option<u32>)> {
+        let count = |digits: &str| {
+            let is_number = !digits.is_empty() && !digits.contains(',');
+            let is_plain = digits == "0" || !digits.starts_with('0');
+            (is_number && is_plain).then(|| digits.parse().unwrap_or(u32::MAX))
+        };
+        let end = self.rest.find(|c: char| !c.is_ascii_digit() && c != ',')?;
+        let (inside, rest) = (&self.rest[..end], self.rest[end..].strip_prefix('}')?);
+        let counts = match inside.split_once(',') {
+            None => (count(inside)?, count(inside)),
+            Some((min, "")) => (count(min)?, None),
+            Some((min, max)) => (count(min)?, Some(count(max)?)),
+        };
+        self.rest = rest;
+        Some(counts)
+    }
+
+    /// After `(`: a group, or flags for the rest of the current one.
+    fn open_group(&mut self) -> Option<()> {
+        let outer = self.flags;
+        if self.eat("?P<") || self.eat("?<") {
+            let (name, rest) = self.rest.split_once('>')?;
+            let is_word = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+            if name.is_empty() || !is_word || !self.group_names.insert(name) {
+                return None;
             }
+            self.rest = rest;
+        } else if self.eat("?") {
+            self.read_flags()?;
+            if self.eat(")") {
+                return Some(());
+            }
+            self.eat(":").then_some(())?;
+        }
+        self.open_groups.push((self.out.len(), outer));
+        self.out.push_str("(?:");
+        self.operand = None;
+        Some(())
+    }
+
+    /// Consumes and applies flags such as `i` or `s-im`.
+    fn read_flags(&mut self) -> Option<()> {
+        let (flags, rest) = self.rest.split_at(self.rest.find([':', ')'])?);
+        let (set, cleared) = match flags.split_once('-') {
+            Some((_, "")) => return None,
+            both => both.unwrap_or((flags, "")),
+        };
+        for (flags, value) in [(set, true), (cleared, false)] {
+            for flag in flags.chars() {
+                match flag {
+                    'i' => self.flags.ignore_case = value,
+                    'm' => self.flags.multi_line = value,
+                    's' => self.flags.dot_matches_newline = value,
+                    'U' => {}
+                    _ => return None,
+                }
+            }
+        }
+        self.rest = rest;
+        Some(())
+    }
+
+    /// After a backslash outside brackets.
+    fn escape(&mut self) -> Option<()> {
+        match self.next()? {
+            'A' => self.item(r"\A"),
+            'z' => self.item(r"\z"),
+            'b' => self.item(r"(?-u:\b)"),
+            'B' => self.item(r"(?-u:\B)"),
+            'Q' => {
+                let (quoted, rest) = self.rest.split_once(r"\E").unwrap_or((self.rest, ""));
+                self.rest = rest;
+                quoted.chars().for_each(|c| self.literal(c.into()));
+            }
+            letter if is_class_escape(letter) => {
+                let class = self.escaped_class(letter)?;
+                self.class(class);
+            }
+            first => {
+                let code = self.escaped_character(first)?;
+                self.literal(code);
+            }
+        }
+        Some(())
+    }
+
+    /// After `\d`, `\s`, `\w`, `\p`, or their negations in upper case.
+    fn escaped_class(&mut self, letter: char) -> Option<Class> {
+        let mut is_negated = letter.is_ascii_uppercase();
+        let class = match letter.to_ascii_lowercase() {
+            'd' => Class::posix("digit")?,
+            'w' => Class::posix("word")?,
+            's' => Class::of("\t\n\x0c\r  "),
             _ => {
-                out.push_str(&escape[..escape.len() - characters.as_str().len()]);
-                characters.as_str()
+                let (name, rest) = match self.eat("{") {
+                    true => self.rest.split_once('}')?,
+                    false => self.rest.split_at_checked(1)?,
+                };
+                self.rest = rest;
+                is_negated ^= name.starts_with('^');
+                let name = name.strip_prefix('^').unwrap_or(name);
+                // RE2/J's case table for this one category lacks all other ASCII letters.
+                if name == "Ll" && self.flags.ignore_case {
+                    return Some(Class::of("azKKSS").negated_if(is_negated));
+                }
+                Class::unicode(name)?
             }
         };
+        Some(self.with_case(class).negated_if(is_negated))
     }
-    out.push_str(rest);
-    Some(out)
+
+    /// The code of an escape, of which the backslash and `first` are consumed.
+    fn escaped_character(&mut self, first: char) -> Option<u32> {
+        Some(match first {
+            'a' => 0x07,
+            't' => 0x09,
+            'n' => 0x0a,
+            'v' => 0x0b,
+            'f' => 0x0c,
+            'r' => 0x0d,
+            '0'..='7' => {
+                let digits = self.rest.chars().take(2).map_while(|c| c.to_digit(8));
+                let more = digits.clone().count();
+                // `\1` alone would be a backreference.
+                if more == 0 && first != '0' {
+                    return None;
+                }
+                self.rest = &self.rest[more..];
+                digits.fold(first.to_digit(8)?, |code, digit| code * 8 + digit)
+            }
+            'x' => {
+                let (digits, rest) = match self.eat("{") {
+                    true => self.rest.split_once('}')?,
+                    false => self.rest.split_at_checked(2)?,
+                };
+                self.rest = rest;
+                let code = u32::from_str_radix(digits, 16).ok()?;
+                (!digits.starts_with('+') && code <= char::MAX.into()).then_some(code)?
+            }
+            _ if first.is_ascii_alphanumeric() => return None,
+            _ => first.into(),
+        })
+    }
+
+    /// After `[`. Classes do not nest and have no set operators, and a `-` that forms no range is a
+    /// literal, as is a `]` in first place.
+    fn bracketed_class(&mut self) -> Option<Class> {
+        let is_negated = self.eat("^");
+        let mut class = self.class_item()?;
+        while !self.eat("]") {
+            class.add(self.class_item()?);
+        }
+        Some(class.negated_if(is_negated))
+    }
+
+    fn class_item(&mut self) -> Option<Class> {
+        if self.rest.starts_with("[:")
+            && let Some((name, rest)) = self.rest.split_once(":]")
+        {
+            self.rest = rest;
+            let name = name.strip_prefix("[:")?;
+            let class = Class::posix(name.strip_prefix('^').unwrap_or(name))?;
+            return Some(self.with_case(class).negated_if(name.starts_with('^')));
+        }
+        let escaped = self.rest.strip_prefix('\\');
+        if let Some(escaped) = escaped.filter(|rest| rest.starts_with(is_class_escape)) {
+            self.rest = escaped;
+            let letter = self.next()?;
+            return self.escaped_class(letter);
+        }
+        let low = self.class_character()?;
+        let high = match !self.rest.starts_with("-]") && self.eat("-") {
+            true => self.class_character()?,
+            false => low,
+        };
+        (low <= high).then(|| self.with_case(Class::range(low, high)))
+    }
+
+    fn class_character(&mut self) -> Option<u32> {
+        let is_escaped = self.eat("\\");
+        let first = self.next()?;
+        match is_escaped {
+            true => self.escaped_character(first),
+            false => Some(first.into()),
+        }
+    }
 }
 
-/// `L` of `L…` or `Lu` of `{Lu}…`, and what comes after it.
-fn property_name(text: &str) -> Option<(&str, &str)> {
-    match text.strip_prefix('{') {
-        Some(named) => named.split_once('}'),
-        None => text.split_at_checked(1),
-    }
-}
-
-/// What names of topics can have of a Unicode property, as a part of a class.
-fn in_names(property: &str) -> Option<&'static str> {
-    Some(match property {
-        "Any" => r"\x00-\xff",
-        "L" | "Latin" => "A-Za-z",
-        "Lu" => "A-Z",
-        "Ll" => "a-z",
-        "N" | "Nd" => "0-9",
-        "P" => r"._\-",
-        "Pc" => "_",
-        "Pd" => r"\-",
-        "Po" => ".",
-        "C" | "Cc" | "Cf" | "Co" | "Cs" | "Lm" | "Lo" | "Lt" | "M" | "Mc" | "Me" | "Mn" | "Nl"
-        | "No" | "Pe" | "Pf" | "Pi" | "Ps" | "S" | "Sc" | "Sk" | "Sm" | "So" | "Z" | "Zl"
-        | "Zp" | "Zs" => NOTHING,
-        _ => return None,
-    })
+fn is_class_escape(letter: char) -> bool {
+    matches!(letter.to_ascii_lowercase(), 'd' | 's' | 'w' | 'p')
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Each line has an expression, a tab, and `invalid` or `names that match / names that do not`.
+    /// The results are those of `Pattern.matches` in re2j 1.8.
+    const TABLE: &str = include_str!("expression/re2j.tsv");
+
     #[test]
-    fn expressions_mean_what_they_mean_in_re2() {
-        // What matches, and what does not.
-        for (expression, names, others) in [
-            ("pay.*", &["pay", "payments"][..], &["repay"][..]),
-            (r"\Qfence\E", &["fence"], &["fences", "Qfence"]),
-            (r"\Qa.b\E.*", &["a.b", "a.b-c"], &["a-b"]),
-            (r"\Qa.b", &["a.b"], &["a-b"]),
-            (r"\Qab\E+", &["abb"], &["abab"]),
-            // What Java's Pattern.quote makes of `a\Eb`.
-            (r"(\Qa\E\\E\Qb\E)?c", &["c"], &["abc"]),
-            (r"a\\Q.", &[], &["aQb"]),
-            (r"\pL+", &["fence", "Fence"], &["fence1", "a.b"]),
-            (r"\p{Lu}[\p{Ll}\d]*", &["Fence1"], &["fence", "FE"]),
-            (r"[^\pN]+", &["a.b_c-"], &["a1"]),
-            (r"\PL+", &["1.2"], &["1a"]),
-            (r"\p{^L}+", &["1.2"], &["1a"]),
-            (r"\P{^L}+", &["ab"], &["1a"]),
-            (r"\pZ*a\PZ", &["ab"], &["a"]),
-            (r"\p{Any}*", &["a.b"], &[]),
-        ] {
-            let compiled = compile(expression).expect(expression);
-            for (names, expected) in [(names, true), (others, false)] {
-                for name in names {
-                    let found = compiled.is_match(name.as_bytes());
-                    assert_eq!(found, expected, "{expression} and {name}");
+    fn expressions_are_accepted_and_matched_as_by_re2j() {
+        let mut differences = Vec::new();
+        for line in TABLE.lines() {
+            let (expression, expected) = line.split_once('\t').expect(line);
+            let names = expected.split_whitespace().filter(|name| *name != "/");
+            let mut alphabets = vec![Alphabet::Unicode];
+            alphabets.extend(expected.is_ascii().then_some(Alphabet::Ascii));
+            for alphabet in alphabets {
+                let found = compile(expression, alphabet).map_or("invalid".to_owned(), |regex| {
+                    let matches = |name: &&str| regex.is_match(name.as_bytes());
+                    let (matching, others): (Vec<_>, Vec<_>) = names.clone().partition(matches);
+                    [matching, vec!["/"], others].concat().join(" ")
+                });
+                if found != expected {
+                    differences.push(format!("{expression}: {found}, not {expected}"));
                 }
             }
         }
+        assert!(differences.is_empty(), "{}", differences.join("\n"));
     }
 
     #[test]
-    fn what_is_no_expression_is_refused() {
-        for expression in [
-            "a(",
-            "a)|(b",
-            r"\",
-            r"\p",
-            r"\pé",
-            r"\p{L",
-            r"\p{Leter}",
-            r"\E",
-            "[",
+    fn size_and_depth_are_bounded() {
+        let names: Vec<_> = (0..2000).map(|n| format!("payments.{n}")).collect();
+        let nested = |depth| format!("{}a{}", "(".repeat(depth), ")".repeat(depth));
+        for (expression, is_accepted) in [
+            (names.join("|"), true),
+            (r"([\w.-]{1,249}\.){20}".to_owned(), true),
+            ("(((){1000}){1000}){1000}".to_owned(), true),
+            (nested(200), true),
+            (nested(10_000), false),
+            ("((a{1000}){1000}){1000}".to_owned(), false),
+            ("a".repeat(MAX_LENGTH + 1), false),
         ] {
-            let refused = compile(expression).map(drop);
-            assert_eq!(
-                refused,
-                Err(ErrorCode::InvalidRegularExpression),
-                "{expression}"
-            );
+            let compiled = compile(&expression, Alphabet::Ascii);
+            assert_eq!(compiled.is_ok(), is_accepted, "{expression:.40}");
         }
     }
 }

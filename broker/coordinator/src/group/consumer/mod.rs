@@ -13,7 +13,7 @@ pub mod assignor;
 mod classic_members;
 mod conversion;
 mod decide;
-mod expression;
+pub(crate) mod expression;
 mod reconcile;
 mod table;
 pub mod topics;

@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{PartitionIndex, TopicId};
 
-use super::expression::compile;
+use super::expression::{Alphabet, compile};
 
 /// The topics as of one moment.
 pub trait Topics: Debug + Send + Sync {
@@ -38,7 +38,7 @@ pub(super) fn matching(
     expression: &str,
     topics: &dyn Topics,
 ) -> Result<BTreeSet<String>, ErrorCode> {
-    let expression = compile(expression)?;
+    let expression = compile(expression, Alphabet::Ascii)?;
     let mut found = BTreeSet::new();
     topics.each(&mut |name| {
         if expression.is_match(name.as_bytes()) {
