@@ -44,6 +44,8 @@ impl BrokerConfig {
             consumer: ConsumerSettings {
                 session_timeout: self.group_consumer_session_timeout,
                 heartbeat_interval: self.group_consumer_heartbeat_interval,
+                session_timeouts: self.group_consumer_session_timeouts.clone(),
+                heartbeat_intervals: self.group_consumer_heartbeat_intervals.clone(),
                 max_size: self.group_consumer_max_size,
                 assignors: self
                     .group_consumer_assignors

@@ -3,6 +3,7 @@
 //! Law: whoever leads the partition coordinates what belongs to it, in that leader epoch. This room
 //! only introduces the pure shard to its partition; a shard of an older epoch can append nothing.
 
+pub mod group_configs;
 pub mod groups;
 mod led_shard;
 mod loader;

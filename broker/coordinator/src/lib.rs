@@ -32,7 +32,7 @@ pub use machine::{EffectsOf, Machine, TransactionalProducer, Write};
 pub use overview::{Overview, Stuck};
 pub use ration::Worth;
 pub use records::consumer::Partitions;
-pub use settings::{ConsumerSettings, MigrationPolicy, Settings};
+pub use settings::{ConsumerSettings, GroupConfigs, GroupOverrides, MigrationPolicy, Settings};
 pub use shard::consumer::{ConsumerDescription, ConsumerMember};
 pub use shard::offsets::OffsetsWanted;
 pub use shard::{GroupDescription, ListedGroup, MemberDescription, Shard};

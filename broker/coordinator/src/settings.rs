@@ -1,5 +1,8 @@
 //! What an operator decides about groups.
 
+use std::borrow::Cow;
+use std::fmt::Debug;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::group::consumer::assignor::Assignor;
@@ -30,6 +33,10 @@ pub struct ConsumerSettings {
     pub session_timeout: Duration,
     /// `group.consumer.heartbeat.interval.ms`
     pub heartbeat_interval: Duration,
+    /// `group.consumer.min.session.timeout.ms` to `group.consumer.max.session.timeout.ms`
+    pub session_timeouts: RangeInclusive<Duration>,
+    /// `group.consumer.min.heartbeat.interval.ms` to `group.consumer.max.heartbeat.interval.ms`
+    pub heartbeat_intervals: RangeInclusive<Duration>,
     /// `group.consumer.max.size`
     pub max_size: usize,
     /// `group.consumer.assignors`: the first is the one for members that wish for none.
@@ -74,11 +81,83 @@ impl MigrationPolicy {
     }
 }
 
+/// What is set for one group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GroupOverrides {
+    /// `consumer.session.timeout.ms`
+    pub session_timeout: Option<Duration>,
+    /// `consumer.heartbeat.interval.ms`
+    pub heartbeat_interval: Option<Duration>,
+}
+
+/// The overrides of all groups as of one moment.
+pub trait GroupConfigs: Debug + Send + Sync {
+    fn overrides(&self, group: &str) -> GroupOverrides;
+}
+
+/// The same overrides for every group.
+impl GroupConfigs for GroupOverrides {
+    fn overrides(&self, _: &str) -> GroupOverrides {
+        *self
+    }
+}
+
+impl Settings {
+    /// The settings of a group. Its overrides may have been checked against other limits, so they
+    /// are clamped to these, as in Kafka.
+    pub fn with(&self, overrides: GroupOverrides) -> Cow<'_, Self> {
+        let clamp = |value: Duration, limits: &RangeInclusive<Duration>| {
+            value.max(*limits.start()).min(*limits.end())
+        };
+        let mut settings = Cow::Borrowed(self);
+        if let Some(timeout) = overrides.session_timeout {
+            settings.to_mut().consumer.session_timeout =
+                clamp(timeout, &self.consumer.session_timeouts);
+        }
+        if let Some(interval) = overrides.heartbeat_interval {
+            settings.to_mut().consumer.heartbeat_interval =
+                clamp(interval, &self.consumer.heartbeat_intervals);
+        }
+        settings
+    }
+}
+
+impl ConsumerSettings {
+    /// Checks a group's overrides before they are stored.
+    ///
+    /// # Errors
+    /// The limit that they break.
+    pub fn check(&self, overrides: GroupOverrides) -> Result<(), String> {
+        const SESSION: &str = "consumer.session.timeout.ms";
+        const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
+        let (session, heartbeat) = (overrides.session_timeout, overrides.heartbeat_interval);
+        for (name, value, limits) in [
+            (HEARTBEAT, heartbeat, &self.heartbeat_intervals),
+            (SESSION, session, &self.session_timeouts),
+        ] {
+            if value.is_some_and(|value| !limits.contains(&value)) {
+                let (min, max) = (limits.start().as_millis(), limits.end().as_millis());
+                return Err(format!(
+                    "{name} must be in the range {min} to {max} inclusive."
+                ));
+            }
+        }
+        let expires_first =
+            session.unwrap_or(self.session_timeout) <= heartbeat.unwrap_or(self.heartbeat_interval);
+        match expires_first && overrides != GroupOverrides::default() {
+            true => Err(format!("{SESSION} must be greater than {HEARTBEAT}")),
+            false => Ok(()),
+        }
+    }
+}
+
 impl Default for ConsumerSettings {
     fn default() -> Self {
         Self {
             session_timeout: Duration::from_secs(45),
             heartbeat_interval: Duration::from_secs(5),
+            session_timeouts: Duration::from_secs(45)..=Duration::from_secs(60),
+            heartbeat_intervals: Duration::from_secs(5)..=Duration::from_secs(15),
             max_size: i32::MAX as usize,
             assignors: Assignor::ALL.to_vec(),
             migration_policy: MigrationPolicy::default(),
@@ -97,6 +176,46 @@ impl Default for Settings {
             offsets_retention: Duration::from_secs(7 * 24 * 3600),
             expiry_interval: Duration::from_secs(600),
             consumer: ConsumerSettings::default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overrides_beyond_the_limits_are_refused_or_clamped() {
+        let seconds = Duration::from_secs;
+        let mut settings = Settings::default();
+        settings.consumer.session_timeouts = seconds(4)..=seconds(60);
+        // Session timeout and heartbeat interval as set, the refusal, and both as applied.
+        for (session, heartbeat, refusal, applied) in [
+            (None, None, None, (45, 5)),
+            (Some(60), Some(15), None, (60, 15)),
+            (Some(6), None, None, (6, 5)),
+            (Some(61), None, Some("range 4000 to 60000"), (60, 5)),
+            (Some(3), None, Some("range 4000 to 60000"), (4, 5)),
+            (None, Some(4), Some("range 5000 to 15000"), (45, 5)),
+            (None, Some(16), Some("range 5000 to 15000"), (45, 15)),
+            (Some(5), None, Some("must be greater than"), (5, 5)),
+            (Some(10), Some(10), Some("must be greater than"), (10, 10)),
+        ] {
+            let overrides = GroupOverrides {
+                session_timeout: session.map(seconds),
+                heartbeat_interval: heartbeat.map(seconds),
+            };
+            match (settings.consumer.check(overrides), refusal) {
+                (Ok(()), None) => {}
+                (Err(message), Some(part)) if message.contains(part) => {}
+                other => panic!("{overrides:?}: {other:?}"),
+            }
+            let own = &settings.with(overrides).consumer;
+            let found = (
+                own.session_timeout.as_secs(),
+                own.heartbeat_interval.as_secs(),
+            );
+            assert_eq!(found, applied, "{overrides:?}");
         }
     }
 }

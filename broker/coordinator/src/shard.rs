@@ -23,7 +23,7 @@ use crate::group::members::{Kind, Members};
 use crate::group::{Committer, Group};
 use crate::machine::Write;
 use crate::records::Entry;
-use crate::settings::Settings;
+use crate::settings::{GroupConfigs, GroupOverrides, Settings};
 use crate::step::{Answer, Effects, Outcome, Step, Then};
 use crate::transaction::Producer;
 
@@ -80,6 +80,7 @@ struct Pending<T> {
 #[derive(Clone, Debug)]
 pub struct Shard<T> {
     settings: Settings,
+    configs: Arc<dyn GroupConfigs>,
     topics: Arc<dyn Topics>,
     pub(crate) groups: HashMap<String, Group<T>>,
     pending: VecDeque<Pending<T>>,
@@ -99,6 +100,7 @@ impl<T> Shard<T> {
         Self {
             next_expiry: now.monotonic + settings.expiry_interval,
             settings,
+            configs: Arc::new(GroupOverrides::default()),
             topics: Arc::new(()),
             groups: HashMap::new(),
             pending: VecDeque::new(),
@@ -108,6 +110,11 @@ impl<T> Shard<T> {
             last_seen: None,
             stood_still: Duration::ZERO,
         }
+    }
+
+    /// The settings of single groups as they are now.
+    pub fn learn_configs(&mut self, configs: Arc<dyn GroupConfigs>) {
+        self.configs = configs;
     }
 
     /// A committed record while the group lives: its members know more than the record.
@@ -188,7 +195,8 @@ impl<T> Shard<T> {
     ) -> Option<R> {
         let mut step = Step::default();
         let group = self.groups.get_mut(id)?;
-        let result = act(group, &self.settings, &mut step);
+        let settings = self.settings.with(self.configs.overrides(id));
+        let result = act(group, &settings, &mut step);
         self.take(id, step, fx);
         self.schedule(id);
         self.forget_if_idle(id);
@@ -247,7 +255,8 @@ impl<T> Shard<T> {
         let Some(group) = self.groups.get_mut(id) else {
             return;
         };
-        let due = group.members.due(&self.settings);
+        let settings = self.settings.with(self.configs.overrides(id));
+        let due = group.members.due(&settings);
         if let Some(at) = due
             && group.due.is_none_or(|known| at < known)
         {
@@ -374,7 +383,7 @@ impl<T> Shard<T> {
     pub fn describe(&self, group: &str) -> Option<GroupDescription> {
         let members = match &self.groups.get(group)?.members {
             Members::Classic(members) => members,
-            Members::Consumer(members) => return Some(self.as_classic(members)),
+            Members::Consumer(members) => return Some(self.as_classic(group, members)),
         };
         let is_stable = members.state() == State::Stable;
         let protocol = members.protocol().filter(|_| is_stable);

@@ -43,7 +43,9 @@ impl Coordinated for Groups {
 
     fn learn(&self, shard: &mut Shard<Token>, image: Arc<MetadataImage>) {
         shard.allow_mixed_groups(image.feature(KUORUM_VERSION) >= 1);
-        shard.learn(Arc::new(KnownTopics(image)));
+        let known = Arc::new(KnownTopics(image));
+        shard.learn_configs(known.clone());
+        shard.learn(known);
     }
 
     fn forget(

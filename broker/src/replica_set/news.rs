@@ -326,6 +326,7 @@ impl<'a> Configured<'a> {
                     topics.insert(name.as_str());
                 }
                 ConfigResource::Broker(id) if *id != me => {}
+                ConfigResource::Group(_) => {}
                 ConfigResource::ClusterDefault
                 | ConfigResource::ControllerFile
                 | ConfigResource::Broker(_) => return Self::All,

@@ -1,6 +1,6 @@
 //! `kuorum configs`: settings, with the options of kafka-configs.
 //! Law: asked over the admin API, or over Kafka's protocol if `--bootstrap-server` is given or one
-//! broker is meant; the answer is the same.
+//! broker or group is meant; the answer is the same.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +15,7 @@ use kuorum_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 };
+use kuorum_protocol::messages::list_config_resources::ListConfigResourcesRequest;
 use kuorum_protocol::{ErrorCode, RequestMessage};
 use reqwest::Method;
 
@@ -28,19 +29,20 @@ use crate::{topics, waiting};
 /// Kafka's numbers for whose settings are meant.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const GROUP: i8 = 32;
 
 /// Show and change settings, with the options of kafka-configs
 #[derive(Debug, Args)]
 pub(crate) struct Configs {
     /// Ask brokers over Kafka's protocol instead of controllers over HTTP. The settings of one
-    /// broker are always asked so, at the profile's brokers, KUORUM_BOOTSTRAP or the local cluster
-    /// if this is not said
+    /// broker or group are always asked so, at the profile's brokers, KUORUM_BOOTSTRAP or the local
+    /// cluster if this is not said
     #[arg(long, value_name = "HOST:PORT")]
     bootstrap_server: Option<String>,
     /// Whose settings
     #[arg(long, value_enum)]
     entity_type: EntityType,
-    /// The topic's name or the broker's id
+    /// The topic's or group's name, or the broker's id
     #[arg(long, conflicts_with = "entity_default")]
     entity_name: Option<String>,
     /// What brokers and topics get that say nothing themselves
@@ -75,6 +77,7 @@ pub(crate) struct Configs {
 enum EntityType {
     Topics,
     Brokers,
+    Groups,
 }
 
 /// Whose settings are meant.
@@ -82,6 +85,9 @@ enum EntityType {
 enum Entity {
     Topic(String),
     AllTopics,
+    Group(String),
+    /// Those that have a setting of their own.
+    AllGroups,
     Broker(i32),
     ClusterDefault,
 }
@@ -91,6 +97,8 @@ impl Entity {
         match self {
             Self::Topic(name) => format!("topic {name}"),
             Self::AllTopics => "all topics".to_owned(),
+            Self::Group(name) => format!("group {name}"),
+            Self::AllGroups => "all groups".to_owned(),
             Self::Broker(id) => format!("broker {id}"),
             Self::ClusterDefault => "the cluster's default".to_owned(),
         }
@@ -100,6 +108,7 @@ impl Entity {
     fn own_source(&self) -> ConfigSource {
         match self {
             Self::Topic(_) | Self::AllTopics => ConfigSource::Topic,
+            Self::Group(_) | Self::AllGroups => ConfigSource::Group,
             Self::Broker(_) => ConfigSource::Broker,
             Self::ClusterDefault => ConfigSource::ClusterDefault,
         }
@@ -110,6 +119,8 @@ impl Entity {
         match self {
             Self::Topic(name) => (TOPIC, name.clone()),
             Self::AllTopics => (TOPIC, String::new()),
+            Self::Group(name) => (GROUP, name.clone()),
+            Self::AllGroups => (GROUP, String::new()),
             Self::Broker(id) => (BROKER, id.to_string()),
             Self::ClusterDefault => (BROKER, String::new()),
         }
@@ -122,8 +133,8 @@ impl Configs {
         let patch = self.patch()?;
         let asked = match (&self.bootstrap_server, &entity) {
             (Some(servers), _) => Asked::Brokers(Box::new(Wire::new(servers, global)?)),
-            // A broker's own file is known to nobody else.
-            (None, Entity::Broker(_)) => {
+            // A broker's own file is known to nobody else. It has the limits for groups too.
+            (None, Entity::Broker(_) | Entity::Group(_) | Entity::AllGroups) => {
                 Asked::Brokers(Box::new(Wire::new(global.target.bootstrap()?, global)?))
             }
             (None, _) => Asked::Controllers(Admin::new(global)?),
@@ -166,7 +177,10 @@ impl Configs {
                             or_dash(entry.value),
                             match (self.entity_type, entry.source) {
                                 // A broker does not tell its own file from the controllers'.
-                                (EntityType::Brokers, ConfigSource::ControllerFile) => "file",
+                                (
+                                    EntityType::Brokers | EntityType::Groups,
+                                    ConfigSource::ControllerFile,
+                                ) => "file",
                                 (_, source) => topics::source(source),
                             }
                             .to_owned(),
@@ -185,7 +199,14 @@ impl Configs {
             (EntityType::Topics, None, true) => Err(Failure::usage(
                 "topics take their defaults from --entity-type brokers --entity-default",
             )),
-            (EntityType::Topics, None, false) => Err(Failure::usage("--alter needs --entity-name")),
+            (EntityType::Groups, Some(name), _) => Ok(Entity::Group(name.clone())),
+            (EntityType::Groups, None, false) if self.describe => Ok(Entity::AllGroups),
+            (EntityType::Groups, None, true) => Err(Failure::usage(
+                "groups take their defaults from group.consumer.* in the brokers' files",
+            )),
+            (EntityType::Topics | EntityType::Groups, None, false) => {
+                Err(Failure::usage("--alter needs --entity-name"))
+            }
             (EntityType::Brokers, Some(id), _) => id
                 .parse()
                 .map(Entity::Broker)
@@ -233,6 +254,7 @@ impl Asked {
             (Entity::AllTopics, Self::Brokers(_)) => Err(Failure::usage(
                 "--describe over --bootstrap-server needs --entity-name",
             )),
+            (Entity::AllGroups, Self::Brokers(wire)) => wire.configured_groups().await,
             (entity, _) => Ok(vec![entity]),
         }
     }
@@ -269,9 +291,9 @@ fn path(entity: &Entity) -> Result<String, Failure> {
     match entity {
         Entity::Topic(name) => Ok(format!("/topics/{}/configs", escaped(name))),
         Entity::ClusterDefault => Ok("/cluster/configs".to_owned()),
-        Entity::Broker(_) | Entity::AllTopics => Err(Failure::usage(
-            "the settings of one broker need --bootstrap-server",
-        )),
+        Entity::Broker(_) | Entity::AllTopics | Entity::Group(_) | Entity::AllGroups => Err(
+            Failure::usage("the settings of one broker or group need --bootstrap-server"),
+        ),
     }
 }
 
@@ -310,6 +332,16 @@ impl Wire {
             }
         };
         waiting::for_brokers(&self.cluster, asking).await
+    }
+
+    async fn configured_groups(&self) -> Result<Vec<Entity>, Failure> {
+        let request = ListConfigResourcesRequest {
+            resource_types: vec![GROUP],
+        };
+        let response = self.ask(&Entity::AllGroups, &request).await?;
+        check(&Entity::AllGroups, response.error_code, None)?;
+        let groups = response.config_resources.into_iter();
+        Ok(groups.map(|it| Entity::Group(it.resource_name)).collect())
     }
 
     async fn describe(&self, entity: &Entity) -> Result<Vec<ConfigEntry>, Failure> {
@@ -384,6 +416,7 @@ fn source(number: i8) -> ConfigSource {
         2 => ConfigSource::Broker,
         3 => ConfigSource::ClusterDefault,
         4 => ConfigSource::ControllerFile,
+        8 => ConfigSource::Group,
         _ => ConfigSource::Default,
     }
 }

@@ -441,6 +441,7 @@ async fn partitions(admin: &Admin, topic: &str) -> Result<(Vec<Partition>, Vec<i
 pub(crate) fn source(source: ConfigSource) -> &'static str {
     match source {
         ConfigSource::Topic => "topic",
+        ConfigSource::Group => "group",
         ConfigSource::Broker => "broker",
         ConfigSource::ClusterDefault => "cluster default",
         ConfigSource::ControllerFile => "controllers' file",

@@ -29,6 +29,8 @@ pub struct ConfigEntry {
 pub enum ConfigSource {
     /// The topic's own override.
     Topic,
+    /// The group's own override.
+    Group,
     /// A live value of one broker.
     Broker,
     /// The cluster's default, changed live.

@@ -294,6 +294,8 @@ pub enum ConfigResource {
     /// What the active controller's file said when it took office: the value recorded in the
     /// metadata log.
     ControllerFile,
+    /// One group's override. Needs `kuorum.version` 1.
+    Group(String),
 }
 
 /// An address of a broker, by listener name.

@@ -5,12 +5,12 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-use kuorum_metadata::config_def::{ConfigKey, KEYS, KeyDefault, Kind, Scope};
+use kuorum_metadata::config_def::{ConfigKey, KEYS, KeyDefault, Kind, Scope, group};
 
 const INTRODUCTION: &str = "\
 # Configuration
 
-Every key there is, made from the table in `controller/metadata/src/config_def/keys.rs`; a test compares the two. Names, types and defaults are
+Every key there is, made from the tables in `controller/metadata/src/config_def/`; a test compares the two. Names, types and defaults are
 Kafka's where the concept is; keys of our own say so. Brokers and controllers ignore each other's
 keys. An unknown key is refused with a suggestion.
 [deploy/config](../deploy/config) has a commented file for each role.
@@ -22,11 +22,17 @@ differs is logged with both values.
 A range is written [least, most]. `–` is no value; **required** keys have none.
 ";
 
-const SECTIONS: [(Scope, &str, &str); 6] = [
+const SECTIONS: [(Scope, &str, &str); 7] = [
     (
         Scope::Topic,
         "Topics",
         "Changed live, for one topic, with `kuorum configs` or `kafka-configs`. *Cluster key* is the name of its default for all topics.",
+    ),
+    (
+        Scope::Group,
+        "Groups",
+        "Changed live, for [one group](consumer-groups.md#settings-of-one-group). Where a broker has the same key after `group.`, that \
+         is the default.",
     ),
     (
         Scope::Cluster,
@@ -65,7 +71,8 @@ fn page() -> String {
             true => "| key | type | default | cluster key | |\n|--|--|--|--|--|\n",
             false => "| key | type | default | |\n|--|--|--|--|\n",
         });
-        for key in KEYS.iter().filter(|key| key.scope == scope) {
+        let keys = KEYS.iter().chain(group::KEYS).chain(group::INTERNAL_KEYS);
+        for key in keys.filter(|key| key.scope == scope) {
             let cluster_keys = match with_synonyms {
                 true => format!(" {} |", synonyms(key)),
                 false => String::new(),

@@ -198,6 +198,7 @@ fn entries(
 fn source(origin: Origin) -> ConfigSource {
     match origin {
         Origin::Topic => ConfigSource::Topic,
+        Origin::Group => ConfigSource::Group,
         Origin::Broker => ConfigSource::Broker,
         Origin::ClusterDefault => ConfigSource::ClusterDefault,
         Origin::File => ConfigSource::ControllerFile,

@@ -15,6 +15,7 @@ use crate::group::consumer::{Consumer, Heartbeat, JOINS, Member, is_blank};
 use crate::group::members::{Kind, Members};
 use crate::group::migration::Obstacle;
 use crate::records::consumer::{ConsumerRecord, MemberValue, Partitions};
+use crate::settings::Settings;
 use crate::step::{Answer, Effects, Then};
 use crate::subscription;
 
@@ -182,10 +183,11 @@ impl<T> Shard<T> {
     }
 
     /// The group as clients know it that know only the classic protocol.
-    pub(super) fn as_classic(&self, members: &Consumer) -> GroupDescription {
+    pub(super) fn as_classic(&self, group: &str, members: &Consumer) -> GroupDescription {
+        let settings = self.settings.with(self.configs.overrides(group));
         let all = members
             .members()
-            .map(|member| self.member_as_classic(member));
+            .map(|member| self.member_as_classic(member, &settings));
         GroupDescription {
             state: members.state(),
             generation: members.epoch(),
@@ -195,7 +197,7 @@ impl<T> Shard<T> {
         }
     }
 
-    fn member_as_classic(&self, member: Member<'_>) -> MemberDescription {
+    fn member_as_classic(&self, member: Member<'_>, settings: &Settings) -> MemberDescription {
         // Names that came over the wire fit into it.
         MemberDescription {
             member_id: member.id.to_owned(),
@@ -206,7 +208,7 @@ impl<T> Shard<T> {
                 Some(_) => Kind::Classic,
                 None => Kind::Consumer,
             },
-            session_timeout: member.value.session_timeout(&self.settings.consumer),
+            session_timeout: member.value.session_timeout(&settings.consumer),
             metadata: subscription::of_topics(member.value.topics.iter()).unwrap_or_default(),
             assignment: member.classic_assignment(&*self.topics),
         }

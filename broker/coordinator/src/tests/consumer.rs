@@ -1,5 +1,6 @@
 //! Groups whose partitions the coordinator assigns (KIP-848).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_protocol::TopicId;
@@ -9,8 +10,8 @@ use super::world::{GROUP, World, member, who};
 use crate::group::consumer::assignor::{Assignor, Subscriber};
 use crate::group::consumer::{JOINS, LEAVES, LEAVES_FOR_A_MOMENT};
 use crate::{
-    Answer, ConsumerSettings, Heartbeat, Kind, Machine, Partitions, Settings, Standing, State,
-    subscription,
+    Answer, ConsumerSettings, GroupOverrides, Heartbeat, Kind, Machine, Partitions, Settings,
+    Standing, State, subscription,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -284,6 +285,21 @@ fn who_is_silent_or_keeps_what_it_should_give_back_is_replaced() {
     assert_eq!(world.stand(stays(&b)), Err(ErrorCode::UnknownMemberId));
     let c = world.stand(stays(&c)).unwrap();
     assert_eq!(c.assignment, Some(of(topic, 0..4)));
+}
+
+#[test]
+fn a_group_has_its_own_session_timeout() {
+    let (mut world, _) = world();
+    world.shard.learn_configs(Arc::new(GroupOverrides {
+        session_timeout: Some(55 * SECOND),
+        heartbeat_interval: None,
+    }));
+    world.stand(joins("a")).unwrap();
+    for (wait, members) in [(54, 1), (2, 0)] {
+        world.pass(wait * SECOND);
+        let group = world.shard.describe_consumer(GROUP).unwrap();
+        assert_eq!(group.members.len(), members);
+    }
 }
 
 #[test]

@@ -1,15 +1,18 @@
 //! AlterConfigs as it used to be: the values given replace all that the resource has (API 33).
 
+use kuorum_coordinator::GroupOverrides;
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::control::command::{
     Command, Outcome, ReplaceConfigs, ReplaceConfigsResource as Wanted,
 };
+use kuorum_metadata::record::ConfigResource;
 use kuorum_protocol::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
 use super::config_changes::{Asked, change, check_keys, shows_value, target};
 use crate::context::Context;
+use crate::coordinators::group_configs;
 
 /// Forwards what makes sense and tells what became of each resource.
 pub async fn alter_configs(
@@ -21,7 +24,7 @@ pub async fn alter_configs(
     let asked = request.resources.iter().map(|resource| Asked {
         kind: resource.resource_type,
         name: &resource.resource_name,
-        wanted: read(resource),
+        wanted: read(resource).and_then(|wanted| within_limits(cx, wanted)),
     });
     let command = |resources| {
         Command::ReplaceConfigs(ReplaceConfigs {
@@ -55,6 +58,15 @@ fn read(resource: &AlterConfigsResource) -> Result<Wanted, Outcome> {
         resource: target(resource.resource_type, &resource.resource_name)?,
         values: values.collect(),
     })
+}
+
+fn within_limits(cx: &Context, wanted: Wanted) -> Result<Wanted, Outcome> {
+    if let ConfigResource::Group(_) = &wanted.resource {
+        let values = wanted.values.iter();
+        let values = values.map(|(name, value)| (name.as_str(), value.as_deref()));
+        group_configs::check_limits(cx, GroupOverrides::default(), values)?;
+    }
+    Ok(wanted)
 }
 
 fn shows(image: &MetadataImage, changed: &Wanted) -> bool {

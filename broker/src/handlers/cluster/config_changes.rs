@@ -128,6 +128,7 @@ pub fn shows_value(
 ) -> bool {
     let key = match resource {
         ConfigResource::Topic(_) => config_def::topic_key(name),
+        ConfigResource::Group(_) => config_def::group::find(name),
         _ => config_def::cluster_key(name),
     };
     let stored = image.configs_of(resource);
@@ -136,8 +137,8 @@ pub fn shows_value(
     stored == wanted.flatten().as_ref()
 }
 
-/// What can be configured through the wire: topics, single brokers, and with an empty name the
-/// whole cluster.
+/// What can be configured through the wire: topics, groups, single brokers, and with an empty name
+/// the whole cluster.
 pub fn target(kind: i8, name: &str) -> Result<ConfigResource, Outcome> {
     match kind {
         resource_type::TOPIC if name.is_empty() => Err(refusal("the topic's name is empty")),
@@ -151,8 +152,10 @@ pub fn target(kind: i8, name: &str) -> Result<ConfigResource, Outcome> {
             .parse()
             .map(|id| ConfigResource::Broker(BrokerId(id)))
             .map_err(|_| refusal(&format!("{name} is not a broker's number"))),
+        resource_type::GROUP if name.is_empty() => Err(refusal("the group's name is empty")),
+        resource_type::GROUP => Ok(ConfigResource::Group(name.to_owned())),
         other => Err(refusal(&format!(
-            "settings of {} cannot be changed here: only those of topics and of brokers can",
+            "settings of {} cannot be changed here: only those of topics, groups and brokers can",
             kind_name(other)
         ))),
     }
@@ -162,7 +165,6 @@ fn kind_name(kind: i8) -> String {
     match kind {
         resource_type::BROKER_LOGGER => "broker loggers".to_owned(),
         resource_type::CLIENT_METRICS => "client metrics".to_owned(),
-        resource_type::GROUP => "groups".to_owned(),
         other => format!("resource type {other}"),
     }
 }
@@ -182,7 +184,10 @@ mod tests {
     #[test]
     fn what_cannot_be_configured_is_called_by_its_name() {
         for (kind, expected) in [
-            (resource_type::GROUP, "settings of groups cannot"),
+            (
+                resource_type::CLIENT_METRICS,
+                "settings of client metrics cannot",
+            ),
             (77, "settings of resource type 77 cannot"),
         ] {
             let refused = target(kind, "billing").unwrap_err();

@@ -1,5 +1,5 @@
-//! DescribeConfigs: every key of a topic or of a broker, the value in force and where it comes from
-//! (API 32).
+//! DescribeConfigs: every key of a topic, group or broker, the value in force and where it comes
+//! from (API 32).
 //! Law: all known keys are in the answer: clients of AlterConfigs read, change and write back what
 //! they were told.
 
@@ -157,8 +157,15 @@ fn values(
             Ok(values)
         }
         resource_type::BROKER => Err(this.another(name)),
+        resource_type::GROUP if name.is_empty() => Err((
+            ErrorCode::InvalidRequest,
+            "the group name must not be empty".to_owned(),
+        )),
+        resource_type::GROUP => {
+            Ok(image.describe_group(name, kuorum_protocol::BrokerId(this.id), this.file))
+        }
         // Nothing of the kind can be set yet.
-        resource_type::CLIENT_METRICS | resource_type::GROUP => Ok(Vec::new()),
+        resource_type::CLIENT_METRICS => Ok(Vec::new()),
         other => Err((
             ErrorCode::InvalidRequest,
             format!("resources of type {other} have no configuration here"),

@@ -5,6 +5,7 @@ use kuorum_metadata::config_def::cluster_key;
 use kuorum_metadata::control::command::{
     AlterConfigs, AlterConfigsResource as Wanted, Command, ConfigOp, ConfigOpKind, Outcome,
 };
+use kuorum_metadata::record::ConfigResource;
 use kuorum_protocol::ErrorCode;
 use kuorum_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
@@ -14,6 +15,7 @@ use kuorum_protocol::messages::incremental_alter_configs::{
 use super::config_changes::{Asked, change, check_keys, refusal, shows_value, target};
 use super::describe_configs::resource_type;
 use crate::context::Context;
+use crate::coordinators::group_configs;
 
 /// Forwards what makes sense and tells what became of each resource.
 pub async fn incremental_alter_configs(
@@ -28,7 +30,7 @@ pub async fn incremental_alter_configs(
         wanted: match resource.resource_type {
             // No controller is asked.
             resource_type::BROKER_LOGGER => Err(Outcome::ok()),
-            _ => read(resource),
+            _ => read(resource).and_then(|wanted| within_limits(cx, wanted)),
         },
     });
     let command = |resources| {
@@ -120,6 +122,18 @@ fn read(resource: &AlterConfigsResource) -> Result<Wanted, Outcome> {
         resource: target,
         ops: ops.collect::<Result<_, _>>()?,
     })
+}
+
+fn within_limits(cx: &Context, wanted: Wanted) -> Result<Wanted, Outcome> {
+    if let ConfigResource::Group(group) = &wanted.resource {
+        let stored = group_configs::stored(&cx.metadata.image(), group);
+        let changes = wanted.ops.iter().map(|op| {
+            let value = op.value.as_deref().filter(|_| op.kind == ConfigOpKind::Set);
+            (op.name.as_str(), value)
+        });
+        group_configs::check_limits(cx, stored, changes)?;
+    }
+    Ok(wanted)
 }
 
 /// Whether the image shows a change of values. What was appended or subtracted is not looked for.

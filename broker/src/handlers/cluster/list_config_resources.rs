@@ -62,6 +62,10 @@ fn answer(
                         .map(|broker| resource(*kind, broker.id.to_string())),
                 );
             }
+            resource_type::GROUP => {
+                let groups = image.configured_groups();
+                found.extend(groups.map(|group| resource(*kind, group.to_owned())));
+            }
             _ => {}
         }
     }

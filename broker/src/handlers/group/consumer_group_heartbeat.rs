@@ -13,6 +13,7 @@ use uuid::Uuid;
 use super::{WRITE_PATIENCE, allowed};
 use crate::authorizer::{Operation, Resource};
 use crate::context::Context;
+use crate::coordinators::group_configs;
 
 /// From this version on members make their ids themselves.
 const OWN_ID: i16 = 1;
@@ -34,10 +35,7 @@ pub async fn consumer_group_heartbeat(
         Ok(Answer::Stands(standing)) => ConsumerGroupHeartbeatResponse {
             member_id: Some(standing.member_id),
             member_epoch: standing.epoch,
-            heartbeat_interval_ms: i32::try_from(
-                cx.config.group_consumer_heartbeat_interval.as_millis(),
-            )
-            .unwrap_or(i32::MAX),
+            heartbeat_interval_ms: heartbeat_interval_ms(cx, &group),
             assignment: standing.assignment.map(|partitions| Assignment {
                 topic_partitions: write(partitions),
             }),
@@ -50,6 +48,12 @@ pub async fn consumer_group_heartbeat(
         }
         Err(error) => refusal(error, words(error)),
     }
+}
+
+fn heartbeat_interval_ms(cx: &Context, group: &str) -> i32 {
+    let overrides = group_configs::stored(&cx.metadata.image(), group);
+    let settings = cx.coordinators.what().settings.with(overrides);
+    i32::try_from(settings.consumer.heartbeat_interval.as_millis()).unwrap_or(i32::MAX)
 }
 
 fn read(cx: &Context, request: ConsumerGroupHeartbeatRequest, version: i16) -> Heartbeat {

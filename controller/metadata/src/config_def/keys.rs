@@ -1,6 +1,6 @@
 //! The table. Names, types and defaults are Kafka's where the concept is; keys of our own say so.
-//! Law: a key stands here or nowhere. Every synonym of a topic key is itself a row, of scope
-//! Cluster.
+//! Law: a key stands here, or in `group.rs` if it is a group's. Every synonym of a topic key is
+//! itself a row, of scope Cluster.
 
 use super::{ConfigKey, KeyDefault, Kind, Scope, Synonym};
 

@@ -2,6 +2,7 @@
 //! you mean" come.
 //! Law: after `validate` nothing is a string, and a key that is not in the table does not exist.
 
+pub mod group;
 mod keys;
 mod properties;
 mod roles;
@@ -69,6 +70,8 @@ impl ConfigError {
 pub enum Scope {
     /// An override of one topic.
     Topic,
+    /// An override of one group.
+    Group,
     /// One value for the whole cluster: the active controller records its file's, and it can be
     /// changed live.
     Cluster,
@@ -94,8 +97,8 @@ pub enum Kind {
     Int {
         min: i64,
     },
-    /// The level of a codec: 32 bits, from `min` to `max`, or the one number that leaves it to the
-    /// codec.
+    /// 32 bits, from `min` to `max`. The level of a codec may also be the one number that leaves it
+    /// to the codec.
     Level {
         min: i64,
         max: i64,
@@ -200,7 +203,7 @@ impl ConfigKey {
     pub fn is_dynamic(&self) -> bool {
         matches!(
             self.scope,
-            Scope::Topic | Scope::Cluster | Scope::BrokerLive
+            Scope::Topic | Scope::Group | Scope::Cluster | Scope::BrokerLive
         )
     }
 

@@ -2,6 +2,7 @@
 //! Law: a process uses its own role's keys, passes over the other's, and refuses a key of neither.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -86,7 +87,7 @@ fn file_value(key: &ConfigKey, value: &str) -> Result<String, ConfigError> {
 
 fn concerns(key: &ConfigKey, role: Role) -> bool {
     match key.scope {
-        Scope::Topic => false,
+        Scope::Topic | Scope::Group => false,
         Scope::Cluster | Scope::Process => true,
         Scope::Broker | Scope::BrokerLive => role == Role::Broker,
         Scope::Controller => role == Role::Controller,
@@ -335,6 +336,10 @@ pub struct BrokerConfig {
     pub group_consumer_enable: bool,
     pub group_consumer_session_timeout: Duration,
     pub group_consumer_heartbeat_interval: Duration,
+    /// The limits of one group's own session timeout.
+    pub group_consumer_session_timeouts: RangeInclusive<Duration>,
+    /// The limits of one group's own heartbeat interval.
+    pub group_consumer_heartbeat_intervals: RangeInclusive<Duration>,
     pub group_consumer_max_size: usize,
     /// By name; the first is the one for members that wish for none.
     pub group_consumer_assignors: Vec<String>,
@@ -439,6 +444,11 @@ impl BrokerConfig {
                 "group.consumer.min.heartbeat.interval.ms",
                 "group.consumer.max.heartbeat.interval.ms",
             ),
+            group_consumer_session_timeouts: values.millis("group.consumer.min.session.timeout.ms")
+                ..=values.millis("group.consumer.max.session.timeout.ms"),
+            group_consumer_heartbeat_intervals: values
+                .millis("group.consumer.min.heartbeat.interval.ms")
+                ..=values.millis("group.consumer.max.heartbeat.interval.ms"),
             group_consumer_max_size: values.number("group.consumer.max.size"),
             group_consumer_assignors: items(values.text("group.consumer.assignors"))
                 .map(str::to_owned)

@@ -1,4 +1,4 @@
-//! Configuration is changed live: of a topic, of the cluster's default, of a broker.
+//! Configuration is changed live: of a topic, a group, a broker, or the cluster's default.
 //! Law: a resource's changes are taken all or none, and what is recorded has passed the table. A
 //! value the whole cluster shares has no per-broker variant; internal topics never allow unclean
 //! elections.
@@ -13,10 +13,10 @@ use super::command::{
 };
 use super::{Decision, Refusal, brokers};
 use crate::config_def::{
-    ConfigKey, cluster_key, did_you_mean, did_you_mean_topic_key, file_key, items, topic_key,
-    unknown_key,
+    ConfigKey, cluster_key, did_you_mean, did_you_mean_topic_key, file_key, group, items,
+    topic_key, unknown_key,
 };
-use crate::image::{MetadataImage, is_internal_topic};
+use crate::image::{KUORUM_VERSION, MetadataImage, is_internal_topic};
 use crate::record::{ConfigResource, MetadataRecord};
 
 const UNCLEAN: &str = "unclean.leader.election.enable";
@@ -81,6 +81,10 @@ fn checked(resource: &ConfigResource, key: &ConfigKey, value: &str) -> Result<St
         {
             Err(refuse(format!("{UNCLEAN} is pinned to false for {topic}")))
         }
+        ConfigResource::Group(_) => match group::check(key.name, &value) {
+            Ok(()) => Ok(value),
+            Err(error) => Err(refuse(error.message)),
+        },
         _ => Ok(value),
     }
 }
@@ -242,7 +246,20 @@ fn check_resource(image: &MetadataImage, resource: &ConfigResource) -> Result<()
             ErrorCode::InvalidRequest,
             "what a controller's file says is changed in the file",
         )),
-        ConfigResource::Topic(_) | ConfigResource::ClusterDefault => Ok(()),
+        ConfigResource::Group(name) if name.is_empty() => Err(Refusal::new(
+            ErrorCode::InvalidRequest,
+            "the group name must not be empty: the defaults of groups are settings of brokers",
+        )),
+        ConfigResource::Group(_) if image.feature(KUORUM_VERSION) < 1 => Err(Refusal::new(
+            ErrorCode::UnsupportedVersion,
+            format!(
+                "settings of groups need {KUORUM_VERSION} 1; once every node is upgraded, run \
+                 `kuorum features upgrade --feature {KUORUM_VERSION}=1`"
+            ),
+        )),
+        ConfigResource::Topic(_) | ConfigResource::Group(_) | ConfigResource::ClusterDefault => {
+            Ok(())
+        }
     }
 }
 
@@ -252,6 +269,9 @@ fn key_of(resource: &ConfigResource, name: &str) -> Result<&'static ConfigKey, R
     match resource {
         ConfigResource::Topic(_) => {
             topic_key(name).ok_or_else(|| unknown(name, did_you_mean_topic_key(name)))
+        }
+        ConfigResource::Group(_) => {
+            group::find(name).ok_or_else(|| unknown(name, group::did_you_mean(name)))
         }
         ConfigResource::ClusterDefault => match (cluster_key(name), file_key(name)) {
             (Some(key), _) => Ok(key),

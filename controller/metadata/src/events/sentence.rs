@@ -83,6 +83,7 @@ impl EventKind {
                 match resource {
                     ConfigResource::ClusterDefault => write!(f, "cluster default ")?,
                     ConfigResource::ControllerFile => write!(f, "controllers' file ")?,
+                    ConfigResource::Group(group) => write!(f, "group {group:?} ")?,
                     ConfigResource::Topic(_) | ConfigResource::Broker(_) => {}
                 }
                 let shown = |value: &Option<String>| {

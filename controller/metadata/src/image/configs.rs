@@ -11,8 +11,8 @@ use kuorum_protocol::BrokerId;
 
 use super::MetadataImage;
 use crate::config_def::{
-    ConfigKey, Durability, Scope, TopicConfig, broker_keys, cluster_key, file_key, topic_key,
-    topic_keys,
+    ConfigKey, Durability, Scope, TopicConfig, broker_keys, cluster_key, file_key, group,
+    topic_key, topic_keys,
 };
 use crate::record::ConfigResource;
 
@@ -50,6 +50,8 @@ pub enum ConfigSource {
     File = 4,
     /// 5: built in.
     BuiltIn = 5,
+    /// 8: the group's override.
+    Group = 8,
 }
 
 /// One value in force, with its origin.
@@ -210,6 +212,55 @@ impl MetadataImage {
         broker_keys()
             .map(|key| self.describe_file_key(key, Some(broker), file.get(key.name)))
             .collect()
+    }
+
+    /// The keys of a group, as they are in force at a broker; `file` is what its own file says.
+    pub fn describe_group(
+        &self,
+        group: &str,
+        broker: BrokerId,
+        file: &BTreeMap<String, String>,
+    ) -> Vec<EffectiveValue> {
+        let resource = ConfigResource::Group(group.to_owned());
+        let own = |key: &ConfigKey| self.config_value(&resource, key.name);
+        let internal = group::INTERNAL_KEYS.iter().filter(|key| own(key).is_some());
+        let describe = |key: &'static ConfigKey| {
+            let synonym = |name, value: &str, source| ConfigSynonym {
+                name,
+                value: value.to_owned(),
+                source,
+            };
+            let mut synonyms =
+                Vec::from_iter(own(key).map(|value| synonym(key.name, value, ConfigSource::Group)));
+            let inherited = key.synonyms.first().map_or(key.name, |first| first.name);
+            match file_key(inherited) {
+                Some(row) => {
+                    let of_broker = self.describe_file_key(row, Some(broker), file.get(inherited));
+                    synonyms.extend(of_broker.synonyms);
+                }
+                None => {
+                    let default = key.default_value().unwrap_or_default();
+                    synonyms.push(synonym(inherited, default, ConfigSource::BuiltIn));
+                }
+            }
+            let strongest = synonyms.first();
+            EffectiveValue {
+                key,
+                value: strongest.map(|synonym| synonym.value.clone()),
+                source: strongest.map_or(ConfigSource::BuiltIn, |synonym| synonym.source),
+                read_only: false,
+                synonyms,
+            }
+        };
+        group::KEYS.iter().chain(internal).map(describe).collect()
+    }
+
+    /// The groups that have a setting of their own.
+    pub fn configured_groups(&self) -> impl Iterator<Item = &str> {
+        self.configs.keys().filter_map(|resource| match resource {
+            ConfigResource::Group(group) => Some(group.as_str()),
+            _ => None,
+        })
     }
 
     fn describe_file_key(

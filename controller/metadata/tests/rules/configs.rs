@@ -12,8 +12,8 @@ use kuorum_metadata::control::command::{
     ReplaceConfigsResource,
 };
 use kuorum_metadata::control::{Command, CommandReply};
-use kuorum_metadata::image::ConfigSource;
-use kuorum_metadata::record::ConfigResource;
+use kuorum_metadata::image::{ConfigSource, KUORUM_VERSION};
+use kuorum_metadata::record::{ConfigResource, MetadataRecord};
 use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 
@@ -1255,4 +1255,93 @@ fn a_broker_is_described_with_where_each_value_comes_from() {
         assert_eq!(found.source, source, "{name}");
         assert_eq!(found.read_only, read_only, "{name}");
     }
+}
+
+fn group(name: &str) -> ConfigResource {
+    ConfigResource::Group(name.to_owned())
+}
+
+#[test]
+fn a_group_takes_the_settings_of_kafka() {
+    use ErrorCode::{InvalidConfig, None as Fine};
+    let mut world = World::new();
+    for (name, value, expected, hint) in [
+        ("consumer.session.timeout.ms", "50000", Fine, ""),
+        ("consumer.session.timeout.ms", "0", InvalidConfig, "least 1"),
+        ("consumer.heartbeat.interval.ms", "5s", InvalidConfig, "INT"),
+        (
+            "consumer.assignment.interval.ms",
+            "15001",
+            InvalidConfig,
+            "15000",
+        ),
+        ("consumer.assignor.offload.enable", "false", Fine, ""),
+        ("share.auto.offset.reset", "by_duration:PT1H", Fine, ""),
+        ("share.auto.offset.reset", "none", InvalidConfig, "earliest"),
+        ("streams.num.standby.replicas", "1", Fine, ""),
+        (
+            "errors.deadletterqueue.topic.name",
+            "__x",
+            InvalidConfig,
+            "__",
+        ),
+        (
+            "session.timeout.ms",
+            "1",
+            InvalidConfig,
+            "mean consumer.session",
+        ),
+        (
+            "group.consumer.session.timeout.ms",
+            "1",
+            InvalidConfig,
+            "mean consumer.session",
+        ),
+        ("retention.ms", "1", InvalidConfig, "unknown"),
+    ] {
+        let outcome = world.set(group("billing"), name, Some(value));
+        assert_eq!(outcome.code(), expected, "{name}={value}");
+        let message = outcome.message.unwrap_or_default();
+        assert!(message.contains(hint), "{message}");
+    }
+    let nameless = world.set(group(""), "consumer.session.timeout.ms", Some("50000"));
+    assert_eq!(nameless.code(), ErrorCode::InvalidRequest);
+    assert_eq!(Vec::from_iter(world.image.configured_groups()), ["billing"]);
+}
+
+#[test]
+fn a_group_is_described_with_the_values_of_the_broker_behind_its_own() {
+    use ConfigSource::{BuiltIn, File, Group};
+    const NAME: &str = "consumer.session.timeout.ms";
+    let mut world = World::new();
+    world.set(group("billing"), NAME, Some(" 060000"));
+    let file = BTreeMap::from([(format!("group.{NAME}"), "50000".to_owned())]);
+    let all = [(Group, "60000"), (File, "50000"), (BuiltIn, "45000")];
+    for (name, expected) in [("billing", &all[..]), ("other", &all[1..])] {
+        let values = world.image.describe_group(name, BrokerId(1), &file);
+        assert_eq!(values.len(), 21, "as many as Kafka 4.4 describes");
+        let value = values.iter().find(|value| value.key.name == NAME).unwrap();
+        let synonyms = value.synonyms.iter().map(|it| (it.source, &*it.value));
+        assert_eq!(Vec::from_iter(synonyms), expected);
+        assert_eq!((value.source, value.value.as_deref().unwrap()), expected[0]);
+    }
+    world.set(group("billing"), NAME, None);
+    assert_eq!(world.image.configured_groups().count(), 0);
+}
+
+#[test]
+fn settings_of_groups_are_not_stored_before_the_feature_level_is_raised() {
+    let mut world = World::new();
+    world.put(MetadataRecord::FeatureLevel {
+        name: KUORUM_VERSION.to_owned(),
+        level: 0,
+    });
+    let outcome = world.set(
+        group("billing"),
+        "consumer.session.timeout.ms",
+        Some("50000"),
+    );
+    assert_eq!(outcome.code(), ErrorCode::UnsupportedVersion);
+    assert!(outcome.message.unwrap().contains("kuorum.version=1"));
+    assert_eq!(world.image.configured_groups().count(), 0);
 }

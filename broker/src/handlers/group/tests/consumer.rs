@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use kuorum_coordinator::subscription;
 use kuorum_metadata::image::KUORUM_VERSION;
+use kuorum_metadata::record::ConfigResource;
 use kuorum_protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
@@ -65,6 +66,26 @@ impl Office {
         let topic = group.topics.first();
         let offset = topic.map(|topic| topic.partitions[0].committed_offset);
         (group.error_code, offset)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_has_its_own_heartbeat_interval_within_the_limits() {
+    let office = Office::open().await;
+    for (group, value, expected) in [
+        ("other", Some("7000"), 5000),
+        (GROUP, Some("8000"), 8000),
+        (GROUP, Some("90000"), 15_000),
+        (GROUP, None, 5000),
+    ] {
+        let set = MetadataRecord::Config {
+            resource: ConfigResource::Group(group.to_owned()),
+            name: "consumer.heartbeat.interval.ms".to_owned(),
+            value: value.map(str::to_owned),
+        };
+        office.desk.learn(vec![set]).await;
+        let joined = office.beat(joins("a")).await;
+        assert_eq!(joined.heartbeat_interval_ms, expected, "{group} {value:?}");
     }
 }
 

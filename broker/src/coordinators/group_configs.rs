@@ -1,0 +1,56 @@
+//! The settings of single groups: what the metadata image has, and what this broker allows.
+
+use std::time::Duration;
+
+use kuorum_coordinator::{GroupConfigs, GroupOverrides};
+use kuorum_metadata::config_def::group::{HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
+use kuorum_metadata::control::command::Outcome;
+use kuorum_metadata::image::MetadataImage;
+use kuorum_metadata::record::ConfigResource;
+use kuorum_protocol::error_code::ErrorCode;
+
+use super::topics::KnownTopics;
+use crate::context::Context;
+
+/// What is set for a group.
+pub fn stored(image: &MetadataImage, group: &str) -> GroupOverrides {
+    let mut overrides = GroupOverrides::default();
+    let values = image.configs_of(&ConfigResource::Group(group.to_owned()));
+    for (name, value) in values.into_iter().flatten() {
+        set(&mut overrides, name, Some(value));
+    }
+    overrides
+}
+
+/// Checks a group's values after `changes` against the limits in this broker's file, which the
+/// controllers do not know. They check everything else.
+pub fn check_limits<'a>(
+    cx: &Context,
+    mut overrides: GroupOverrides,
+    changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+) -> Result<(), Outcome> {
+    for (name, value) in changes {
+        set(&mut overrides, name, value);
+    }
+    let settings = &cx.coordinators.what().settings.consumer;
+    settings.check(overrides).map_err(|message| Outcome {
+        error: ErrorCode::InvalidConfig.code(),
+        message: Some(message),
+    })
+}
+
+/// Sets or unsets one value. Keys without effect are ignored, and what is no number unsets.
+fn set(overrides: &mut GroupOverrides, name: &str, value: Option<&str>) {
+    let millis = value.and_then(|value| value.trim().parse().ok());
+    match name {
+        SESSION_TIMEOUT => overrides.session_timeout = millis.map(Duration::from_millis),
+        HEARTBEAT_INTERVAL => overrides.heartbeat_interval = millis.map(Duration::from_millis),
+        _ => {}
+    }
+}
+
+impl GroupConfigs for KnownTopics {
+    fn overrides(&self, group: &str) -> GroupOverrides {
+        stored(&self.0, group)
+    }
+}
