@@ -44,7 +44,11 @@ pub enum StartError {
         // would say it twice.
         cause: io::Error,
     },
-    #[error("the metadata log in {path} cannot be opened: {cause}")]
+    #[error(
+        "the metadata log in {path} cannot be opened: {cause}. Do not delete its files, format it \
+         again or restore an older copy: this controller would forget its votes. Keep the other \
+         controllers running; a majority of them is enough (docs/operations.md)"
+    )]
     Quorum { path: String, cause: io::Error },
     #[error("no HTTP client: {0}")]
     Client(#[from] reqwest::Error),

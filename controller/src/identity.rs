@@ -10,7 +10,7 @@ use kuorum_protocol::DirectoryId;
 use kuorum_storage::{Dir, RealDir, write_atomically};
 use uuid::Uuid;
 
-use crate::quorum::{ControllerId, Identity};
+use crate::quorum::{self, ControllerId, Identity};
 
 /// The file that holds the identity, in Kafka's format.
 const META_PROPERTIES: &str = "meta.properties";
@@ -21,7 +21,9 @@ const LOCK: &str = ".lock";
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     #[error(
-        "{path} is not formatted: run `kuorum-controller format --config FILE --cluster-id ID` once"
+        "{path} is not formatted. For a new cluster, run `kuorum-controller format --config FILE \
+         --cluster-id ID` once. If this controller has run before, mount its original directory \
+         instead: a controller that is formatted again cannot rejoin its quorum"
     )]
     Unformatted { path: String },
     #[error(
@@ -37,7 +39,10 @@ pub enum IdentityError {
     )]
     Locked { path: String },
     #[error(
-        "{path}/meta.properties is damaged ({reason}): restore it, or remove the directory and format it anew"
+        "{path}/meta.properties is damaged ({reason}). Do not format or empty the directory: it \
+         holds this controller's vote. Keep the other controllers running. Restore only this \
+         file, or write its four lines again: version=1, cluster.id=, node.id= and directory.id=, \
+         with the ids that `kuorum status -o json` shows for this voter (docs/operations.md)"
     )]
     Damaged { path: String, reason: String },
     #[error("{path} cannot be used: {source}; check that it exists, is writable and has room")]
@@ -174,10 +179,22 @@ fn read(dir: &RealDir) -> Result<Option<Identity>, IdentityError> {
             path: dir.path(),
             source,
         })?;
-    let Some(bytes) = bytes else { return Ok(None) };
     let damaged = |reason: &str| IdentityError::Damaged {
         path: dir.path(),
         reason: reason.to_owned(),
+    };
+    let Some(bytes) = bytes else {
+        // Formatting would give an existing vote and log a directory id that no voter knows.
+        return match quorum::has_state(dir) {
+            Ok(false) => Ok(None),
+            Ok(true) => Err(damaged(
+                "it is missing, but the controller's other files exist",
+            )),
+            Err(source) => Err(IdentityError::Io {
+                path: dir.path(),
+                source,
+            }),
+        };
     };
     let text = String::from_utf8(bytes).map_err(|_| damaged("it is not text"))?;
     let value = |key: &str| {
@@ -241,6 +258,24 @@ mod tests {
         std::fs::write(path.join(META_PROPERTIES), "version=7\n").unwrap();
         let error = open(&path, 1).unwrap_err().to_string();
         assert!(error.contains("version is 7"), "{error}");
+    }
+
+    #[test]
+    fn a_directory_with_a_vote_is_never_formatted_again() {
+        for meta_properties in [None, Some(""), Some("version=1\n")] {
+            let place = tempfile::tempdir().unwrap();
+            let path = place.path();
+            std::fs::write(path.join("vote"), "").unwrap();
+            if let Some(text) = meta_properties {
+                std::fs::write(path.join(META_PROPERTIES), text).unwrap();
+            }
+            for error in [
+                open(path, 1).unwrap_err(),
+                format(path, "c", 1).unwrap_err(),
+            ] {
+                assert!(error.to_string().contains("Do not format"), "{error}");
+            }
+        }
     }
 
     #[test]

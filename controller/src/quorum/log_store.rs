@@ -41,8 +41,8 @@ const LOG_DIRECTORY: &str = "__cluster_metadata-0";
 /// How far the file that names the durable end may lag behind it. Damage younger than this looks
 /// like an entry that was being written.
 const MARK_EVERY: Duration = Duration::from_secs(1);
-/// What an operator can do whose controller has lost what it promised the others to keep.
-const NO_WAY_BACK: &str = "This controller cannot take part any more: do not format it anew, the quorum would not take it back either (docs/controller.md). Keep the others running; they are enough as long as they are a majority";
+/// Said when a controller has lost what it promised the others to keep.
+const NO_WAY_BACK: &str = "This controller cannot take part any more";
 const NO_SNAPSHOT: &str = "no snapshot has taken the place of the entries that were to be removed";
 const WRITER: &str = "writer of the metadata log";
 const CANNOT_MARK: &str = "cannot note the durable end of the metadata log";
@@ -50,6 +50,18 @@ const CANNOT_MARK: &str = "cannot note the durable end of the metadata log";
 const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 /// How much is read from the disk at once.
 const READ_BYTES: usize = 1024 * 1024;
+
+/// Whether a controller has ever run in this directory.
+///
+/// # Errors
+/// If the directory cannot be listed.
+pub fn has_state<D: Dir>(dir: &D) -> io::Result<bool> {
+    let names = [VOTE.name, LOG_DIRECTORY];
+    Ok(dir
+        .list()?
+        .iter()
+        .any(|entry| names.contains(&&*entry.name)))
+}
 
 /// What an entry's record holds.
 #[derive(Serialize, Deserialize)]
@@ -234,7 +246,7 @@ impl<D: Dir> LogStore<D> {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 format!(
-                    "the file {:?} is gone, though there are entries: restore it from a copy, if there is one as new as the log. {NO_WAY_BACK}",
+                    "the file {:?} is gone, though there are entries, so it could vote twice. {NO_WAY_BACK}",
                     VOTE.name
                 ),
             ));

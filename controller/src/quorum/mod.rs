@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 
-pub use log_store::LogStore;
+pub use log_store::{LogStore, has_state};
 pub use network::{
     Carrier, CarryError, Cause, HEADER_FROM_DIRECTORY, HEADER_TO_DIRECTORY, Identity, Introduction,
     Network, PATH_APPEND, PATH_IDENTITY, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, PreVoteRequest,
