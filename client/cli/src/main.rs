@@ -14,6 +14,7 @@ mod dump_log;
 mod elect_leaders;
 mod events;
 mod failure;
+mod features;
 mod format;
 mod groups;
 mod output;
@@ -127,6 +128,9 @@ enum Command {
     /// List, describe, drain and unregister brokers
     #[command(subcommand)]
     Brokers(brokers::Brokers),
+    /// Show and raise feature levels
+    #[command(subcommand)]
+    Features(features::Features),
     /// Elect preferred leaders, or unclean ones
     ElectLeaders(elect_leaders::ElectLeaders),
     /// Move replicas to other brokers: plan, run, list, cancel
@@ -257,6 +261,7 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Transactions(command) => Box::pin(command.run(&global)).await,
         Command::Configs(command) => Box::pin(command.run(&global)).await,
         Command::Brokers(command) => command.run(&global).await,
+        Command::Features(command) => command.run(&global).await,
         Command::ElectLeaders(command) => command.run(&global).await,
         Command::Reassignments(command) => Box::pin(command.run(&global)).await,
         Command::Events(command) => Box::pin(command.run(&global)).await,

@@ -9,6 +9,7 @@ mod config;
 pub mod durability;
 mod election;
 mod event;
+mod feature;
 mod group;
 pub mod moment;
 mod page;
@@ -27,6 +28,7 @@ pub use election::{
     ElectionOutcome, ElectionReport, ElectionRequest, ElectionType, Loss, TopicPartition,
 };
 pub use event::{Epoch, EpochPage, Event, EventOrder, EventPage, EventQuery};
+pub use feature::{Feature, FeatureUpgrade, Features};
 pub use group::{
     AssignedTopic, Group, GroupDetail, GroupMember, GroupPage, GroupPartition, GroupQuery,
     OffsetReset, OffsetsReset, ResetOffsets, ResetTo, ResetTopic,

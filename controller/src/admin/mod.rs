@@ -11,6 +11,7 @@ mod elections;
 mod epochs;
 mod events;
 mod extract;
+mod features;
 mod groups;
 mod guard;
 mod health;
@@ -167,6 +168,8 @@ paths! {
     post "/topics/{topic}/partitions/{partition}/transactions/{start_offset}/abort" transactions::abort_hanging;
     get "/quorum" quorum::get;
     get "/cluster/health" health::get;
+    get "/cluster/features" features::get;
+    patch "/cluster/features" features::upgrade;
     get "/cluster/configs" configs::get_cluster;
     patch "/cluster/configs" configs::patch_cluster;
     get "/openapi.json" openapi::get;

@@ -1,0 +1,109 @@
+//! `kuorum features`: shows and raises the cluster's feature levels.
+//! Law: raising a level rules out a rollback, so it is checked first and then confirmed.
+
+use std::collections::BTreeMap;
+
+use clap::Subcommand;
+use kuorum_admin_api::{self as api, FeatureUpgrade};
+use reqwest::Method;
+
+use crate::Global;
+use crate::admin::Admin;
+use crate::failure::Failure;
+use crate::output::{Output, confirmed, json, note, table};
+
+const PATH: &str = "/cluster/features";
+
+/// Show and raise feature levels
+#[derive(Debug, Subcommand)]
+pub(crate) enum Features {
+    /// List the features and their levels
+    List,
+    /// Raise levels once every controller and broker is upgraded; there is no rollback afterwards
+    Upgrade {
+        /// A feature and its new level, may be repeated; by default all features go to their
+        /// highest levels
+        #[arg(long, value_name = "NAME=LEVEL", value_parser = parse_level)]
+        feature: Vec<(String, i16)>,
+        /// Only check whether the levels can be raised
+        #[arg(long)]
+        dry_run: bool,
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+impl Features {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let mut current: api::Features = Admin::new(global)?.get(PATH).await?;
+        if let Self::Upgrade {
+            feature,
+            dry_run,
+            yes,
+        } = self
+        {
+            let levels = changes(&current, feature);
+            let names: Vec<_> = levels
+                .iter()
+                .map(|(name, to)| format!("{name}={to}"))
+                .collect();
+            let names = names.join(", ");
+            if levels.is_empty() {
+                note("there is nothing to raise");
+            } else if dry_run {
+                upgrade(global, levels, true).await?;
+                note(&format!("{names} can be set; nothing was changed"));
+            } else {
+                upgrade(global, levels.clone(), true).await?;
+                confirmed(
+                    &format!("With {names}, older versions may no longer run."),
+                    yes,
+                )?;
+                current = upgrade(global, levels, false).await?;
+            }
+        }
+        match global.output {
+            Output::Json => json(&current),
+            Output::Table => table(
+                &["FEATURE", "LEVEL", "HIGHEST"],
+                current.features.iter().map(|feature| {
+                    let (level, highest) = (feature.level, feature.max_level);
+                    vec![feature.name.clone(), level.to_string(), highest.to_string()]
+                }),
+            ),
+        }
+    }
+}
+
+async fn upgrade(
+    global: &Global,
+    levels: BTreeMap<String, i16>,
+    dry_run: bool,
+) -> Result<api::Features, Failure> {
+    let request = FeatureUpgrade { levels, dry_run };
+    Admin::new(global)?
+        .send(Method::PATCH, PATH, &request)
+        .await
+}
+
+/// The requested levels, or else the highest, without those that are in force already.
+fn changes(current: &api::Features, requested: Vec<(String, i16)>) -> BTreeMap<String, i16> {
+    let mut levels: BTreeMap<String, i16> = requested.into_iter().collect();
+    if levels.is_empty() {
+        let features = current.features.iter();
+        levels.extend(features.map(|feature| (feature.name.clone(), feature.max_level)));
+    }
+    for feature in &current.features {
+        if levels.get(&feature.name) == Some(&feature.level) {
+            levels.remove(&feature.name);
+        }
+    }
+    levels
+}
+
+fn parse_level(text: &str) -> Result<(String, i16), String> {
+    text.split_once('=')
+        .and_then(|(name, level)| Some((name.to_owned(), level.parse().ok()?)))
+        .ok_or_else(|| "expected NAME=LEVEL, such as kuorum.version=1".to_owned())
+}

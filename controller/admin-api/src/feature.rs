@@ -1,0 +1,33 @@
+//! Feature levels: which formats and behaviours the whole cluster has agreed to use.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Every feature that the active controller knows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Features {
+    pub features: Vec<Feature>,
+}
+
+/// One feature.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Feature {
+    pub name: String,
+    /// The level in force.
+    pub level: i16,
+    /// The highest level that the active controller supports.
+    pub max_level: i16,
+}
+
+/// A request to raise levels: `{"levels":{"kuorum.version":1}}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FeatureUpgrade {
+    /// The new level of each feature, by name.
+    pub levels: BTreeMap<String, i16>,
+    /// Only check, change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}

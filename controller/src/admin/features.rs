@@ -1,0 +1,58 @@
+//! `GET` and `PATCH /cluster/features`.
+
+use axum::extract::State;
+use kuorum_admin_api::{Feature, FeatureUpgrade, Features};
+use kuorum_metadata::MetadataImage;
+use kuorum_metadata::control::command::{FeatureUpdate, UpdateFeatures};
+use kuorum_metadata::control::features::FEATURES;
+use kuorum_metadata::control::{Command, CommandReply};
+
+use super::asked::Json;
+use super::extract::{Body, Nothing, Query};
+use super::problem::Refused;
+use super::{Admin, mismatched};
+
+/// The cluster's feature levels, and the highest that the active controller supports.
+#[utoipa::path(get, operation_id = "getFeatures", tag = "features", path = "/api/v1/cluster/features",
+    responses((status = 200, body = Features)))]
+pub(super) async fn get(State(admin): State<Admin>, _: Query<Nothing>) -> Json<Features> {
+    Json(view(&admin.quorum.image()))
+}
+
+/// Raises feature levels, all or none. Every controller and every registered broker must support
+/// them. Answers with the levels in force afterwards.
+#[utoipa::path(patch, operation_id = "upgradeFeatures", tag = "features", path = "/api/v1/cluster/features",
+    request_body = FeatureUpgrade, responses((status = 200, body = Features)))]
+pub(super) async fn upgrade(
+    State(admin): State<Admin>,
+    Body(request): Body<FeatureUpgrade>,
+) -> Result<Json<Features>, Refused> {
+    let updates = request.levels.into_iter();
+    let updates = updates.map(|(feature, level)| FeatureUpdate {
+        feature,
+        level,
+        downgrade: false,
+    });
+    let command = Command::UpdateFeatures(UpdateFeatures {
+        updates: updates.collect(),
+        validate_only: request.dry_run,
+    });
+    let CommandReply::UpdateFeatures(outcome) = admin.decide(command).await? else {
+        return Err(mismatched());
+    };
+    match outcome.is_ok() {
+        true => Ok(Json(view(&admin.quorum.image()))),
+        false => Err(Refused::outcome(&outcome)),
+    }
+}
+
+fn view(image: &MetadataImage) -> Features {
+    let features = FEATURES.iter().map(|feature| Feature {
+        name: feature.name.to_owned(),
+        level: image.feature(feature.name),
+        max_level: feature.most,
+    });
+    Features {
+        features: features.collect(),
+    }
+}
