@@ -273,6 +273,16 @@ cluster_is_healthy() {
     return 1
 }
 
+# Whether a controller reports brokers whose logs another quorum created. Waiting does not cure that.
+has_foreign_brokers() {
+    local n body
+    for n in "${NODES[@]}"; do
+        body=$(http_get "$(host "$n")" "$(admin_port "$n")" /api/v1/cluster/health 2>/dev/null) || continue
+        case $body in *BROKERS_OF_ANOTHER_QUORUM*) return 0 ;; esac
+    done
+    return 1
+}
+
 # Ports that the kernel may give to anybody's outgoing connections are sometimes taken when a process is to bind them.
 warn_of_ephemeral_ports() {
     local low high last=$((PORT_BASE + 42))
@@ -318,8 +328,11 @@ up() {
     done < <(members)
     while read -r role n; do running "$role" "$n" >/dev/null || { start_one "$role" "$n"; started=yes; }; done < <(members)
     while read -r role n; do await_bound "$role" "$n"; done < <(members)
-    local deadline=$((SECONDS + 60))
+    local deadline=$((SECONDS + 60)) settled=$((SECONDS + 5))
     until cluster_is_healthy; do
+        if [ $SECONDS -ge $settled ] && has_foreign_brokers; then
+            die "brokers refuse these controllers, because another quorum created their logs. Nothing was deleted: 'make status$vars' says what to do"
+        fi
         [ $SECONDS -lt $deadline ] || die "the cluster is not healthy after 60 s: 'make status$vars' and 'make logs$vars' say more"
         sleep 0.05
     done

@@ -9,7 +9,7 @@ use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use axum::{Router, routing::get};
-use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, Reply, RpcError};
+use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, PATH_STRAYS, Reply, RpcError, StrayLog};
 use kuorum_storage::Dirt;
 use kuorum_transport::Accepting;
 use kuorum_transport::http::{self, ReadyQuery};
@@ -47,6 +47,7 @@ pub fn router(rooms: Weak<Rooms>) -> Router {
         .route("/internal/v1/partitions", get(partitions))
         .route("/internal/v1/epochs", get(epochs))
         .route("/internal/v1/listeners", get(listeners))
+        .route(PATH_STRAYS, get(strays))
         .merge(crate::salvage::http::routes())
         .merge(crate::group_watch::http::routes())
         .merge(crate::transaction_watch::routes())
@@ -133,6 +134,23 @@ async fn listeners(State(rooms): Visit) -> Response {
         Some(rooms) => Json(rooms.metrics.listeners.report()).into_response(),
         None => going_down(),
     }
+}
+
+/// Reads the directories each time, so that a stray is no longer reported once it is removed.
+async fn strays(State(rooms): Visit) -> Response {
+    let Some(rooms) = rooms.upgrade() else {
+        return going_down();
+    };
+    let listed = tokio::task::spawn_blocking(move || rooms.replicas.log_dirs().strays()).await;
+    let Ok(Ok(strays)) = listed else {
+        let refusal = "the log directories cannot be listed\n";
+        return (StatusCode::INTERNAL_SERVER_ERROR, refusal).into_response();
+    };
+    let strays = strays.into_iter().map(|stray| StrayLog {
+        path: stray.path,
+        topic_id: stray.topic_id,
+    });
+    Json(strays.collect::<Vec<_>>()).into_response()
 }
 
 #[derive(Debug, Deserialize)]

@@ -244,6 +244,40 @@ async fn what_a_cluster_stored_in_format_1_opens_whole_and_goes_on() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn brokers_refuse_controllers_that_were_formatted_again() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let cluster = cluster(&folder, 10_592);
+    let bootstrap = cluster.bootstrap().expect("brokers have addresses");
+    let config = ProducerConfig::new(&bootstrap).expect("addresses");
+    let producer = Producer::new(config).expect("settings fit");
+    let record = ProducerRecord::new("payments", "p-0".to_owned());
+    let sent = producer.send(record).await.expect("there is room");
+    sent.await.expect("the record is written");
+    drop(producer);
+    cluster.down().expect("the cluster stops");
+
+    let data = |id| cluster.directory().join(format!("controller-{id}/data"));
+    let saved = |id| folder.path().join(format!("saved-{id}"));
+    for id in 1..=3 {
+        fs::rename(data(id), saved(id)).expect("the directory moves");
+    }
+    let refusal = cluster.up("").expect_err("the cluster is not healthy");
+    assert!(
+        format!("{refusal:#}").contains("another quorum"),
+        "{refusal:#}"
+    );
+
+    // The brokers keep running, and join as soon as their own quorum is back.
+    for id in 1..=3 {
+        cluster.stop(Process::Controller(id)).expect("it stops");
+        fs::remove_dir_all(data(id)).expect("the directory is there");
+        fs::rename(saved(id), data(id)).expect("the directory moves");
+    }
+    cluster.up("").expect("the cluster comes up");
+    assert_eq!(numbers(&bootstrap, "payments", "p-", 1).await, [0].into());
+}
+
 /// The numbers in the values of so many records of a topic, read from its beginning.
 async fn numbers(bootstrap: &str, topic: &str, name: &str, count: usize) -> BTreeSet<usize> {
     let mut consumer = Consumer::new(ConsumerConfig::new(bootstrap).expect("addresses"));

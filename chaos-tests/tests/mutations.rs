@@ -33,6 +33,7 @@ const ROWS: &[Row] = &[
         60,
         &["min-isr-visibility", "replication-quorum-superset"],
     ),
+    (Mutation::UnknownLogsDeleted, 5, &["no-wedge"]),
     (Mutation::EmptyEpochsStay, 60, &["convergence", "no-wedge"]),
     (
         Mutation::WipedCountsAsIntact,

@@ -12,12 +12,13 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use kuorum_metadata::config_def::INTERNAL;
+use kuorum_metadata::control::features::{self, ControllerFeatures};
 use kuorum_metadata::control::heartbeats::{SessionId, Timings};
 use kuorum_metadata::control::tick::Ticked;
 use kuorum_metadata::control::{
     self, Command, CommandReply, Decision, Heartbeats, Random, Refusal,
 };
-use kuorum_metadata::image::{SalvageReplayImage, SalvageReplayedImage};
+use kuorum_metadata::image::{METADATA_VERSION, SalvageReplayImage, SalvageReplayedImage};
 use kuorum_metadata::record::SalvageHistory;
 use kuorum_metadata::rpc::{
     AllocateProducerIdsReply, AllocateProducerIdsRequest, AlterPartitionReply,
@@ -28,13 +29,16 @@ use kuorum_metadata::rpc::{
 use kuorum_metadata::{MetadataDelta, MetadataImage, MetadataRecord, RecordBatch};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{
-    BrokerEpoch, BrokerId, ControllerEpoch, Monotonic, Now, PartitionIndex, Timestamp, TopicId,
+    BrokerEpoch, BrokerId, ControllerEpoch, Monotonic, Now, PartitionIndex, QuorumId, Timestamp,
+    TopicId,
 };
 use kuorum_transport::Clock;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
+use uuid::Uuid;
 
 use crate::coordinator_topics::Demand;
+use crate::foreign_brokers::ForeignBrokers;
 use crate::office_metrics::{Elections, OfficeMetrics};
 use crate::quorum::{Outcome, ProposeError, Quorum, Term};
 
@@ -87,6 +91,7 @@ struct Inner {
     office: watch::Sender<Option<ControllerEpoch>>,
     metrics: OfficeMetrics,
     demand: Demand,
+    foreign_brokers: ForeignBrokers,
     /// Set when this process is going down: it takes no office any more.
     retired: Mutex<bool>,
 }
@@ -164,6 +169,7 @@ impl Active {
                 office: watch::channel(None).0,
                 metrics: OfficeMetrics::default(),
                 demand: Demand::default(),
+                foreign_brokers: ForeignBrokers::default(),
                 retired: Mutex::new(false),
             }),
         }
@@ -260,7 +266,13 @@ impl Active {
                 "this controller's file is recorded as it takes office"
             );
         }
-        let mut batch = control::office::take_office(&before, id, &self.inner.file);
+        let controllers = match before.feature(METADATA_VERSION) {
+            0 => quorum.controller_features().await,
+            _ => ControllerFeatures::new(),
+        };
+        let quorum_id = QuorumId(Uuid::from_u128(self.inner.clock.random_u128()));
+        let file = &self.inner.file;
+        let mut batch = control::office::take_office(&before, id, file, &controllers, quorum_id);
         batch.decided_at = self.inner.clock.now().wall;
         let epoch = batch.controller_epoch;
         let proposed = self.while_leading(term, quorum.propose(batch));
@@ -423,6 +435,15 @@ impl Active {
             &mut Random,
         ) -> Result<Decision<R>, Refusal>,
     ) -> Result<Decided<R>, RpcError> {
+        self.decide_with(|desk, now, random| decide(&desk.ahead, &mut desk.heartbeats, now, random))
+            .await
+    }
+
+    /// As `decide`, for a closure that also needs the entries that are not applied yet.
+    async fn decide_with<R>(
+        &self,
+        decide: impl FnOnce(&mut Desk, Now, &mut Random) -> Result<Decision<R>, Refusal>,
+    ) -> Result<Decided<R>, RpcError> {
         self.try_decide(decide).await.map_err(|failed| match failed {
             Failed::NotInOffice => self.not_controller(),
             Failed::LeftOffice => RpcError {
@@ -443,12 +464,7 @@ impl Active {
 
     async fn try_decide<R>(
         &self,
-        decide: impl FnOnce(
-            &MetadataImage,
-            &mut Heartbeats,
-            Now,
-            &mut Random,
-        ) -> Result<Decision<R>, Refusal>,
+        decide: impl FnOnce(&mut Desk, Now, &mut Random) -> Result<Decision<R>, Refusal>,
     ) -> Result<Decided<R>, Failed> {
         let heard = self.inner.quorum.heard_of_late();
         let mut random = Random::new(self.inner.clock.random());
@@ -459,7 +475,7 @@ impl Active {
                 return Err(Failed::Busy);
             }
             let now = self.now();
-            let decision = decide(&desk.ahead, &mut desk.heartbeats, now, &mut random);
+            let decision = decide(desk, now, &mut random);
             let (records, decision) = match decision {
                 Ok(Decision { records, response }) => (records, Ok(response)),
                 Err(refusal) => (Vec::new(), Err(refusal)),
@@ -888,14 +904,68 @@ impl Active {
     /// # Errors
     /// NOT_CONTROLLER, busy, or no majority.
     pub async fn command(&self, command: Command) -> Result<(CommandReply, Option<i64>), RpcError> {
+        self.command_once(command, None).await
+    }
+
+    /// As [`Active::command`]. If a command with this `request_id` has changed something already,
+    /// here or on an earlier active controller, its reply is returned and nothing is decided.
+    ///
+    /// # Errors
+    /// NOT_CONTROLLER, busy, or no majority.
+    pub async fn command_once(
+        &self,
+        command: Command,
+        request_id: Option<Uuid>,
+    ) -> Result<(CommandReply, Option<i64>), RpcError> {
         let now = self.inner.clock.now().monotonic;
         self.inner.demand.observe(&command, now);
-        let decided = self
-            .decide(|image, heartbeats, now, random| {
-                Ok(control::decide(image, heartbeats, &command, now, random))
-            })
-            .await?;
+        let quorum = &self.inner.quorum;
+        let controllers = match &command {
+            Command::UpdateFeatures(_) if self.may_decide() => quorum.controller_features().await,
+            Command::UpdateFeatures(_) => return Err(self.not_controller()),
+            _ => ControllerFeatures::new(),
+        };
+        let decided = self.decide_with(|desk, now, random| {
+            if let Some(reply) = request_id.and_then(|id| self.earlier_reply(desk, id)) {
+                return Ok(Decision::unchanged(reply));
+            }
+            if let Command::UpdateFeatures(update) = &command
+                && let Err(refusal) = features::check_controllers(&desk.ahead, update, &controllers)
+            {
+                return Ok(Decision::unchanged(CommandReply::UpdateFeatures(
+                    refusal.into(),
+                )));
+            }
+            let mut decision =
+                control::decide(&desk.ahead, &desk.heartbeats, &command, now, random);
+            if let Some(request_id) = request_id.filter(|_| !decision.is_unchanged()) {
+                let reply = decision.response.clone();
+                decision
+                    .records
+                    .push(MetadataRecord::CommandDecided { request_id, reply });
+            }
+            Ok(decision)
+        });
+        let decided = decided.await?;
         Ok((decided.response, decided.offset))
+    }
+
+    /// The recorded reply to a command, from the pending entries or the recently applied ones.
+    fn earlier_reply(&self, desk: &Desk, id: Uuid) -> Option<CommandReply> {
+        let reply = |record: &MetadataRecord| match record {
+            MetadataRecord::CommandDecided { request_id, reply } if *request_id == id => {
+                Some(reply.clone())
+            }
+            _ => None,
+        };
+        let pending = desk.flying.iter().chain(&desk.queued);
+        let pending = pending.flat_map(|group| &group.records).find_map(reply);
+        pending.or_else(|| self.inner.quorum.published().find_recent(reply))
+    }
+
+    /// The brokers that this controller has refused because their logs belong to another quorum.
+    pub fn foreign_brokers(&self) -> &ForeignBrokers {
+        &self.inner.foreign_brokers
     }
 }
 

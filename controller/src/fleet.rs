@@ -7,6 +7,7 @@ mod groups;
 mod hanging;
 mod listeners;
 mod salvage;
+mod strays;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -16,6 +16,7 @@ pub mod active;
 mod coordinator_topics;
 pub mod events;
 pub mod feed;
+pub mod foreign_brokers;
 pub mod office_metrics;
 pub mod replay;
 pub mod ticker;

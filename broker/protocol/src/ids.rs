@@ -108,6 +108,10 @@ impl DirectoryId {
     pub const LOST: Self = Self(Uuid::from_u128(1));
 }
 identifier! {
+    /// One controller quorum. Controllers that are formatted again form a quorum with a new id.
+    QuorumId
+}
+identifier! {
     /// One run of a broker process.
     IncarnationId
 }

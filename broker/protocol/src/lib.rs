@@ -19,7 +19,7 @@ pub use api_key::ApiKey;
 pub use error_code::ErrorCode;
 pub use ids::{
     BrokerEpoch, BrokerId, ControllerEpoch, DirectoryId, IncarnationId, LeaderEpoch, Offset,
-    PartitionEpoch, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId,
+    PartitionEpoch, PartitionIndex, ProducerEpoch, ProducerId, QuorumId, Sequence, TopicId,
 };
 pub use message::{Message, RequestMessage};
 pub use time::{Monotonic, Now, Timestamp};

@@ -17,12 +17,14 @@ use kuorum_metadata::rpc::{
     AlterPartitionRequest, AssignDirectoriesRequest, HeartbeatReply, HeartbeatRequest, QuorumReply,
     RegisterReply, RegisterRequest, Reply, ReportEventsRequest, RpcError, SessionRequest,
 };
-use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::{BrokerId, QuorumId};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
+use uuid::Uuid;
 
 use super::carrier::{Body, Carrier, Cause};
 
@@ -78,6 +80,8 @@ pub struct ControllerClient {
 #[derive(Debug)]
 struct Shared {
     cluster_id: String,
+    /// The value of [`rpc::HEADER_QUORUM_ID`].
+    quorum_id: Mutex<Option<QuorumId>>,
     from: String,
     controllers: Vec<ControllerPeer>,
     active: watch::Sender<Option<u64>>,
@@ -118,6 +122,7 @@ impl ControllerClient {
         );
         let shared = Shared {
             cluster_id,
+            quorum_id: Mutex::new(None),
             from: format!("broker-{me}"),
             controllers,
             active: watch::Sender::new(None),
@@ -137,6 +142,11 @@ impl ControllerClient {
             carrier,
             shared: Arc::clone(&self.shared),
         }
+    }
+
+    /// Sets the quorum that all later requests are meant for: see [`rpc::HEADER_QUORUM_ID`].
+    pub fn set_quorum_id(&self, id: Option<QuorumId>) {
+        *self.shared.quorum_id.lock() = id;
     }
 
     /// Who is believed to be active, and when that belief changes.
@@ -164,13 +174,16 @@ impl ControllerClient {
         &self.shared.controllers
     }
 
-    /// Asks the active controller to decide something a client wants.
+    /// Asks the active controller to decide something a client wants. `request_id` must be unique:
+    /// controllers recognise retries by it.
     pub async fn command(
         &self,
         command: &Command,
+        request_id: Uuid,
         patience: Duration,
     ) -> Result<CommandReply, ControllerError> {
-        self.call(rpc::PATH_COMMAND, command, patience).await
+        let path = format!("{}?request_id={request_id}", rpc::PATH_COMMAND);
+        self.call(&path, command, patience).await
     }
 
     /// Introduces this broker process.
@@ -323,7 +336,7 @@ impl ControllerClient {
                     self.believe(controller.id);
                     return Ok(reply);
                 }
-                Ok(Reply::Err(refusal)) if is_stranger(&refusal) => {
+                Ok(Reply::Err(refusal)) if is_stranger(&refusal) || is_other_quorum(&refusal) => {
                     self.greet(controller.id, Some(&refusal));
                     self.doubt(controller.id);
                     refusal.message
@@ -416,6 +429,10 @@ impl ControllerClient {
             .header(rpc::HEADER_FROM, &self.shared.from)
             .header(rpc::HEADER_TO, format!("controller-{}", controller.id))
             .header(rpc::HEADER_VERSION, rpc::VERSION);
+        let quorum_id = *self.shared.quorum_id.lock();
+        if let Some(id) = quorum_id {
+            request = request.header(rpc::HEADER_QUORUM_ID, id.to_string());
+        }
         if !body.is_empty() {
             request = request.header(header::CONTENT_TYPE, "application/json");
         }
@@ -493,6 +510,11 @@ impl ControllerClient {
 
 fn is_stranger(refusal: &RpcError) -> bool {
     refusal.code == i16::from(ErrorCode::InconsistentClusterId)
+}
+
+/// Whether the controller belongs to another quorum than this broker's logs.
+pub(super) fn is_other_quorum(refusal: &RpcError) -> bool {
+    refusal.code == i16::from(ErrorCode::InconsistentVoterSet)
 }
 
 fn written<Q: Serialize>(request: &Q) -> Result<Vec<u8>, ControllerError> {

@@ -1,7 +1,7 @@
 //! The broker's ear: it streams the committed metadata log from a controller and applies it in
 //! order.
 //! Law: every entry is applied once and in order; first this broker acts on a change, then requests
-//! may see it.
+//! may see it. Metadata of a quorum that did not create this broker's logs is never published.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +10,16 @@ use bytes::{Buf, BytesMut};
 use futures_util::StreamExt;
 use kuorum_metadata::delta::MetadataDelta;
 use kuorum_metadata::image::MetadataImage;
+use kuorum_metadata::ownership::{Owner, foreign_quorum};
 use kuorum_metadata::rpc::FeedLine;
+use kuorum_protocol::QuorumId;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 
-use super::controller_client::{ControllerClient, ControllerPeer};
+use super::controller_client::{
+    ControllerClient, ControllerError, ControllerPeer, is_other_quorum,
+};
 use super::lifecycle::Membership;
 use super::metadata_cache::MetadataCache;
 use crate::replica_manager::ReplicaManager;
@@ -51,6 +55,10 @@ pub(super) struct Progress {
     pub(super) caught_up: bool,
     /// What changed since the replica manager last acted; `None` when it has to look at everything.
     pub(super) pending: Option<MetadataDelta>,
+    /// Whether the image is known to come from the quorum that created this broker's logs.
+    accepted: bool,
+    /// Whether the log directories record that quorum's id.
+    recorded: bool,
 }
 
 /// Why a feed was left.
@@ -60,6 +68,8 @@ enum Left {
     /// Another controller is active now, and hears of commits first.
     Elsewhere,
     Trouble(String),
+    /// The controller belongs to another quorum than this broker's logs.
+    ForeignQuorum(String),
 }
 
 impl MetadataFollower {
@@ -69,15 +79,32 @@ impl MetadataFollower {
         let mut pause = PAUSE_LEAST;
         let mut turn = 0;
         let mut said: Option<Instant> = None;
+        let mut said_foreign: Option<Instant> = None;
+        let quorum_id = self.replicas.log_dirs().quorum_id();
+        self.controllers.set_quorum_id(quorum_id);
         loop {
             let before = progress.offset;
             let controller = self.choose(&mut turn);
-            match self.follow(&controller, &mut progress, &stop).await {
+            let left = self.follow(&controller, &mut progress, &stop).await;
+            if !progress.accepted {
+                // The next controller may belong to another quorum, whose offsets are unrelated.
+                progress = Progress::new();
+            }
+            match left {
                 Left::Stopping => return,
                 Left::Elsewhere => {
                     // An even turn tries the active one first.
                     turn += turn % 2;
                     continue;
+                }
+                Left::ForeignQuorum(cause) => {
+                    // A controller that has just restarted can look foreign until it catches up.
+                    let due = said_foreign.is_none_or(|at| at.elapsed() >= REMINDER);
+                    if pause >= PAUSE_MOST && due {
+                        said_foreign = Some(Instant::now());
+                        error!(controller = controller.id, address = %controller.address,
+                               "refusing to follow this controller: {cause}");
+                    }
                 }
                 Left::Trouble(trouble) => {
                     debug!(controller = controller.id, %trouble, "the metadata feed ended");
@@ -122,6 +149,9 @@ impl MetadataFollower {
     ) -> Left {
         let mut stream = match self.controllers.feed(controller, progress.offset + 1).await {
             Ok(stream) => stream,
+            Err(ControllerError::Refused(refusal)) if is_other_quorum(&refusal) => {
+                return Left::ForeignQuorum(refusal.message);
+            }
             Err(error) => return Left::Trouble(error.to_string()),
         };
         let mut active = self.controllers.active();
@@ -161,14 +191,62 @@ impl MetadataFollower {
                     if let Err(trouble) = progress.take_lines(&mut buffer) {
                         return Left::Trouble(trouble);
                     }
+                    if let Err(cause) = self.check_quorum(progress).await {
+                        return Left::ForeignQuorum(cause);
+                    }
                     self.publish(progress).await;
                 }
             }
         }
     }
 
+    /// Accepts the image once it proves to come from the quorum that created this broker's logs,
+    /// and records that quorum's id. Fails if the whole metadata log has not proved it.
+    async fn check_quorum(&self, progress: &mut Progress) -> Result<(), String> {
+        if !progress.accepted {
+            let recorded = self.replicas.log_dirs().quorum_id();
+            if self.owner().accepts(&progress.image) {
+                progress.accepted = true;
+                self.controllers.set_quorum_id(recorded);
+            } else if progress.caught_up && progress.image.controller_id().is_some() {
+                let reported = recorded.unwrap_or(QuorumId::ZERO);
+                self.controllers.set_quorum_id(Some(reported));
+                return Err(foreign_quorum(recorded, progress.image.quorum_id()));
+            }
+        }
+        if progress.accepted
+            && !progress.recorded
+            && let Some(id) = progress.image.quorum_id()
+        {
+            self.controllers.set_quorum_id(Some(id));
+            let replicas = Arc::clone(&self.replicas);
+            let record = move || replicas.log_dirs().record_quorum_id(id);
+            progress.recorded = tokio::task::spawn_blocking(record).await.is_ok();
+            info!(quorum_id = %id, "following the controller quorum");
+        }
+        Ok(())
+    }
+
+    /// What the log directories said about their quorum when they were opened.
+    fn owner(&self) -> Owner {
+        let log_dirs = self.replicas.log_dirs();
+        let unrecorded = || Owner::Unrecorded {
+            broker: self.membership.id,
+            directories: log_dirs.roots().map(|(id, _)| id).collect(),
+            topics: log_dirs
+                .found()
+                .iter()
+                .filter_map(|log| log.topic_id)
+                .collect(),
+        };
+        log_dirs.quorum_id().map_or_else(unrecorded, Owner::Quorum)
+    }
+
     /// Lets the broker act on what changed, then shows the image to requests.
     async fn publish(&self, progress: &mut Progress) {
+        if !progress.accepted {
+            return;
+        }
         self.publish_image(progress).await;
         if progress.caught_up {
             self.cache.mark_caught_up();
@@ -215,6 +293,8 @@ impl Progress {
             offset: -1,
             caught_up: false,
             pending: None,
+            accepted: false,
+            recorded: false,
         }
     }
 

@@ -12,6 +12,7 @@ use kuorum_metadata::control::command::{
 use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::error_code::ErrorCode;
 use tracing::{debug, warn};
+use uuid::Uuid;
 
 use crate::cluster::ControllerError;
 use crate::context::Context;
@@ -36,11 +37,20 @@ pub async fn command(
     command: &Command,
     patience: Duration,
 ) -> Result<CommandReply, ControllerError> {
-    let reply = cx.controllers.command(command, patience).await;
+    let reply = send(cx, command, patience).await;
     if let Err(error) = &reply {
         warn!(cause = %error, "a request could not be passed on to the controllers");
     }
     reply
+}
+
+async fn send(
+    cx: &Context,
+    command: &Command,
+    patience: Duration,
+) -> Result<CommandReply, ControllerError> {
+    let request_id = Uuid::from_u128(cx.clock.random_u128());
+    cx.controllers.command(command, request_id, patience).await
 }
 
 /// Waits until the image satisfies `shown`, for as long as a client can be kept waiting.
@@ -88,7 +98,7 @@ pub async fn create_missing_topics(
         topics,
         validate_only: false,
     });
-    let reply = match cx.controllers.command(&create, patience).await {
+    let reply = match send(cx, &create, patience).await {
         Ok(CommandReply::CreateTopics(results)) => results,
         Ok(_) => return BTreeMap::new(),
         Err(error) => {

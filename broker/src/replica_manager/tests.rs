@@ -264,6 +264,27 @@ async fn metadata_older_than_the_log_removes_nothing() {
 }
 
 #[tokio::test]
+async fn a_log_that_the_metadata_does_not_mention_is_kept() {
+    let deletion = MetadataRecord::RemoveTopic {
+        topic_id: topic_id("orders"),
+    };
+    for (records, kept) in [(vec![], 1), (vec![deletion], 0)] {
+        let desk = Desk::with(&[Topic::default()]).await;
+        let manager = &desk.rooms.replicas;
+        let hosted = manager.get(topic_id("orders"), 0).expect("it is hosted");
+        let mut batch = crate::testing::batch(&["a"]).to_vec();
+        let now = desk.rooms.clock.now();
+        let appended = hosted.with(|partition, effects| partition.append(&mut batch, now, effects));
+        appended.expect("it leads");
+        hosted.flush_now();
+        let image = Arc::new(MetadataImage::from_records(99, &records));
+        manager.apply(&image, None).await;
+        assert!(manager.is_empty());
+        assert_eq!(manager.log_dirs().strays().unwrap().len(), kept);
+    }
+}
+
+#[tokio::test]
 async fn a_cut_is_reported() {
     let desk = Desk::with(&[Topic::default()]).await;
     let hosted = desk.rooms.replicas.get(topic_id("orders"), 0).unwrap();

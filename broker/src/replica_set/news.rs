@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use kuorum_metadata::ownership::Unassigned;
 use kuorum_metadata::record::ConfigResource;
 use kuorum_metadata::{MetadataDelta, MetadataImage, PartitionImage};
 use kuorum_protocol::{BrokerId, DirectoryId, Offset};
@@ -34,6 +35,13 @@ pub struct Left<H> {
     pub untold: Vec<Key>,
 }
 
+/// What happens to the files of a replica that this broker gives up, and why.
+#[derive(Clone, Copy, Debug)]
+enum Disposal {
+    Delete(&'static str),
+    Keep(&'static str),
+}
+
 impl<S: Shell> ReplicaSet<S> {
     /// Acts on what changed: deletes what is gone, makes logs, changes settings and roles. Without
     /// a delta everything is looked at.
@@ -53,7 +61,7 @@ impl<S: Shell> ReplicaSet<S> {
         }
     }
 
-    /// The replicas of deleted topics, and those that were assigned elsewhere.
+    /// The replicas that the metadata does not assign to this broker.
     fn gone(&self, shell: &S, image: &MetadataImage, delta: Option<&MetadataDelta>) -> Vec<Key> {
         let is_touched = |key: &Key| {
             delta.is_none_or(|delta| {
@@ -74,15 +82,6 @@ impl<S: Shell> ReplicaSet<S> {
                     knows_until <= partition.leader_epoch
                 })
         });
-        if !gone.is_empty() && delta.is_none() && image.topic_count() == 0 {
-            // More likely the controllers were formatted anew than that every topic was deleted
-            // while this broker was down.
-            warn!(
-                logs = gone.len(),
-                "the cluster knows no topic at all; the logs that lie here are left alone"
-            );
-            return Vec::new();
-        }
         gone.into_iter().map(|(key, _)| key).collect()
     }
 
@@ -115,10 +114,15 @@ impl<S: Shell> ReplicaSet<S> {
             });
             shell.leaves(&hosted);
             shell.with(&hosted, |replica, fx| replica.retire(fx));
-            if is_spare {
-                info!(topic = %place.topic, partition = key.1, "deleting a log");
-            }
-            nameless.push((*key, place, is_spare));
+            let disposal = match Unassigned::of(image, key.0, key.1) {
+                Unassigned::TopicDeleted => Disposal::Delete("its topic was deleted"),
+                Unassigned::Moved if is_spare => Disposal::Delete("the replica was moved"),
+                Unassigned::Moved => Disposal::Keep(
+                    "the replica was moved, and records that only it may have were not salvaged",
+                ),
+                Unassigned::Unknown => Disposal::Keep("the controllers have no record of it"),
+            };
+            nameless.push((*key, place, disposal));
         }
         // What the checkpoints say of these logs is not true of a later topic of the same name. If
         // they cannot be written, whoever makes a log under such a name takes it back
@@ -127,20 +131,27 @@ impl<S: Shell> ReplicaSet<S> {
         // The names are free from here on: a replica may leave, and come back with the next change.
         nameless
             .into_iter()
-            .filter_map(|(key, place, is_spare)| self.take_name(key, &place, is_spare))
+            .filter_map(|(key, place, disposal)| self.take_name(key, &place, disposal))
             .collect()
     }
 
-    fn take_name(&self, (id, index): Key, place: &Place, is_spare: bool) -> Option<PutAside> {
+    fn take_name(&self, (id, index): Key, place: &Place, disposal: Disposal) -> Option<PutAside> {
         let (log_dirs, topic) = (&self.log_dirs, &*place.topic);
-        let taken = match is_spare {
-            true => log_dirs.put_aside(topic, index, id, place.directory),
-            false => log_dirs.put_astray(topic, index, id, place.directory).map(|stray| {
-                warn!(topic, partition = index, stray,
-                      "a replica that was moved away could not be set aside whole, and nobody else may have its records; \
-                       its directory is kept: delete it when it is not needed");
-                None
-            }),
+        let directory = place.directory;
+        let taken = match disposal {
+            Disposal::Delete(cause) => {
+                info!(topic, partition = index, topic_id = %id, %directory, cause, "deleting a log");
+                log_dirs.put_aside(topic, index, id, directory)
+            }
+            Disposal::Keep(cause) => {
+                log_dirs
+                    .put_astray(topic, index, id, directory)
+                    .map(|stray| {
+                        warn!(topic, partition = index, topic_id = %id, %directory, stray, cause,
+                      "a log is kept as a stray: delete it when its records are not needed");
+                        None
+                    })
+            }
         };
         taken.unwrap_or_else(|error| {
             warn!(topic, partition = index, cause = %error, "a log could not be deleted");

@@ -62,7 +62,7 @@ pub use file_range::FileRange;
 pub use flush::{DueFlush, FlushHandle, FlushJob, Flushable, Flusher, Flushes};
 pub use leader_epochs::{EpochEntry, LeaderEpochs};
 pub use log::{AppendInfo, Backlog, BacklogScan, Known, Log, RecoveryPoint, SegmentInfo};
-pub use log_dirs::{DirHealth, FoundLog, LogDirs, LogDirsError, PutAside};
+pub use log_dirs::{DirHealth, FoundLog, LogDirs, LogDirsError, PutAside, Stray};
 pub use meta_properties::MetaProperties;
 pub use open_files::OpenFiles;
 pub use producer_state::ProducerStates;

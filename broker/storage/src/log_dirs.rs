@@ -10,7 +10,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use kuorum_protocol::{DirectoryId, Now, Offset, PartitionIndex, TopicId};
+use kuorum_protocol::{DirectoryId, Now, Offset, PartitionIndex, QuorumId, TopicId};
 use parking_lot::Mutex;
 use thiserror::Error;
 
@@ -34,11 +34,13 @@ const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 /// Which boot of the kernel the directory was last used under: a file of ours.
 const BOOT_ID: &str = ".boot-id";
 const BOOT_ID_HEAD: &str = "kuorum boot-id 1";
+/// The id of the quorum that the directory's logs belong to. Older releases ignore the file.
+const QUORUM_ID: &str = "quorum-id";
 /// The topic's id, beside a partition's log.
 pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
 /// The ending of a partition's directory that is being deleted.
 const DELETED: &str = "-delete";
-/// The ending of a partition's directory that nobody knows the topic of.
+/// The ending of a partition's directory that is kept until an operator removes it.
 const STRAY: &str = "-stray";
 /// The longest name that file systems take.
 const LONGEST_NAME: usize = 255;
@@ -99,6 +101,15 @@ pub struct FoundLog<D: Dir> {
     pub dir: D,
     /// What the checkpoints say of it.
     pub known: Known,
+}
+
+/// A log with records that is no longer used, and is kept until an operator removes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stray {
+    /// Its directory.
+    pub path: String,
+    /// The topic's id; `None` if partition.metadata is missing or damaged.
+    pub topic_id: Option<TopicId>,
 }
 
 /// Why the log directories could not be opened.
@@ -167,6 +178,8 @@ pub struct LogDirs<D: Dir> {
 struct Directory<D: Dir> {
     dir: D,
     id: DirectoryId,
+    /// The quorum that was recorded when the directory was opened.
+    quorum_id: Option<QuorumId>,
     health: Arc<DirHealth>,
     was_clean: bool,
     same_boot: bool,
@@ -238,6 +251,7 @@ impl<D: Dir> LogDirs<D> {
             let nothing = StorageFailure::new("log.dirs".to_owned(), "open", cause);
             return Err(broken.unwrap_or(nothing).into());
         }
+        check_one_quorum(&directories)?;
         let found = without_doubles(found)?;
         Ok(Self {
             directories,
@@ -265,6 +279,47 @@ impl<D: Dir> LogDirs<D> {
                 directory.fail("note the boot", cause);
             }
         }
+    }
+
+    /// The quorum that the directories recorded when they were opened.
+    pub fn quorum_id(&self) -> Option<QuorumId> {
+        let mut directories = self.directories.iter();
+        directories.find_map(|directory| directory.quorum_id)
+    }
+
+    /// Records the quorum in the directories that record none. A directory in which this fails
+    /// goes offline.
+    pub fn record_quorum_id(&self, id: QuorumId) {
+        let text = format!("{id}\n");
+        for directory in self.responsive().filter(|it| it.quorum_id.is_none()) {
+            if let Err(cause) = write_atomically(&directory.dir, QUORUM_ID, text.as_bytes()) {
+                directory.fail("record the quorum id", cause);
+            }
+        }
+    }
+
+    /// Lists the strays that hold records, in the directories that work.
+    ///
+    /// # Errors
+    /// If a directory cannot be read.
+    pub fn strays(&self) -> io::Result<Vec<Stray>> {
+        let mut strays = Vec::new();
+        for directory in self.responsive() {
+            for entry in directory.dir.list()? {
+                let dir = directory.dir.subdirectory(&entry.name);
+                if entry.is_dir && entry.name.ends_with(STRAY) && has_records(&dir) {
+                    let (path, topic_id) = (dir.path(), topic_id_of(&dir)?);
+                    strays.push(Stray { path, topic_id });
+                }
+            }
+        }
+        Ok(strays)
+    }
+
+    /// The directories that have not failed and whose disk answers.
+    fn responsive(&self) -> impl Iterator<Item = &Directory<D>> {
+        let directories = self.directories.iter();
+        directories.filter(|directory| directory.health.check().is_ok() && !directory.dir.hangs())
     }
 
     /// Whether [`Self::settle`] was called.
@@ -483,9 +538,9 @@ impl<D: Dir> LogDirs<D> {
         Ok(dir)
     }
 
-    /// A directory of that name is there already: what is left of another topic goes, and what
-    /// nobody knows the topic of is set aside. The same topic's own log should have been opened,
-    /// not made again.
+    /// A directory of that name is there already. It becomes a stray, because nothing here says
+    /// that its topic was deleted. The same topic's own log should have been opened, not made
+    /// again.
     fn clear_the_way(
         &self,
         directory: &Directory<D>,
@@ -497,15 +552,13 @@ impl<D: Dir> LogDirs<D> {
                 io::ErrorKind::AlreadyExists,
                 format!("{name} holds this partition's log already"),
             )),
-            Some(_) => {
-                let deleted = self.unused_name(directory, name, DELETED)?;
-                directory.dir.rename(name, &deleted)?;
-                directory.dir.sync()?;
-                directory.dir.remove_all(&deleted)
-            }
-            None => {
+            _ => {
                 let stray = self.unused_name(directory, name, STRAY)?;
-                tracing::warn!(name, stray, "a log without a topic id is set aside");
+                tracing::warn!(
+                    name,
+                    stray,
+                    "another log has the name of a new one, and is kept as a stray"
+                );
                 directory.dir.rename(name, &stray)?;
                 directory.dir.sync()
             }
@@ -776,6 +829,7 @@ fn read_directory<D: Dir>(dir: &D, cluster_id: &str, node_id: i32) -> io::Result
     let directory = Directory {
         dir: dir.clone(),
         id: meta.directory_id,
+        quorum_id: read_quorum_id(dir)?,
         health: Arc::default(),
         was_clean,
         same_boot,
@@ -797,6 +851,34 @@ fn take_clean_mark<D: Dir>(dir: &D) -> io::Result<()> {
 /// What the boot's file says of a directory that was last used under this boot of the kernel.
 fn boot_id<D: Dir>(dir: &D) -> io::Result<Vec<u8>> {
     Ok(format!("{BOOT_ID_HEAD}\n{}\n", dir.boot_id()?).into_bytes())
+}
+
+/// A damaged file counts as none: the broker then recognises its quorum by its topics.
+fn read_quorum_id<D: Dir>(dir: &D) -> io::Result<Option<QuorumId>> {
+    let Some(bytes) = dir.read_file(QUORUM_ID)? else {
+        return Ok(None);
+    };
+    let id = id_from_text(String::from_utf8_lossy(&bytes).trim());
+    if id.is_none() {
+        tracing::warn!(dir = dir.path(), "the damaged file {QUORUM_ID} is ignored");
+    }
+    Ok(id.map(QuorumId))
+}
+
+fn check_one_quorum<D: Dir>(directories: &[Directory<D>]) -> Result<(), LogDirsError> {
+    let mut recorded = directories
+        .iter()
+        .filter_map(|directory| Some((directory.dir.path(), directory.quorum_id?)));
+    let Some((first, expected)) = recorded.next() else {
+        return Ok(());
+    };
+    match recorded.find(|(_, id)| *id != expected) {
+        None => Ok(()),
+        Some((path, id)) => Err(LogDirsError::Foreign {
+            path,
+            reason: format!("its logs are of quorum {id}, those in {first} of quorum {expected}"),
+        }),
+    }
 }
 
 /// Notes the kernel's boot, if it is another one.
@@ -830,7 +912,11 @@ fn find_logs<D: Dir>(
     let mut found = Vec::new();
     for entry in dir.list()?.into_iter().filter(|entry| entry.is_dir) {
         if entry.name.ends_with(DELETED) {
-            // Its deletion was cut short.
+            tracing::info!(
+                dir = dir.path(),
+                log = entry.name,
+                "finishing the deletion of a log"
+            );
             dir.remove_all(&entry.name)?;
             continue;
         }

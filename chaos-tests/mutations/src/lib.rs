@@ -96,6 +96,8 @@ pub enum Mutation {
     CutWithoutSalvage,
     /// A replica that leaves with a move is deleted, whatever it alone may have.
     DeletedWithoutSalvage,
+    /// A broker deletes every log that the metadata does not mention.
+    UnknownLogsDeleted,
     /// The high watermark is what the leader alone has: acks=all is no more than acks=1.
     LeaderAcknowledgesAlone,
     /// A broker that comes back keeps the places of its replicas, whatever it has left of them
@@ -189,6 +191,7 @@ impl Mutation {
         Self::MoveKeepsLeaderEpoch,
         Self::CutWithoutSalvage,
         Self::DeletedWithoutSalvage,
+        Self::UnknownLogsDeleted,
         Self::LeaderAcknowledgesAlone,
         Self::WipedCountsAsIntact,
         Self::EmptyEpochsStay,

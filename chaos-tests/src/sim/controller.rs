@@ -22,13 +22,16 @@ use kuorum_metadata::rpc::{
     AlterPartitionRequest, AssignDirectoriesRequest, HeartbeatReply, HeartbeatRequest,
     RegisterRequest,
 };
-use kuorum_protocol::{BrokerEpoch, BrokerId, ErrorCode, Now, PartitionIndex, Timestamp, TopicId};
+use kuorum_protocol::{
+    BrokerEpoch, BrokerId, ErrorCode, Now, PartitionIndex, QuorumId, Timestamp, TopicId,
+};
 use kuorum_replication::{Durability, IsrReply};
 
 use super::plan::Plan;
 use super::random::Random;
 
 const UNCLEAN: &str = "unclean.leader.election.enable";
+const QUORUM: QuorumId = QuorumId(uuid::Uuid::from_u128(1));
 
 /// The quorum, seen from outside.
 #[derive(Debug)]
@@ -157,7 +160,8 @@ impl Controller {
         let id = 1 + self.next_id % 3;
         self.next_id += 1;
         self.active = Some(id);
-        let batch = office::take_office(&self.image, id, &BTreeMap::new());
+        let batch =
+            office::take_office(&self.image, id, &BTreeMap::new(), &BTreeMap::new(), QUORUM);
         self.append(batch);
         self.soft = Heartbeats::new(self.timings);
         self.soft.take_office(&self.image, now);

@@ -21,6 +21,7 @@ impl World {
             Self::probe_failover,
             Self::stay_idle,
             Self::look_at_rest,
+            Self::probe_lost_metadata,
         ];
         for probe in probes {
             if self.checkers.found().is_none() {

@@ -12,6 +12,7 @@ pub mod delta;
 pub mod events;
 pub mod image;
 pub mod log_state;
+pub mod ownership;
 pub mod record;
 pub mod rpc;
 pub mod snapshot;

@@ -7,10 +7,18 @@ use std::collections::BTreeMap;
 
 use kuorum_protocol::{
     BrokerEpoch, BrokerId, ControllerEpoch, DirectoryId, IncarnationId, LeaderEpoch, Offset,
-    PartitionEpoch, PartitionIndex, ProducerEpoch, ProducerId, Timestamp, TopicId,
+    PartitionEpoch, PartitionIndex, ProducerEpoch, ProducerId, QuorumId, Timestamp, TopicId,
 };
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
+use uuid::Uuid;
+
+use crate::control::CommandReply;
+
+/// The name of the metadata log. No topic may have it.
+pub const CLUSTER_METADATA: &str = "__cluster_metadata";
+/// The setting of [`CLUSTER_METADATA`] that holds the quorum's id.
+pub const QUORUM_ID: &str = "quorum.id";
 
 /// One decision's worth of records: one entry of the metadata log. All of it is applied, or none.
 ///
@@ -107,7 +115,7 @@ pub enum MetadataRecord {
     BrokerDrain { broker_id: BrokerId, draining: bool },
     /// A topic is created; its partitions follow in the same batch.
     Topic { name: String, topic_id: TopicId },
-    /// A topic and all its partitions are deleted.
+    /// A topic and all its partitions are deleted. In a snapshot: a topic that was deleted.
     RemoveTopic { topic_id: TopicId },
     /// A partition is created.
     Partition(PartitionRecord),
@@ -173,16 +181,33 @@ pub enum MetadataRecord {
         broker_id: BrokerId,
         fenced: FencedProducer,
     },
+    /// The reply to a command that a broker forwarded. If the broker retries the command, it gets
+    /// this reply again, also from the next active controller. It only tells.
+    CommandDecided {
+        request_id: Uuid,
+        reply: CommandReply,
+    },
 }
 
 impl MetadataRecord {
-    /// Whether it is there for the events alone, and changes no image.
+    /// The record that gives the quorum its id. It is a setting because every release keeps
+    /// settings in its log and snapshots, so the id survives a rollback.
+    pub fn quorum_id(id: QuorumId) -> Self {
+        Self::Config {
+            resource: ConfigResource::Topic(CLUSTER_METADATA.to_owned()),
+            name: QUORUM_ID.to_owned(),
+            value: Some(id.to_string()),
+        }
+    }
+
+    /// Whether it changes no image, so that brokers and older builds can do without it.
     pub fn only_tells(&self) -> bool {
         matches!(
             self,
             Self::RecordsDeleted { .. }
                 | Self::GroupRebalanced { .. }
                 | Self::ProducerFenced { .. }
+                | Self::CommandDecided { .. }
         )
     }
 }

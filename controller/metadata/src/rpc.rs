@@ -32,6 +32,10 @@ pub fn is_cluster_id(text: &str) -> bool {
 pub const HEADER_FROM: &str = "kuorum-from";
 /// Who is meant, in the same form.
 pub const HEADER_TO: &str = "kuorum-to";
+/// The quorum that a broker's logs belong to; controllers of any other quorum refuse the request.
+/// Absent until the broker knows it. Zero if the broker has found that its logs, for which no
+/// quorum is recorded, are not of this one: that is reported in the cluster's health.
+pub const HEADER_QUORUM_ID: &str = "kuorum-quorum-id";
 /// The version of these shapes: `1`.
 pub const HEADER_VERSION: &str = "kuorum-rpc-version";
 /// The version this build speaks.
@@ -54,12 +58,23 @@ pub const PATH_PRODUCER_IDS: &str = "/rpc/v1/producer-ids/allocate";
 /// POST, `ReportEventsRequest` → `()`: what happened on a broker and is to be remembered.
 pub const PATH_REPORT_EVENTS: &str = "/rpc/v1/brokers/events";
 /// POST, `control::Command` → `control::CommandReply`: what a client asked a broker and a
-/// controller must decide.
+/// controller must decide. With `?request_id=UUID`, a retry gets the reply of the first attempt.
 pub const PATH_COMMAND: &str = "/rpc/v1/command";
 /// POST, `()` → `QuorumReply`: the quorum as the active controller sees it.
 pub const PATH_QUORUM: &str = "/rpc/v1/quorum";
 /// GET `?from=OFFSET` → lines of `FeedLine`, from any controller, without end.
 pub const PATH_FEED: &str = "/rpc/v1/feed";
+
+/// GET on a broker's `http.listener` → an array of `StrayLog`.
+pub const PATH_STRAYS: &str = "/internal/v1/strays";
+
+/// A log with records that a broker no longer uses, and keeps until an operator removes it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StrayLog {
+    pub path: String,
+    /// `None` if the log does not say which topic it belongs to.
+    pub topic_id: Option<TopicId>,
+}
 
 /// Every answer's body: `{"ok": …}` or `{"err": …}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,7 +18,7 @@ use kuorum_protocol::{BrokerId, DirectoryId, PartitionIndex, Timestamp, TopicId}
 
 use super::asked::Json;
 use super::extract::{Nothing, Query};
-use super::{Admin, quorum};
+use super::{Admin, orphans, voters};
 use crate::fleet::{Hanging, Told};
 
 /// How many things a reason shows.
@@ -29,23 +29,22 @@ const SAMPLE: usize = 10;
 pub(super) async fn get(State(admin): State<Admin>, _: Query<Nothing>) -> Json<Health> {
     let mut reasons = Vec::new();
     let image = admin.quorum.image();
-    let (silent_ids, stuck, hanging, full_listeners) = tokio::join!(
-        quorum::silent(&admin),
+    let (voters, (orphaned, unidentified), stuck, hanging, full_listeners) = tokio::join!(
+        voters::check(&admin),
+        orphans::check(&admin, &image),
         stuck_groups(&admin, &image),
         hanging(&admin, &image),
         admin.fleet.full_listeners(&image, SAMPLE)
     );
-    let voters = &admin.config.voters;
-    let silent = voters
-        .iter()
-        .filter(|voter| silent_ids.contains(&voter.id))
-        .map(|voter| format!("controller-{} at {}", voter.id, voter.address));
+    let silent = voters.iter().filter(|voter| !voter.answers());
     reasons.extend(of_quorum(
         admin.active.may_decide(),
         admin.quorum.is_initialised(),
         voters.len(),
-        silent.collect(),
+        silent.map(voters::Checked::name).collect(),
     ));
+    reasons.extend(voters::reasons(&admin, &voters));
+    reasons.extend(orphaned);
     reasons.extend(of_image(&image));
     reasons.extend(of_logs(&image, admin.fleet.damaged(&image)));
     reasons.extend(of_transactions(&hanging.items));
@@ -55,6 +54,7 @@ pub(super) async fn get(State(admin): State<Admin>, _: Query<Nothing>) -> Json<H
     reasons.extend(full_listeners);
     notes.extend(self::notes(&image));
     notes.extend(odd_times(&image, admin.fleet.odd_times(&image)));
+    notes.extend(unidentified);
     notes.extend(of_groups(stuck));
     Json(Health {
         healthy: reasons.is_empty(),
@@ -324,7 +324,7 @@ fn older_features(image: &MetadataImage) -> Option<HealthNote> {
             .collect(),
         meaning: format!(
             "the cluster keeps to what an earlier version understands. When all controllers and brokers run this one, \
-             raise it: kafka-features.sh --bootstrap-server BROKER upgrade {}",
+             and you will not roll back, raise the levels: kuorum features upgrade {}",
             wanted.join(" ")
         ),
     })
@@ -381,7 +381,7 @@ fn relaxed_durability(image: &MetadataImage) -> Option<HealthNote> {
     })
 }
 
-fn reason(
+pub(super) fn reason(
     code: &str,
     found: impl IntoIterator<Item = String>,
     cause: impl Into<String>,

@@ -17,6 +17,7 @@ mod guard;
 mod health;
 mod metrics;
 mod openapi;
+mod orphans;
 mod page;
 mod partitions;
 mod problem;
@@ -26,6 +27,7 @@ mod relay;
 mod salvage;
 mod topics;
 mod transactions;
+mod voters;
 
 use std::sync::Arc;
 

@@ -1,35 +1,16 @@
 //! `GET /quorum`.
 
-use std::time::Duration;
-
 use axum::extract::State;
-use futures_util::future::join_all;
 use kuorum_admin_api::{Quorum, QuorumRole, QuorumVoter};
 
-use super::Admin;
 use super::asked::Json;
 use super::extract::{Nothing, Query};
-use crate::quorum::ControllerId;
-
-/// How long another controller has to answer.
-const DEADLINE: Duration = Duration::from_millis(500);
-
-/// The controllers that do not answer this one.
-pub(super) async fn silent(admin: &Admin) -> Vec<ControllerId> {
-    let me = admin.quorum.identity().controller_id;
-    let others = admin.config.voters.iter().filter(|voter| voter.id != me);
-    let questions = others.map(|voter| async move {
-        let address = voter.address.to_string();
-        let answers = admin.quorum.answers(&address, DEADLINE).await;
-        (!answers).then_some(voter.id)
-    });
-    join_all(questions).await.into_iter().flatten().collect()
-}
+use super::{Admin, voters};
 
 /// The quorum, as the controller that answers sees it: the active one if there is one.
 #[utoipa::path(get, operation_id = "getQuorum", tag = "quorum", path = "/api/v1/quorum", responses((status = 200, body = Quorum)))]
 pub(super) async fn get(State(admin): State<Admin>, _: Query<Nothing>) -> Json<Quorum> {
-    let silent = silent(&admin).await;
+    let checked = voters::check(&admin).await;
     let status = admin.quorum.status();
     let image = admin.quorum.image();
     let end = status.log.1 as i64;
@@ -50,7 +31,7 @@ pub(super) async fn get(State(admin): State<Admin>, _: Query<Nothing>) -> Json<Q
                 } else {
                     QuorumRole::Follower
                 },
-                reachable: Some(!silent.contains(id)),
+                reachable: Some(checked.iter().any(|it| it.id == *id && it.answers())),
                 address: voter.address.clone(),
                 directory_id: voter.directory_id.to_string(),
                 log_end_offset: reached,

@@ -10,6 +10,7 @@ mod network;
 mod pre_vote;
 mod state_machine;
 mod types;
+mod voters;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use kuorum_metadata::control::features;
 use kuorum_metadata::{MetadataImage, RecordBatch};
 use kuorum_protocol::{DirectoryId, Monotonic};
 use kuorum_storage::Dir;
@@ -40,6 +42,7 @@ pub use network::{
 };
 pub use state_machine::{AppliedEntry, Next, Published, SnapshotFacts, StateMachine};
 pub use types::{ControllerId, Outcome, TypeConfig, Voter};
+pub use voters::Probe;
 
 use campaign::Campaign;
 use types::{LogId, Metrics, Raft};
@@ -357,24 +360,9 @@ impl Quorum {
             controller_id: self.inner.identity.controller_id,
             directory_id: self.inner.identity.directory_id,
             pristine: self.inner.log.is_pristine(),
+            features: features::understood(),
+            applied_end: Some(self.inner.published.applied_end()),
         }
-    }
-
-    /// Whether a controller of this cluster answers at an address, with the directory that the
-    /// quorum knows of it.
-    pub async fn answers(&self, address: &str, deadline: Duration) -> bool {
-        let question = self.inner.network.introduce(address);
-        let Ok(Ok(answer)) = tokio::time::timeout(deadline, question).await else {
-            return false;
-        };
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
-        let known = metrics
-            .membership_config
-            .membership()
-            .get_node(&answer.controller_id);
-        answer.cluster_id == self.inner.identity.cluster_id
-            && known.is_none_or(|voter| voter.directory_id == answer.directory_id)
     }
 
     /// Proposes a batch; proposals are written in the order of these calls.

@@ -2,6 +2,7 @@
 //! Law: every request says which cluster, who sends and who is meant, and which directory holds
 //! each one's vote; a peer refuses what is not meant for it (a wiped voter must not vote twice).
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +46,7 @@ pub const PATH_IDENTITY: &str = "/raft/v1/identity";
 /// How long an introduction may take.
 const INTRODUCTION: Duration = Duration::from_secs(1);
 
-/// How a controller introduces itself before there is a quorum.
+/// What a controller reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Introduction {
     pub cluster_id: String,
@@ -53,6 +54,12 @@ pub struct Introduction {
     pub directory_id: DirectoryId,
     /// It has never voted and its log is empty.
     pub pristine: bool,
+    /// The highest level of each feature that it supports. Older releases report none.
+    #[serde(default)]
+    pub features: BTreeMap<String, i16>,
+    /// The offset after the last entry that it has applied. Older releases do not report it.
+    #[serde(default)]
+    pub applied_end: Option<i64>,
 }
 
 /// Asks a member whether it would vote for the sender now. Nothing changes by it.

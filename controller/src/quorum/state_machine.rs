@@ -129,6 +129,14 @@ impl Published {
         self.applied_end.subscribe()
     }
 
+    /// Searches the applied records that are still in memory, newest entry first.
+    pub fn find_recent<R>(&self, find: impl FnMut(&MetadataRecord) -> Option<R>) -> Option<R> {
+        let recent = self.recent.lock();
+        let entries = recent.entries.iter().rev();
+        let mut records = entries.flat_map(|((_, records), _)| records.iter());
+        records.find_map(find)
+    }
+
     /// What comes at and after `from`, at most about `max_bytes` of it.
     pub fn next(&self, from: i64, max_bytes: usize) -> Next {
         let recent = self.recent.lock();

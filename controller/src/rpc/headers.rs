@@ -5,11 +5,12 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
+use kuorum_metadata::ownership::foreign_quorum;
 use kuorum_metadata::rpc::{
-    HEADER_CLUSTER_ID, HEADER_FROM, HEADER_TO, HEADER_VERSION, RpcError, VERSION,
+    HEADER_CLUSTER_ID, HEADER_FROM, HEADER_QUORUM_ID, HEADER_TO, HEADER_VERSION, RpcError, VERSION,
 };
-use kuorum_protocol::DirectoryId;
 use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::{BrokerId, DirectoryId, QuorumId};
 
 use super::{Rpc, refuse};
 use crate::quorum::{
@@ -18,7 +19,8 @@ use crate::quorum::{
 
 /// Checks the headers every request carries.
 pub(super) async fn check(State(rpc): State<Rpc>, request: Request, next: Next) -> Response {
-    match check_request(&rpc.quorum, request.headers()) {
+    let headers = request.headers();
+    match check_request(&rpc.quorum, headers).and_then(|()| check_quorum_id(&rpc, headers)) {
         Ok(()) => next.run(request).await,
         Err(error) => refuse(StatusCode::FORBIDDEN, error),
     }
@@ -64,6 +66,38 @@ fn check_request(quorum: &Quorum, headers: &HeaderMap) -> Result<(), RpcError> {
         ));
     }
     text(headers, HEADER_FROM).map(drop)
+}
+
+/// Refuses a broker whose logs belong to another quorum, and remembers it for the health check.
+fn check_quorum_id(rpc: &Rpc, headers: &HeaderMap) -> Result<(), RpcError> {
+    let sender = text(headers, HEADER_FROM)?.strip_prefix("broker-");
+    let broker = sender.and_then(|id| id.parse().ok()).map(BrokerId);
+    let (Some(broker), Ok(theirs)) = (broker, text(headers, HEADER_QUORUM_ID)) else {
+        return Ok(());
+    };
+    let theirs = theirs.parse().map(QuorumId).map_err(|_| {
+        let message = format!("the header {HEADER_QUORUM_ID} holds no quorum id");
+        RpcError::new(ErrorCode::InvalidRequest, message)
+    })?;
+    let Some(ours) = rpc.quorum.image().quorum_id() else {
+        // This controller has not caught up yet, or its quorum is not founded.
+        return match theirs.is_zero() {
+            true => Ok(()),
+            false => Err(rpc.active.not_controller()),
+        };
+    };
+    let foreign = rpc.active.foreign_brokers();
+    if theirs == ours {
+        foreign.remove(broker);
+        return Ok(());
+    }
+    foreign.insert(broker, rpc.clock.now().monotonic);
+    if theirs.is_zero() {
+        // The broker needs the metadata to recognise its quorum, and decides for itself.
+        return Ok(());
+    }
+    let message = foreign_quorum(Some(theirs), Some(ours));
+    Err(RpcError::new(ErrorCode::InconsistentVoterSet, message))
 }
 
 fn check_directories(quorum: &Quorum, headers: &HeaderMap) -> Result<(), RpcError> {

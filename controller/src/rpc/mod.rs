@@ -29,6 +29,7 @@ use kuorum_transport::Clock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
 use crate::active::Active;
 use crate::feed;
@@ -180,8 +181,19 @@ async fn allocate_producer_ids(
     reply(rpc.active.allocate_producer_ids(request).await)
 }
 
-async fn command(State(rpc): State<Rpc>, Payload(request): Payload<Command>) -> Response {
-    reply(rpc.active.command(request).await.map(|(answer, _)| answer))
+#[derive(Debug, Deserialize)]
+struct CommandQuery {
+    /// Older brokers send none.
+    request_id: Option<Uuid>,
+}
+
+async fn command(
+    State(rpc): State<Rpc>,
+    Query(query): Query<CommandQuery>,
+    Payload(request): Payload<Command>,
+) -> Response {
+    let decided = rpc.active.command_once(request, query.request_id).await;
+    reply(decided.map(|(answer, _)| answer))
 }
 
 async fn quorum(State(rpc): State<Rpc>) -> Response {

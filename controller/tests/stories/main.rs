@@ -7,6 +7,7 @@ mod elections;
 mod events;
 mod failover;
 mod groups;
+mod quorum;
 mod reassignments;
 mod rpc;
 mod salvage;

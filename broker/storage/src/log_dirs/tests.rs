@@ -481,7 +481,7 @@ fn what_is_left_of_an_older_topic_gives_way() {
         .map(|entry| entry.name)
         .collect();
     let kept: Vec<&String> = names.iter().filter(|name| name.starts_with("t-")).collect();
-    assert_eq!(kept, ["t-1", "t-1.0-stray"]);
+    assert_eq!(kept, ["t-0.0-stray", "t-1", "t-1.0-stray"]);
 }
 
 #[test]
@@ -663,4 +663,43 @@ fn what_checkpoints_say_of_a_deleted_topic_is_not_said_of_the_next_one_of_its_na
             }
         }
     }
+}
+
+#[test]
+fn directories_record_one_quorum() {
+    let disk = SimDir::new(1);
+    let dirs = formatted(&disk, &["a", "b"]);
+    let quorum = |number| QuorumId(Uuid::from_u128(number));
+    assert_eq!(open(&dirs).quorum_id(), None);
+    open(&dirs[..1]).record_quorum_id(quorum(1));
+    disk.crash();
+    assert_eq!(open(&dirs).quorum_id(), Some(quorum(1)));
+    open(&dirs[1..]).record_quorum_id(quorum(2));
+    let refused = LogDirs::open(dirs.clone(), "cluster", 1).unwrap_err();
+    assert!(matches!(refused, LogDirsError::Foreign { .. }), "{refused}");
+    write_atomically(&dirs[1], QUORUM_ID, b"damaged").unwrap();
+    assert_eq!(open(&dirs).quorum_id(), Some(quorum(1)));
+}
+
+#[test]
+fn a_log_in_the_way_of_a_new_one_becomes_a_stray() {
+    let disk = SimDir::new(1);
+    let dirs = formatted(&disk, &["a"]);
+    let open_dirs = open(&dirs);
+    let (_, mut log) = create(&open_dirs, "t", 0);
+    append(&mut log).unwrap();
+    drop((log, create(&open_dirs, "t", 1)));
+    let other = TopicId(Uuid::from_u128(6));
+    for partition in [0, 1] {
+        let config = LogConfig::default();
+        let created = open_dirs.create_log("t", partition, other, config, Now::default());
+        created.unwrap();
+    }
+    let expected = Stray {
+        path: dirs[0].subdirectory("t-0.0-stray").path(),
+        topic_id: Some(TOPIC),
+    };
+    assert_eq!(open_dirs.strays().unwrap(), [expected], "t-1 was empty");
+    dirs[0].remove_all("t-0.0-stray").unwrap();
+    assert_eq!(open_dirs.strays().unwrap(), []);
 }

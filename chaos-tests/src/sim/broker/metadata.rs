@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use kuorum_metadata::MetadataDelta;
 use kuorum_metadata::image::Applied;
 use kuorum_metadata::rpc::AssignDirectoriesRequest;
+use kuorum_metadata::{MetadataDelta, MetadataImage};
 use kuorum_protocol::BrokerId;
 use kuorum_replication::mutation::{self, Mutation};
 
@@ -83,6 +83,25 @@ impl World {
             if is_elsewhere && node.replica(key).is_none() {
                 node.lost.remove(&number);
                 node.remains.remove(&number);
+            }
+        }
+    }
+
+    /// Every broker gets metadata in which its topics never existed, and must keep its records.
+    /// The cluster does not work afterwards, so this comes last.
+    pub(in crate::sim) fn probe_lost_metadata(&mut self) {
+        let brokers: Vec<BrokerId> = self.nodes.keys().copied().collect();
+        for broker in brokers {
+            let deleted = self.with_replicas(broker, |process, hands| {
+                let left = process
+                    .replicas
+                    .apply(hands, &MetadataImage::default(), None);
+                left.deleted.len()
+            });
+            if let Some(deleted @ 1..) = deleted {
+                self.not_healed(format!(
+                    "broker {broker} deleted {deleted} log(s) of topics that nobody deleted"
+                ));
             }
         }
     }

@@ -1,5 +1,5 @@
 //! What the whole cluster has agreed to understand, and how that is changed (KIP-584).
-//! Law: nothing that this build or a registered broker does not understand is ever agreed on.
+//! Law: nothing that a controller or a registered broker does not understand is ever agreed on.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,11 @@ pub const FEATURES: [Feature; 3] = [
     },
 ];
 
-/// What a broker of this build says of itself when it registers: the highest level of each feature.
+/// The highest level of each feature that a controller supports, by controller id. `None` if the
+/// controller did not answer. Releases before `kuorum.version` answer with no features.
+pub type ControllerFeatures = BTreeMap<u64, Option<BTreeMap<String, i16>>>;
+
+/// The highest level of each feature that this build supports.
 pub fn understood() -> BTreeMap<String, i16> {
     let all = FEATURES.iter();
     all.map(|feature| (feature.name.to_owned(), feature.most))
@@ -62,6 +66,56 @@ pub fn beyond<'a>(
         Some(most) => level > most,
         None => *level > 0 && *name != METADATA_VERSION,
     })
+}
+
+/// The levels that a new cluster starts with: the highest that every controller supports.
+pub fn initial_levels(controllers: &ControllerFeatures) -> Vec<MetadataRecord> {
+    let record = |feature: &Feature| {
+        let supported = controllers.values().map(|levels| {
+            let level = levels.as_ref().and_then(|levels| levels.get(feature.name));
+            level.copied().unwrap_or(0)
+        });
+        let level = supported.fold(feature.most, i16::min).max(feature.least);
+        (level > 0).then(|| MetadataRecord::FeatureLevel {
+            name: feature.name.to_owned(),
+            level,
+        })
+    };
+    FEATURES.iter().filter_map(record).collect()
+}
+
+/// Refuses to raise a level unless every controller has confirmed that it supports it. Requests
+/// that are invalid for other reasons are left to [`update`].
+pub fn check_controllers(
+    image: &MetadataImage,
+    request: &UpdateFeatures,
+    controllers: &ControllerFeatures,
+) -> Result<(), Refusal> {
+    let supported = understood();
+    for update in &request.updates {
+        let (name, level) = (&update.feature, update.level);
+        let is = image.feature(name);
+        let exists = supported.get(name).is_some_and(|most| level <= *most);
+        if level <= is || !exists || update.downgrade {
+            continue;
+        }
+        let obstacles: Vec<String> = controllers
+            .iter()
+            .filter_map(|(id, levels)| match levels {
+                None => Some(format!("controller {id} does not answer: start it")),
+                Some(levels) if levels.get(name).is_none_or(|most| *most < level) => {
+                    Some(format!("controller {id} runs an older version: upgrade it"))
+                }
+                Some(_) => None,
+            })
+            .collect();
+        if !obstacles.is_empty() {
+            let why = obstacles.join("; ");
+            let message = format!("{name} is {is} and cannot be changed to {level}: {why}");
+            return Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message));
+        }
+    }
+    Ok(())
 }
 
 /// UpdateFeatures: changes all levels, or none if one is refused. Below 1 a feature is taken away.
@@ -107,14 +161,14 @@ fn change(
             ),
         });
     }
+    if level < is && name == KUORUM_VERSION {
+        return refused("the cluster may already store state that a lower level cannot read");
+    }
     if update.downgrade != (level < is) {
         return refused(match update.downgrade {
             true => "that is no downgrade",
             false => "that is a downgrade, and has to be asked for as one",
         });
-    }
-    if level < is && name == KUORUM_VERSION {
-        return refused("the cluster may already store state that a lower level cannot read");
     }
     let mut brokers = image.brokers();
     let behind = brokers.find(|broker| broker.features.get(name).is_none_or(|most| *most < level));

@@ -4,36 +4,38 @@
 
 use std::collections::BTreeMap;
 
-use kuorum_protocol::{ControllerEpoch, Timestamp};
+use kuorum_protocol::{ControllerEpoch, QuorumId, Timestamp};
 
-use super::features::{FEATURES, Feature};
+use super::features::{self, ControllerFeatures, FEATURES, Feature};
 use crate::image::{METADATA_VERSION, MetadataImage};
 use crate::record::{ConfigResource, MetadataRecord, RecordBatch};
 
 /// The batch by which a controller takes office: in a new cluster first the levels of all features,
 /// then its epoch, then what its file says of values the whole cluster shares, where that differs
-/// from what is recorded.
+/// from what is recorded. A quorum that has no id yet gets `new_quorum_id`.
 ///
-/// `file` is [`crate::config_def::ControllerConfig::recorded_values`]. Whoever proposes the batch
-/// notes the time in it.
+/// `file` is [`crate::config_def::ControllerConfig::recorded_values`]. `controllers` matters only
+/// in a new cluster. Whoever proposes the batch notes the time in it.
 #[must_use = "a batch that is not proposed never happens"]
 pub fn take_office(
     image: &MetadataImage,
     controller_id: u64,
     file: &BTreeMap<String, String>,
+    controllers: &ControllerFeatures,
+    new_quorum_id: QuorumId,
 ) -> RecordBatch {
     let controller_epoch = ControllerEpoch(image.controller_epoch().0 + 1);
     let mut records = Vec::new();
     if image.feature(METADATA_VERSION) == 0 {
-        records.extend(FEATURES.iter().map(|feature| MetadataRecord::FeatureLevel {
-            name: feature.name.to_owned(),
-            level: feature.most,
-        }));
+        records.extend(features::initial_levels(controllers));
     }
     records.push(MetadataRecord::ControllerEpoch {
         epoch: controller_epoch,
         controller_id,
     });
+    if image.quorum_id().is_none() {
+        records.push(MetadataRecord::quorum_id(new_quorum_id));
+    }
     let set = |difference: Difference| MetadataRecord::Config {
         resource: ConfigResource::ControllerFile,
         name: difference.name,

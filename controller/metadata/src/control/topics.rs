@@ -16,7 +16,7 @@ use super::reassignment;
 use super::{Decision, Random, Refusal};
 use crate::image::configs::{CONSUMER_OFFSETS, TRANSACTION_STATE, replication_factor_key};
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
-use crate::record::{ConfigResource, MetadataRecord, PartitionRecord};
+use crate::record::{CLUSTER_METADATA, ConfigResource, MetadataRecord, PartitionRecord};
 
 /// The longest name: a directory is named after topic and partition, and file systems end at 255
 /// bytes.
@@ -25,9 +25,6 @@ const NAME_LIMIT: usize = 249;
 /// The most records one command may lead to; beyond it the controller would be busy for everybody
 /// else.
 pub const MAX_RECORDS_PER_COMMAND: usize = 10_000;
-
-/// The metadata log's own name, which is no topic of brokers.
-const CLUSTER_METADATA: &str = "__cluster_metadata";
 
 /// Creates topics. New partitions have their active replicas in sync, and the first of them leads.
 pub fn create(

@@ -135,6 +135,10 @@ impl Derivation {
                 self.partition(partition.topic_id, partition.replicas.len());
             }
             MetadataRecord::Config {
+                resource: ConfigResource::Topic(topic),
+                ..
+            } if topic == crate::record::CLUSTER_METADATA => {}
+            MetadataRecord::Config {
                 resource,
                 name,
                 value,
@@ -273,7 +277,7 @@ impl Derivation {
                 };
                 self.found.push(Found::of("feature finalized", what));
             }
-            MetadataRecord::ProducerIds { .. } => {}
+            MetadataRecord::ProducerIds { .. } | MetadataRecord::CommandDecided { .. } => {}
         }
         self.apply(record);
     }

@@ -20,6 +20,10 @@ use crate::record::{
 /// Why a partition that was just made has a leader.
 const CREATED: &str = "partition created";
 
+/// How many deleted topics are remembered. A broker that misses more deletions than this keeps the
+/// logs of the older ones as strays.
+const MAX_DELETED_TOPICS: usize = 10_000;
+
 /// What became of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
@@ -138,6 +142,10 @@ impl MetadataImage {
                 delta.topics_created.insert(*topic_id);
             }
             MetadataRecord::RemoveTopic { topic_id } => {
+                self.deleted_topics.push_back(*topic_id);
+                if self.deleted_topics.len() > MAX_DELETED_TOPICS {
+                    self.deleted_topics.pop_front();
+                }
                 let Some(topic) = self.topics.remove(topic_id) else {
                     return;
                 };
@@ -214,7 +222,8 @@ impl MetadataImage {
             }
             MetadataRecord::RecordsDeleted { .. }
             | MetadataRecord::GroupRebalanced { .. }
-            | MetadataRecord::ProducerFenced { .. } => {}
+            | MetadataRecord::ProducerFenced { .. }
+            | MetadataRecord::CommandDecided { .. } => {}
             MetadataRecord::BrokerEvent(event) => {
                 if self.is_news(event)
                     && let Some(broker) = self.brokers.get_mut(&event.broker_id)

@@ -10,18 +10,20 @@ mod snapshot_records;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use imbl::{OrdMap, Vector};
 use kuorum_protocol::{
     BrokerEpoch, BrokerId, ControllerEpoch, DirectoryId, IncarnationId, LeaderEpoch,
-    PartitionEpoch, PartitionIndex, ProducerId, Timestamp, TopicId,
+    PartitionEpoch, PartitionIndex, ProducerId, QuorumId, Timestamp, TopicId,
 };
 
 pub use apply::Applied;
 pub use configs::{ConfigSource, ConfigSynonym, EffectiveValue, is_internal_topic};
 
 use crate::log_state::LogState;
-use crate::record::{ConfigResource, LeaderRecoveryState, Listener, SalvageHistory};
+use crate::record::{
+    CLUSTER_METADATA, ConfigResource, LeaderRecoveryState, Listener, QUORUM_ID, SalvageHistory,
+};
 
 /// The feature whose level says which record types may be written.
 pub const METADATA_VERSION: &str = "metadata.version";
@@ -44,6 +46,8 @@ pub struct MetadataImage {
     /// What the topics' partitions come to; who has none is not in it.
     pub(crate) loads: OrdMap<BrokerId, BrokerLoad>,
     pub(crate) topic_ids: OrdMap<String, TopicId>,
+    /// The most recently deleted topics, oldest first.
+    pub(crate) deleted_topics: Vector<TopicId>,
     pub(crate) configs: OrdMap<ConfigResource, OrdMap<String, String>>,
     pub(crate) producer_ids: Option<ProducerIdsImage>,
     /// By item and target.
@@ -166,6 +170,7 @@ impl Default for MetadataImage {
             topics: OrdMap::new(),
             loads: OrdMap::new(),
             topic_ids: OrdMap::new(),
+            deleted_topics: Vector::new(),
             configs: OrdMap::new(),
             producer_ids: None,
             salvage_replays: OrdMap::new(),
@@ -187,6 +192,18 @@ impl MetadataImage {
     /// The node id of the controller that took office last.
     pub fn controller_id(&self) -> Option<u64> {
         self.controller_id
+    }
+
+    /// The id of the quorum that wrote this image. `None` in an empty image, and in an upgraded
+    /// cluster until an upgraded controller has been active.
+    pub fn quorum_id(&self) -> Option<QuorumId> {
+        let settings = self.configs_of(&ConfigResource::Topic(CLUSTER_METADATA.to_owned()))?;
+        settings.get(QUORUM_ID)?.parse().ok().map(QuorumId)
+    }
+
+    /// Whether the quorum is known to have deleted this topic. Old deletions are forgotten.
+    pub fn was_deleted(&self, id: TopicId) -> bool {
+        self.deleted_topics.iter().rev().any(|topic| *topic == id)
     }
 
     /// A finalized feature's level, 0 if it was never finalized.

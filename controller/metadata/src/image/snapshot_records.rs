@@ -35,6 +35,9 @@ impl MetadataImage {
                 });
             }
         }
+        for topic_id in self.deleted_topics.iter().copied() {
+            records.push(MetadataRecord::RemoveTopic { topic_id });
+        }
         for (topic_id, topic) in &self.topics {
             records.push(MetadataRecord::Topic {
                 name: topic.name.clone(),
@@ -140,6 +143,10 @@ impl MetadataImage {
     pub fn digest(&self) -> u64 {
         let mut digest = 0xcbf2_9ce4_8422_2325_u64;
         for record in self.to_records() {
+            // Snapshots of older releases omit deleted topics, so upgraded nodes may differ here.
+            if matches!(record, MetadataRecord::RemoveTopic { .. }) {
+                continue;
+            }
             let line = serde_json::to_vec(&record).expect("records hold nothing JSON cannot say");
             for byte in line.into_iter().chain([b'\n']) {
                 digest = (digest ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);

@@ -1,10 +1,10 @@
 use std::collections::BTreeMap;
 
-use kuorum_metadata::MetadataRecord;
 use kuorum_metadata::control::command::{
     Command, CommandReply, FeatureUpdate, Outcome, UpdateFeatures,
 };
-use kuorum_metadata::control::features::FEATURES;
+use kuorum_metadata::control::features::{self, ControllerFeatures, FEATURES};
+use kuorum_metadata::{MetadataImage, MetadataRecord};
 
 use crate::world::World;
 
@@ -32,10 +32,10 @@ fn update(world: &mut World, updates: &[(&str, i16, bool)], validate_only: bool)
 /// A cluster as an earlier version founded it.
 fn older(brokers: i32) -> World {
     let mut world = World::new();
-    world.put(MetadataRecord::FeatureLevel {
-        name: "transaction.version".to_owned(),
-        level: 0,
-    });
+    for name in ["transaction.version", "kuorum.version"] {
+        let name = name.to_owned();
+        world.put(MetadataRecord::FeatureLevel { name, level: 0 });
+    }
     for broker in 1..=brokers {
         world.start(broker);
     }
@@ -121,4 +121,53 @@ fn kuorum_version_cannot_be_lowered() {
     let refused = update(&mut world, &[("kuorum.version", 0, DOWN)], false);
     assert!(refused.message.unwrap().contains("may already store"));
     assert_eq!(world.image.feature("kuorum.version"), 1);
+}
+
+/// Controllers 1, 2, 3: `n` runs this version, `o` an older one, `-` does not answer.
+fn controllers(versions: &str) -> ControllerFeatures {
+    let levels = versions.chars().map(|version| match version {
+        'n' => Some(features::understood()),
+        'o' => Some(BTreeMap::new()),
+        _ => None,
+    });
+    (1..).zip(levels).collect()
+}
+
+#[test]
+fn a_new_cluster_starts_at_the_levels_that_all_controllers_support() {
+    for (versions, expected) in [("nnn", 1), ("non", 0), ("nn-", 0)] {
+        let records = features::initial_levels(&controllers(versions));
+        let image = MetadataImage::from_records(0, &records);
+        assert_eq!(image.feature("kuorum.version"), expected, "{versions}");
+        assert_eq!(image.feature("metadata.version"), 25, "{versions}");
+    }
+}
+
+#[test]
+fn no_level_rises_unless_every_controller_supports_it() {
+    let image = MetadataImage::from_records(0, &features::initial_levels(&controllers("o")));
+    let rows: [(&str, i16, &[&str]); 5] = [
+        ("nnn", 1, &[]),
+        ("non", 1, &["controller 2 runs an older version"]),
+        ("nn-", 1, &["controller 3 does not answer"]),
+        ("no-", 1, &["controller 2", "controller 3"]),
+        ("no-", 0, &[]),
+    ];
+    for (versions, level, expected) in rows {
+        let request = UpdateFeatures {
+            updates: vec![FeatureUpdate {
+                feature: "kuorum.version".to_owned(),
+                level,
+                downgrade: false,
+            }],
+            validate_only: false,
+        };
+        let refusal = features::check_controllers(&image, &request, &controllers(versions)).err();
+        assert_eq!(refusal.is_none(), expected.is_empty(), "{versions}");
+        let message = refusal.map(|refusal| refusal.message).unwrap_or_default();
+        assert!(
+            expected.iter().all(|part| message.contains(part)),
+            "{message}"
+        );
+    }
 }

@@ -70,7 +70,7 @@ fn a_controller_that_left_office_changes_nothing() {
 
 #[test]
 fn of_two_that_take_office_at_once_the_log_lets_one_through() {
-    use kuorum_metadata::control::office::take_office;
+    use crate::world::take_office;
     let mut image = MetadataImage::default();
     let one = take_office(&image, 1, &BTreeMap::new());
     let two = take_office(&image, 2, &BTreeMap::new());
@@ -87,7 +87,9 @@ fn of_two_that_take_office_at_once_the_log_lets_one_through() {
 
 #[test]
 fn a_file_is_compared_with_what_is_recorded() {
-    use kuorum_metadata::control::office::{differences, take_office};
+    use kuorum_metadata::control::office::differences;
+
+    use crate::world::take_office;
     let file = |values: &[(&str, &str)]| -> BTreeMap<String, String> {
         let values = values.iter();
         values
@@ -227,7 +229,7 @@ fn a_jump_says_everything_that_is_different() {
     let delta = world.image.changed_since(&MetadataImage::default());
     assert_eq!(delta.topics_created.len(), 2);
     assert_eq!(delta.brokers_changed.len(), 3);
-    assert_eq!(delta.configs_changed.len(), 2);
+    assert_eq!(delta.configs_changed.len(), 3, "one is the quorum id");
     let back = MetadataImage::default().changed_since(&world.image);
     assert_eq!(back.topics_removed.len(), 2);
     assert_eq!(back.brokers_changed.len(), 3);

@@ -58,6 +58,7 @@ mod events;
 mod features;
 mod image;
 mod isr;
+mod ownership;
 mod properties;
 mod reassignment;
 mod salvage;

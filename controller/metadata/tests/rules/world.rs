@@ -119,7 +119,7 @@ impl World {
     }
 
     pub fn new_controller(&mut self, id: u64, file: &BTreeMap<String, String>) {
-        let mut batch = office::take_office(&self.image, id, file);
+        let mut batch = take_office(&self.image, id, file);
         batch.decided_at = self.now.wall;
         self.append(batch);
         self.soft = Heartbeats::new(Timings::default());
@@ -318,4 +318,11 @@ impl World {
             records: vec![record],
         });
     }
+}
+
+/// The first batch of a controller whose peers all run this version. If the quorum has no id yet,
+/// it gets the controller's.
+pub fn take_office(image: &MetadataImage, id: u64, file: &BTreeMap<String, String>) -> RecordBatch {
+    let quorum_id = kuorum_protocol::QuorumId(Uuid::from_u128(id.into()));
+    office::take_office(image, id, file, &BTreeMap::new(), quorum_id)
 }

@@ -1,0 +1,93 @@
+//! Which quorum a broker's logs belong to, and when a broker may delete one.
+//! Law: a broker follows only the quorum that created its logs, and deletes a log only if that
+//! quorum deleted the topic or moved the replica. Absence from the metadata is not a deletion.
+
+use kuorum_protocol::{BrokerId, DirectoryId, PartitionIndex, QuorumId, TopicId};
+
+use crate::image::MetadataImage;
+
+/// What to do about a broker whose logs belong to another quorum.
+pub const FOREIGN_QUORUM_ADVICE: &str = "Nothing was deleted. To keep the data, stop the \
+    controllers and start them on their original metadata.log.dir. To start over without it, stop \
+    the broker, move the contents of its log.dirs elsewhere and format them again";
+
+/// What a broker's log directories say about the quorum that they belong to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Owner {
+    /// The directories record this quorum.
+    Quorum(QuorumId),
+    /// No quorum is recorded: the directories are new, or were written by an older release.
+    Unrecorded {
+        broker: BrokerId,
+        directories: Vec<DirectoryId>,
+        /// The topics of the logs in them.
+        topics: Vec<TopicId>,
+    },
+}
+
+impl Owner {
+    /// Whether the broker may follow the quorum that wrote `image`. An image that is out of date
+    /// can be refused wrongly, but never accepted wrongly.
+    pub fn accepts(&self, image: &MetadataImage) -> bool {
+        match self {
+            Self::Quorum(id) => image.quorum_id() == Some(*id),
+            Self::Unrecorded {
+                broker,
+                directories,
+                topics,
+            } => {
+                let is_registered = image.broker(*broker).is_some_and(|known| {
+                    directories.iter().any(|id| known.directories.contains(id))
+                });
+                let is_known =
+                    |id: &TopicId| image.topic_by_id(*id).is_some() || image.was_deleted(*id);
+                topics.is_empty() || is_registered || topics.iter().any(is_known)
+            }
+        }
+    }
+}
+
+/// Explains to an operator why a broker and the controllers refuse each other.
+pub fn foreign_quorum(of_logs: Option<QuorumId>, of_controllers: Option<QuorumId>) -> String {
+    let mismatch = match (of_logs, of_controllers) {
+        (Some(logs), Some(controllers)) => {
+            format!("belong to quorum {logs}, but the controllers form quorum {controllers}")
+        }
+        (Some(logs), None) => format!("belong to quorum {logs}, but the controllers form another"),
+        (None, _) => "are all of topics that these controllers never created".to_owned(),
+    };
+    format!(
+        "the broker's logs {mismatch}: the controllers were probably formatted again. \
+         {FOREIGN_QUORUM_ADVICE}"
+    )
+}
+
+/// Why the metadata does not assign a log to the broker that holds it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unassigned {
+    /// The replica was moved. The log may be deleted.
+    Moved,
+    /// The topic was deleted. The log may be deleted.
+    TopicDeleted,
+    /// The quorum has no record of the partition. The log must be kept.
+    Unknown,
+}
+
+impl Unassigned {
+    /// Classifies a log that is not assigned to its broker.
+    #[cfg_attr(feature = "mutations", without(
+        UnknownLogsDeleted => match image.partition(topic, index) {
+            Some(_) => Self::Moved,
+            None => Self::TopicDeleted,
+        }
+    ))]
+    pub fn of(image: &MetadataImage, topic: TopicId, index: PartitionIndex) -> Self {
+        if image.partition(topic, index).is_some() {
+            Self::Moved
+        } else if image.was_deleted(topic) {
+            Self::TopicDeleted
+        } else {
+            Self::Unknown
+        }
+    }
+}

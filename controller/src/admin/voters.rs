@@ -1,0 +1,140 @@
+//! Health of the quorum's voters.
+//! Law: a voter is healthy only if it answers with its own identity and applies what is committed.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kuorum_admin_api::HealthReason;
+use kuorum_metadata::control::features;
+use kuorum_metadata::image::KUORUM_VERSION;
+
+use super::Admin;
+use super::health::reason;
+use crate::quorum::{ControllerId, Probe};
+
+/// How long another controller has to answer.
+const TIMEOUT: Duration = Duration::from_millis(500);
+/// A follower learns of a commit with the next heartbeat, so one that is behind is asked again.
+const RETRIES: usize = 5;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// One voter, and what was found at its address.
+#[derive(Debug)]
+pub(super) struct Checked {
+    pub(super) id: ControllerId,
+    address: String,
+    probe: Probe,
+    /// It did not reach the offset that was committed when the check began.
+    is_behind: bool,
+}
+
+impl Checked {
+    pub(super) fn answers(&self) -> bool {
+        matches!(self.probe, Probe::Voter(_))
+    }
+
+    pub(super) fn name(&self) -> String {
+        format!("controller-{} at {}", self.id, self.address)
+    }
+}
+
+/// Checks the voters of the quorum or, before there is one, the configured voters.
+pub(super) async fn check(admin: &Admin) -> Vec<Checked> {
+    let status = admin.quorum.status();
+    let mut voters: Vec<(ControllerId, String)> = status
+        .voters
+        .into_iter()
+        .map(|(id, voter)| (id, voter.address))
+        .collect();
+    if voters.is_empty() {
+        let configured = admin.config.voters.iter();
+        voters.extend(configured.map(|voter| (voter.id, voter.address.to_string())));
+    }
+    // Only the active controller knows what is committed.
+    let committed = admin.active.may_decide().then_some(status.applied_end);
+    let checks = voters.into_iter();
+    join_all(checks.map(|(id, address)| check_one(admin, id, address, committed))).await
+}
+
+async fn check_one(
+    admin: &Admin,
+    id: ControllerId,
+    address: String,
+    committed: Option<i64>,
+) -> Checked {
+    let mut retries = 0;
+    loop {
+        let probe = admin.quorum.probe(id, &address, TIMEOUT).await;
+        let is_behind = match (&probe, committed) {
+            (Probe::Voter(found), Some(committed)) => {
+                let matched = || admin.quorum.status().matched.get(&id).copied().flatten();
+                found.applied_end.or_else(matched).unwrap_or(0) < committed
+            }
+            _ => false,
+        };
+        if !is_behind || retries == RETRIES {
+            return Checked {
+                id,
+                address,
+                probe,
+                is_behind,
+            };
+        }
+        retries += 1;
+        admin.clock.sleep(RETRY_DELAY).await;
+    }
+}
+
+/// What is wrong with the controllers that do answer.
+pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
+    let image = admin.quorum.image();
+    let is_member = admin.quorum.is_initialised();
+    let (mut replaced, mut behind, mut outdated, mut founded) = (vec![], vec![], vec![], vec![]);
+    for voter in voters {
+        let name = voter.name();
+        match &voter.probe {
+            Probe::Other(other) => replaced.push(format!("{name}: {other} answers there")),
+            // Older releases report no features, and are fine while `kuorum.version` is 0.
+            Probe::Voter(found)
+                if image.feature(KUORUM_VERSION) > 0
+                    && features::beyond(&image, &found.features).is_some() =>
+            {
+                outdated.push(name);
+            }
+            Probe::Voter(_) if voter.is_behind => behind.push(name),
+            Probe::Voter(found) if !is_member && found.applied_end > Some(0) => founded.push(name),
+            Probe::Voter(_) | Probe::Unreachable => {}
+        }
+    }
+    let mut reasons = vec![
+        reason(
+            "VOTERS_REPLACED",
+            replaced,
+            "another controller runs at a voter's address, and cannot vote in its place",
+            "stop it, and start the voter on its original metadata.log.dir. Until then do not \
+             restart the other controllers: the quorum could lose its majority",
+        ),
+        reason(
+            "VOTERS_BEHIND",
+            behind,
+            "a voter answers, but has not applied what the quorum has committed",
+            "wait if it has just started; otherwise check its log, disk and network. Do not \
+             restart the other controllers meanwhile",
+        ),
+        reason(
+            "VOTERS_OUTDATED",
+            outdated,
+            "a voter runs a version that does not support the cluster's feature levels",
+            "upgrade it: a cluster cannot be rolled back once its levels are raised",
+        ),
+        reason(
+            "NOT_A_VOTER",
+            founded,
+            "these controllers form a quorum without the controller that answers here",
+            "a new or reformatted controller cannot join. Stop it, and ask one of these for the \
+             cluster's health",
+        ),
+    ];
+    reasons.retain(|reason| reason.count > 0);
+    reasons
+}

@@ -1,0 +1,40 @@
+//! The brokers that keep asking this controller although their logs belong to another quorum.
+//! Law: kept in memory only. Such brokers retry every few seconds, so a restarted controller soon
+//! knows them again, and one that has stopped is forgotten.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kuorum_protocol::{BrokerId, Monotonic};
+use parking_lot::Mutex;
+
+/// How long a broker is remembered after its last request.
+const EXPIRY: Duration = Duration::from_secs(15);
+const MAX_BROKERS: usize = 1_024;
+
+/// When each such broker last sent a request.
+#[derive(Debug, Default)]
+pub struct ForeignBrokers(Mutex<BTreeMap<BrokerId, Monotonic>>);
+
+impl ForeignBrokers {
+    /// Notes a request from a broker whose logs belong to another quorum.
+    pub fn insert(&self, broker: BrokerId, now: Monotonic) {
+        let mut brokers = self.0.lock();
+        brokers.retain(|_, seen| now.since(*seen) < EXPIRY);
+        if brokers.len() < MAX_BROKERS || brokers.contains_key(&broker) {
+            brokers.insert(broker, now);
+        }
+    }
+
+    /// Forgets a broker that has joined this quorum.
+    pub fn remove(&self, broker: BrokerId) {
+        self.0.lock().remove(&broker);
+    }
+
+    /// The brokers that were seen recently.
+    pub fn list(&self, now: Monotonic) -> Vec<BrokerId> {
+        let mut brokers = self.0.lock();
+        brokers.retain(|_, seen| now.since(*seen) < EXPIRY);
+        brokers.keys().copied().collect()
+    }
+}

@@ -1,0 +1,63 @@
+//! Asks the voters who they are and what they support.
+//! Law: an answer counts only if its cluster, node and directory ids are those of the voter.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kuorum_metadata::control::features::ControllerFeatures;
+
+use super::{ControllerId, Introduction, Quorum};
+
+/// Both attempts together must end before a broker gives up on a forwarded request.
+const FEATURES_TIMEOUT: Duration = Duration::from_millis(800);
+
+/// What was found at a voter's address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Probe {
+    /// The voter itself.
+    Voter(Introduction),
+    /// Another controller, described for an operator.
+    Other(String),
+    /// No answer in time.
+    Unreachable,
+}
+
+impl Quorum {
+    /// Checks whether voter `id` runs at `address`.
+    pub async fn probe(&self, id: ControllerId, address: &str, timeout: Duration) -> Probe {
+        let me = self.identity();
+        if id == me.controller_id {
+            return Probe::Voter(self.introduction());
+        }
+        let request = self.inner.network.introduce(address);
+        let Ok(Ok(found)) = tokio::time::timeout(timeout, request).await else {
+            return Probe::Unreachable;
+        };
+        let directory = self.voter(id).map(|voter| voter.directory_id);
+        if found.cluster_id != me.cluster_id {
+            Probe::Other(format!("a controller of cluster {}", found.cluster_id))
+        } else if found.controller_id != id {
+            Probe::Other(format!("controller {}", found.controller_id))
+        } else if directory.is_some_and(|known| known != found.directory_id) {
+            Probe::Other(format!("a controller {id} that was formatted again"))
+        } else {
+            Probe::Voter(found)
+        }
+    }
+
+    /// Asks every voter which feature levels it supports.
+    pub async fn controller_features(&self) -> ControllerFeatures {
+        let voters = self.status().voters;
+        let requests = voters.iter().map(|(id, voter)| async move {
+            // A second attempt keeps one late answer from starting a new cluster at level 0.
+            for _ in 0..2 {
+                if let Probe::Voter(found) = self.probe(*id, &voter.address, FEATURES_TIMEOUT).await
+                {
+                    return (*id, Some(found.features));
+                }
+            }
+            (*id, None)
+        });
+        join_all(requests).await.into_iter().collect()
+    }
+}
