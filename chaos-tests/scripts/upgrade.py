@@ -1,0 +1,305 @@
+#!/usr/bin/env python3
+"""Checks upgrades and rollbacks with real processes and librdkafka (docs/upgrading.md).
+
+--before: a cluster of the older programs is upgraded, rolled back and upgraded again, one process
+at a time. It is written to at every stage, and its feature levels are raised at the end.
+--stored: each archived cluster must open with everything that its expected file lists.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gzip
+import json
+import os
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+from urllib.request import ProxyHandler, build_opener
+
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
+
+SCRIPT = Path(__file__).resolve().parents[2] / "deploy" / "cluster.sh"
+TIMEOUT = 120
+PROTOCOLS = ("classic", "consumer")
+# Frequent snapshots, so that each release has to read the other's.
+SETTINGS = (
+    "metadata.log.max.records.between.snapshots=20 "
+    "offsets.topic.num.partitions=3 transaction.state.log.num.partitions=3"
+)
+
+
+def expect(what: str, found: object, wanted: object) -> None:
+    if found != wanted:
+        raise SystemExit(f"FAILED: {what}\n  found  {found!s:.600}\n  wanted {wanted!s:.600}")
+
+
+def wait_for(what: str, condition: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + TIMEOUT
+    while not condition():
+        expect(f"{what} within {TIMEOUT} s", time.monotonic() < deadline, True)
+        time.sleep(0.2)
+
+
+def text(data: str | bytes | None) -> str | None:
+    return data.decode() if isinstance(data, bytes) else data
+
+
+class Cluster:
+    """A local cluster whose processes may run different releases."""
+
+    def __init__(self, directory: Path, programs: Path, port_base: int) -> None:
+        self.programs = programs
+        self.env = os.environ | {"CLUSTER_DIR": str(directory), "PORT_BASE": str(port_base)}
+        self.env |= dict(line.split("=", 1) for line in self.script(programs, "env").split())
+        self.client: dict[str, Any] = {
+            "bootstrap.servers": self.env["KUORUM_BOOTSTRAP"],
+            "log_level": 0,
+        }
+
+    def script(self, programs: Path, *words: str, settings: str = "") -> str:
+        env = self.env | {"BIN_DIR": str(programs), "SET": settings}
+        return subprocess.check_output([SCRIPT, *words], env=env, text=True)
+
+    def kuorum(self, *words: str) -> subprocess.CompletedProcess[str]:
+        command = [str(self.programs / "kuorum"), "-o", "json", *words]
+        return subprocess.run(command, env=self.env, text=True, capture_output=True, check=False)
+
+    def ask(self, *words: str) -> Any:
+        done = self.kuorum(*words)
+        expect(f"kuorum {' '.join(words)}: {done.stderr}", done.returncode, 0)
+        return json.loads(done.stdout)
+
+    def get(self, path: str) -> Any:
+        url = f"{self.env['KUORUM_ADMIN'].split(',')[0]}/api/v1{path}"
+        with build_opener(ProxyHandler({})).open(url, timeout=TIMEOUT) as response:
+            return json.load(response)
+
+    def level(self) -> int:
+        features = self.ask("features", "list")["features"]
+        return int(next(it["level"] for it in features if it["name"] == "kuorum.version"))
+
+    def roll(self, programs: Path, role: str, ids: str = "123") -> None:
+        for node in ids:
+            self.script(programs, "stop", role, node)
+            self.script(programs, "start", role, node)
+            wait_for("a healthy cluster", lambda: self.kuorum("status").returncode == 0)
+
+    def read(self, topic: str, isolation: str = "read_committed") -> list[list[Any]]:
+        """Every record as [partition, offset, timestamp, key, value, headers], in order."""
+        options = {"group.id": "unused", "enable.auto.commit": False, "enable.partition.eof": True}
+        consumer = Consumer(self.client | options | {"isolation.level": isolation})
+        unread = set(consumer.list_topics(topic, TIMEOUT).topics[topic].partitions)
+        consumer.assign([TopicPartition(topic, index, -2) for index in unread])
+        records = []
+        while unread:
+            message = consumer.poll(TIMEOUT)
+            if message is None:
+                raise SystemExit(f"FAILED: partitions {unread} of {topic} deliver nothing")
+            error = message.error()
+            if error is None:
+                headers = [[name, text(value)] for name, value in message.headers() or []]
+                place = [message.partition(), message.offset(), message.timestamp()[1]]
+                records.append([*place, text(message.key()), text(message.value()), headers])
+            elif error.code() == KafkaError._PARTITION_EOF:
+                unread.discard(message.partition())
+            else:
+                raise KafkaException(error)
+        consumer.close()
+        return sorted(records, key=lambda record: record[:2])
+
+    def committed(self, group: str, topic: str, partitions: list[int]) -> list[list[Any]]:
+        options = {"group.id": group, "isolation.level": "read_uncommitted"}
+        consumer = Consumer(self.client | options)
+        found = consumer.committed([TopicPartition(topic, it) for it in partitions], TIMEOUT)
+        consumer.close()
+        return [[it.topic, it.partition, it.offset, it.metadata or ""] for it in found]
+
+
+class Workload:
+    """Writes to topics, groups and transactions in rounds, and checks all rounds so far."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self.rounds = 0
+
+    def write(self) -> None:
+        client, number = self.cluster.client, self.rounds
+        admin = AdminClient(client)
+        topics = [NewTopic(f"up-temporary-{number}", 2, 3)]
+        if number == 0:
+            compacted = {"cleanup.policy": "compact", "segment.bytes": "4096"}
+            topics += [NewTopic("up-plain", 1, 3), NewTopic("up-ledger", 1, 3)]
+            topics += [NewTopic("up-compacted", 1, 3, config=compacted)]
+        for future in admin.create_topics(topics).values():
+            future.result(TIMEOUT)
+        admin.delete_topics([topics[0].topic])[topics[0].topic].result(TIMEOUT)
+
+        producer = Producer(client | {"enable.idempotence": True, "batch.num.messages": 5})
+        producer.produce("up-plain", str(number))
+        for index in range(200):
+            producer.produce("up-compacted", f"{number}-{index}".ljust(100), f"key-{index % 10}")
+        expect("unsent records", producer.flush(TIMEOUT), 0)
+
+        for protocol in PROTOCOLS:
+            options = {"group.id": f"up-{protocol}", "group.protocol": protocol}
+            manual = {"auto.offset.reset": "earliest", "enable.auto.commit": False}
+            consumer = Consumer(client | options | manual)
+            consumer.subscribe(["up-plain"])
+            message = consumer.poll(TIMEOUT)
+            expect(f"{protocol} group resumes", message and text(message.value()), str(number))
+            consumer.commit(asynchronous=False)
+            consumer.close()
+
+        copier = Consumer(client | {"group.id": "up-copier"})
+        producer = Producer(client | {"transactional.id": "up-teller"})
+        producer.init_transactions(TIMEOUT)
+        for value, offset in ((str(number), number + 1), ("aborted", 999)):
+            producer.begin_transaction()
+            producer.produce("up-ledger", value)
+            offsets = [TopicPartition("up-plain", 0, offset)]
+            producer.send_offsets_to_transaction(offsets, copier.consumer_group_metadata(), TIMEOUT)
+            producer.flush(TIMEOUT)
+            end = producer.abort_transaction if offset == 999 else producer.commit_transaction
+            end(TIMEOUT)
+        copier.close()
+        self.rounds += 1
+
+    def check(self) -> None:
+        cluster, values = self.cluster, [str(number) for number in range(self.rounds)]
+        for topic in ("up-plain", "up-ledger"):
+            expect(topic, [record[4] for record in cluster.read(topic)], values)
+        latest = {record[3]: record[4].strip() for record in cluster.read("up-compacted")}
+        wanted = {f"key-{key}": f"{self.rounds - 1}-{190 + key}" for key in range(10)}
+        expect("up-compacted", latest, wanted)
+        for group in (*PROTOCOLS, "copier"):
+            found = cluster.committed(f"up-{group}", "up-plain", [0])
+            expect(f"the offset of up-{group}", found[0][2], self.rounds)
+
+    def stage(self, name: str) -> None:
+        self.write()
+        self.check()
+        print(f"ok: {name}", flush=True)
+
+
+def rolling(cluster: Cluster, before: Path) -> None:
+    after, workload = cluster.programs, Workload(cluster)
+    cluster.script(before, "up", settings=SETTINGS)
+    workload.stage("the older release")
+    cluster.roll(after, "controller")
+    cluster.roll(after, "broker", "1")
+    workload.stage("mixed releases")
+    refusal = cluster.kuorum("features", "upgrade", "--yes").stderr
+    expect(f"an older broker blocks the upgrade: {refusal}", "broker 2" in refusal, True)
+    cluster.roll(after, "broker", "23")
+    workload.stage("upgraded")
+    expect("kuorum.version after the upgrade", cluster.level(), 0)
+    cluster.roll(before, "broker")
+    cluster.roll(before, "controller")
+    workload.stage("rolled back")
+    cluster.roll(after, "controller")
+    cluster.roll(after, "broker")
+    cluster.script(after, "stop", "controller", "3")
+    refusal = cluster.kuorum("features", "upgrade", "--yes").stderr
+    expect(f"a stopped controller blocks the upgrade: {refusal}", "controller 3" in refusal, True)
+    cluster.roll(before, "controller", "3")
+    refusal = cluster.kuorum("features", "upgrade", "--yes").stderr
+    expect(f"an older controller blocks the upgrade: {refusal}", "controller 3" in refusal, True)
+    cluster.roll(after, "controller", "3")
+    cluster.ask("features", "upgrade", "--yes")
+    expect("kuorum.version after raising it", cluster.level(), 1)
+    workload.stage("feature levels raised")
+
+
+def check_acknowledged(cluster: Cluster, expected: dict[str, Any]) -> None:
+    for topic, records in expected.items():
+        found = [[record[0], record[1], record[4]] for record in cluster.read(topic)]
+        expect(topic, found, sorted(records))
+
+
+def check_expected(cluster: Cluster, expected: dict[str, Any]) -> None:
+    expect("cluster id", cluster.ask("status")["quorum"]["cluster_id"], expected["cluster_id"])
+    settings = {it["name"]: it["value"] for it in cluster.get("/cluster/configs")["items"]}
+    for key, value in expected["cluster_settings"].items():
+        expect(key, settings.get(key), value)
+    for name, topic in expected["topics"].items():
+        expect(f"id of {name}", cluster.get(f"/topics/{name}")["topic_id"], topic["id"])
+        configs = cluster.get(f"/topics/{name}/configs")["items"]
+        settings = {it["name"]: it["value"] for it in configs}
+        for key, value in topic["settings"].items():
+            expect(f"{key} of {name}", settings.get(key), value)
+        records = sorted(topic["records"], key=lambda record: record[:2])
+        expect(name, cluster.read(name, "read_uncommitted"), [it[:6] for it in records])
+        committed = cluster.read(name)
+        kept = [it[:6] for it in records if it[6] == "kept"]
+        # An open transaction also holds back the committed records after its start.
+        starts = {it[0]: it[1] for it in reversed(records) if it[6] == "open"}
+        stable = [it for it in kept if it[1] < starts.get(it[0], it[1] + 1)]
+        expect(f"committed records of {name}", committed in (stable, kept), True)
+    for name, group in expected["groups"].items():
+        partitions = [offset[1] for offset in group["offsets"]]
+        expect(name, cluster.committed(name, group["offsets"][0][0], partitions), group["offsets"])
+    for name, state in expected["transactions"].items():
+        expect(name, cluster.get(f"/transactions/{name}")["state"], state)
+    item = expected["salvage"]["item"]
+    found = cluster.get("/salvage")["items"]
+    expect("salvage", [{key: it[key] for key in item} for it in found], [item])
+    found = cluster.get(f"/salvage/{item['id']}/records")["items"]
+    records = [[it["offset"], it["timestamp"], it["key"], it["value"]] for it in found]
+    expect("salvaged records", records, expected["salvage"]["records"])
+
+
+def stored(cluster: Cluster, archive: Path, before: Path | None) -> None:
+    release = archive.name.split("-")[0]
+    listing = next(archive.parent.glob(f"{release}-*.json.gz"))
+    expected = json.loads(gzip.decompress(listing.read_bytes()))
+    check = check_expected if "topics" in expected else check_acknowledged
+    workload = Workload(cluster)
+    cluster.script(cluster.programs, "up")
+    check(cluster, expected)
+    expect("kuorum.version", cluster.level(), 0)
+    workload.stage(f"{archive.name} opens whole")
+    if before is not None:
+        cluster.script(cluster.programs, "down")
+        cluster.script(before, "up")
+        check(cluster, expected)
+        workload.stage(f"{archive.name} runs on the older release afterwards")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--programs", type=Path, required=True, help="the new programs")
+    parser.add_argument("--before", type=Path, help="the programs of the previous release")
+    parser.add_argument("--stored", type=Path, help="a directory of archived clusters")
+    parser.add_argument("--port-base", type=int, default=19092)
+    options = parser.parse_args()
+    if options.before is None and options.stored is None:
+        parser.error("give --before, --stored or both")
+    archives = sorted(options.stored.glob("*.tar.zst")) if options.stored else []
+    if options.stored and not archives:
+        parser.error(f"{options.stored} holds no *.tar.zst")
+    for archive in ([None] if options.before else []) + archives:
+        # The directory is deleted only on success, so that a failure leaves its logs.
+        folder = Path(tempfile.mkdtemp(prefix="kuorum-upgrade-"))
+        if archive is not None:
+            unpack = ["tar", "--zstd", "--strip-components=1", "-xf", archive, "-C", folder]
+            subprocess.check_call(unpack)
+        # An archived cluster keeps the ports that it was written with.
+        port_base = int((folder / "port_base").read_text()) if archive else options.port_base
+        cluster = Cluster(folder, options.programs, port_base)
+        try:
+            if archive is None:
+                rolling(cluster, options.before)
+            else:
+                stored(cluster, archive, options.before)
+        finally:
+            print(cluster.script(options.programs, "down"), end="")
+        cluster.script(options.programs, "clean")
+
+
+if __name__ == "__main__":
+    main()
