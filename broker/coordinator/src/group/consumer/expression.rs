@@ -102,11 +102,11 @@ impl Translator<'_> {
                 '$' if self.flags.multi_line => self.item("(?m:$)"),
                 '^' => self.item(r"\A"),
                 '$' => self.item(r"\z"),
-                '.' if self.flags.dot_matches_newline => self.class(Class::default().negated()),
-                '.' => self.class(Class::of("\n\n").negated()),
+                '.' if self.flags.dot_matches_newline => self.class(&Class::default().negated()),
+                '.' => self.class(&Class::of("\n\n").negated()),
                 '[' => {
                     let class = self.bracketed_class()?;
-                    self.class(class);
+                    self.class(&class);
                 }
                 '\\' => self.escape()?,
                 _ => self.literal(next.into()),
@@ -135,12 +135,12 @@ impl Translator<'_> {
         self.out.push_str(text);
     }
 
-    fn class(&mut self, class: Class) {
+    fn class(&mut self, class: &Class) {
         self.item(&class.to_regex(self.alphabet));
     }
 
     fn literal(&mut self, code: u32) {
-        self.class(self.with_case(Class::range(code, code)));
+        self.class(&self.with_case(Class::range(code, code)));
     }
 
     fn with_case(&self, class: Class) -> Class {
@@ -239,7 +239,7 @@ impl Translator<'_> {
             }
             letter if is_class_escape(letter) => {
                 let class = self.escaped_class(letter)?;
-                self.class(class);
+                self.class(&class);
             }
             first => {
                 let code = self.escaped_character(first)?;
