@@ -155,6 +155,7 @@ mod tests {
     #[test]
     fn members_read_partitions_unless_they_share_out_something_else() {
         let member = |id: &str, partition: u8| MemberDescription {
+            last_assignment: Default::default(),
             member_id: id.to_owned(),
             instance_id: None,
             client_id: String::new(),

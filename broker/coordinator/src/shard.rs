@@ -63,6 +63,8 @@ pub struct MemberDescription {
     pub session_timeout: Duration,
     pub metadata: Bytes,
     pub assignment: Bytes,
+    /// The same, but kept during a rebalance, as DescribeGroups shows it.
+    pub last_assignment: Bytes,
 }
 
 /// A write that is not committed yet.
@@ -159,7 +161,9 @@ impl<T> Shard<T> {
 
     /// A group that nothing was ever recorded of leaves no trace.
     fn forget_if_idle(&mut self, id: &str) {
-        let unknown = |group: &Group<T>| group.is_idle() && group.members.protocol_type().is_none();
+        let unknown = |group: &Group<T>| {
+            !group.is_kept && group.is_idle() && group.members.protocol_type().is_none()
+        };
         if self.groups.get(id).is_some_and(unknown) {
             self.groups.remove(id);
         }
@@ -352,6 +356,7 @@ impl<T> Shard<T> {
             return fx.answers.push((token, Err(error)));
         }
         self.act(group, fx, |group, _, step| {
+            group.is_kept = false;
             let entries = group.forget_all();
             match group.members.consumer() {
                 None => step.writes.push((entries, Then::Answer(token))),
@@ -406,6 +411,7 @@ impl<T> Shard<T> {
                         true => member.assignment.clone(),
                         false => Bytes::new(),
                     },
+                    last_assignment: member.assignment.clone(),
                 })
                 .collect(),
         })

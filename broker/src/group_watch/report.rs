@@ -438,6 +438,7 @@ mod tests {
     fn partitions_are_shown_with_who_reads_them() {
         let overview = overview(&[5, 8], &[2]);
         let member = MemberDescription {
+            last_assignment: Default::default(),
             member_id: "reader-1".to_owned(),
             instance_id: None,
             client_id: "reader".to_owned(),

@@ -28,8 +28,8 @@ use crate::context::Context;
 /// `offsets.commit.timeout.ms`: how long what a group writes may wait for its replicas.
 pub(crate) const WRITE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Everything that may be done with a group: read, delete, describe.
-const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8;
+/// Everything that may be done with a group: read, delete, describe, describe and alter configs.
+const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
 /// Whether the one who asks may do that to the group.
 fn allowed(cx: &Context, operation: Operation, group: &str) -> Result<(), ErrorCode> {

@@ -65,6 +65,9 @@ pub struct Group<T> {
     pub offsets: Offsets,
     /// When its timers are to be looked at next.
     pub(crate) due: Option<Monotonic>,
+    /// It has lost offsets, and stays until the next check for expired ones even if nothing is left
+    /// of it. As in Kafka, a tool can then delete its offsets first and the group afterwards.
+    pub(crate) is_kept: bool,
 }
 
 impl<T> Group<T> {
@@ -74,6 +77,7 @@ impl<T> Group<T> {
             members: Members::new(id, now),
             offsets: Offsets::default(),
             due: None,
+            is_kept: false,
         }
     }
 

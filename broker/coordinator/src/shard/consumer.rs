@@ -64,12 +64,20 @@ impl<T> Shard<T> {
     ) {
         let now = self.awake(now);
         let members = self.groups.get(group).map(|group| &group.members);
+        let assignors = &self.settings.consumer.assignors;
+        let is_offered = |name: &str| assignors.iter().any(|known| known.name() == name);
         let refused = match members {
             _ if is_blank(group) => Some(ErrorCode::InvalidRequest),
+            _ if beat
+                .assignor
+                .as_deref()
+                .is_some_and(|name| !is_offered(name)) =>
+            {
+                Some(ErrorCode::UnsupportedAssignor)
+            }
             _ if beat.epoch == JOINS => None,
             Some(Members::Consumer(_)) => None,
-            Some(members) if !members.is_idle() => Some(ErrorCode::GroupIdNotFound),
-            _ => Some(ErrorCode::UnknownMemberId),
+            _ => Some(ErrorCode::GroupIdNotFound),
         };
         if let Some(error) = refused {
             return fx.answers.push((token, Err(error)));
@@ -211,6 +219,7 @@ impl<T> Shard<T> {
             session_timeout: member.value.session_timeout(&settings.consumer),
             metadata: subscription::of_topics(member.value.topics.iter()).unwrap_or_default(),
             assignment: member.classic_assignment(&*self.topics),
+            last_assignment: member.classic_assignment(&*self.topics),
         }
     }
 }

@@ -59,6 +59,7 @@ impl<T> Machine for Shard<T> {
         for id in self.staging.remove(&producer).unwrap_or_default() {
             if let Some(group) = self.groups.get_mut(&id) {
                 group.offsets.end(producer, committed);
+                group.is_kept |= !committed;
             }
             self.forget_if_idle(&id);
         }

@@ -220,6 +220,7 @@ impl<T> Shard<T> {
                 .filter(|((topic, partition), _)| group.offsets.place(topic, *partition).is_some());
             let entries = group.forget(there.map(|(which, _)| which.clone()));
             step.writes.push((entries, Then::Answer(token)));
+            group.is_kept = true;
             results
         });
         Ok(deleted.unwrap_or_default())
@@ -245,6 +246,9 @@ impl<T> Shard<T> {
                 .map(|(topic, partition, _)| (topic.to_owned(), partition))
                 .collect();
             let entries = group.forget(gone);
+            if let Some(group) = self.groups.get_mut(&id) {
+                group.is_kept |= !entries.is_empty();
+            }
             self.write_in_parts(&id, &entries, fx);
         }
     }
@@ -263,6 +267,7 @@ impl<T> Shard<T> {
             let is_all = group.members.is_idle() && entries.len() >= group.offsets.places().count();
             self.write_in_parts(&id, &entries, fx);
             self.act(&id, fx, |group, _, step| {
+                group.is_kept = false;
                 if is_all && let Some(members) = group.members.consumer() {
                     let changes = members.forget();
                     step.tell(&group.id, changes, None);

@@ -583,3 +583,26 @@ fn assignors_share_everything_out_and_evenly() {
         }
     }
 }
+
+#[test]
+fn the_epoch_grows_with_a_subscription_or_another_assignor() {
+    let (mut world, _) = world();
+    let subscribing_to_nothing = |id| Heartbeat {
+        topics: Some(Vec::new()),
+        ..joins(id)
+    };
+    assert_eq!(world.stand(subscribing_to_nothing("a")).unwrap().epoch, 1);
+    let b = world.stand(joins("b")).unwrap();
+    assert_eq!(b.epoch, 2);
+    assert_eq!(world.stand(subscribing_to_nothing("c")).unwrap().epoch, 2);
+    for (assignor, epoch) in [("uniform", 2), ("range", 3)] {
+        let wish = Heartbeat {
+            assignor: Some(assignor.to_owned()),
+            ..stays(&b)
+        };
+        assert_eq!(world.stand(wish).unwrap().epoch, epoch, "{assignor}");
+    }
+    let before = world.shard.describe_consumer(GROUP);
+    world.fail_over();
+    assert_eq!(world.shard.describe_consumer(GROUP), before);
+}

@@ -286,3 +286,20 @@ fn a_deleted_topic_leaves_no_offsets_whoever_looked_after_the_group() {
         assert_eq!(world.committed(), expected, "{row}, in the log");
     }
 }
+
+#[test]
+fn a_group_can_be_deleted_after_its_last_offset() {
+    let mut world = World::new();
+    world.commit(&who("", -1), 1);
+    let mut fx = Effects::default();
+    let which = [("t".to_owned(), 0)];
+    let deleted = world.shard.delete_offsets(GROUP, &which, 0, &mut fx);
+    assert_eq!(deleted, Ok(vec![Ok(())]));
+    world.take(fx);
+    assert_eq!(world.committed(), None);
+    let mut fx = Effects::default();
+    world.shard.delete(GROUP, 99, &mut fx);
+    world.take(fx);
+    assert_eq!(world.outcome(99), Some(Ok(Answer::Done)));
+    assert!(world.shard.is_empty());
+}

@@ -14,7 +14,7 @@ use crate::group::consumer::expression::{Alphabet, compile};
 pub struct Filter {
     pub states: Vec<State>,
     pub producers: Vec<ProducerId>,
-    /// Of transactions that are open, those that have been for longer.
+    /// Those whose last transaction began longer ago, or that have had none, as in Kafka.
     pub open_for: Option<Duration>,
     /// It describes whole ids.
     pub pattern: Option<Regex>,
@@ -31,11 +31,10 @@ impl Filter {
 
     /// Whether an id is wanted.
     pub fn takes(&self, id: &str, known: &Transaction, now: Timestamp) -> bool {
-        let is_open = known.state.is_open();
         let age = Duration::from_millis(now.millis_since(known.started_at).max(0).cast_unsigned());
         (self.states.is_empty() || self.states.contains(&known.state))
             && (self.producers.is_empty() || self.producers.contains(&known.producer.id))
-            && self.open_for.is_none_or(|least| is_open && age > least)
+            && self.open_for.is_none_or(|least| age > least)
             && self
                 .pattern
                 .as_ref()

@@ -42,7 +42,7 @@ pub async fn consumer_group_describe(
                 ..DescribedGroup::default()
             },
         };
-        if asked {
+        if asked && described.error_code == ErrorCode::None.code() {
             described.authorized_operations = GROUP_OPERATIONS;
         }
         described.group_id = group;
@@ -77,7 +77,7 @@ fn describe_member(image: &MetadataImage, member: ConsumerMember) -> Member {
         client_id: member.value.client_id,
         client_host: member.value.client_host,
         subscribed_topic_names: member.value.topics.into_iter().collect(),
-        subscribed_topic_regex: member.value.expression,
+        subscribed_topic_regex: Some(member.value.expression.unwrap_or_default()),
         assignment: named(image, member.assigned),
         target_assignment: named(image, member.target),
         member_type: member.value.classic.map_or(CONSUMER, |_| CLASSIC),

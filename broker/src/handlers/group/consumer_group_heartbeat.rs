@@ -136,7 +136,7 @@ fn words(error: ErrorCode) -> &'static str {
         }
         ErrorCode::InvalidRegularExpression => "The regular expression cannot be understood.",
         ErrorCode::GroupMaxSizeReached => "The group has group.consumer.max.size members.",
-        ErrorCode::GroupIdNotFound => "The group uses the classic protocol.",
+        ErrorCode::GroupIdNotFound => "The group does not exist, or uses the classic protocol.",
         ErrorCode::UnsupportedVersion => {
             "group.coordinator.rebalance.protocols of the broker does not have the consumer protocol."
         }

@@ -1,5 +1,7 @@
 //! DeleteGroups (API 42): forgets groups that have no members.
 
+use std::collections::HashSet;
+
 use kuorum_protocol::messages::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
@@ -14,7 +16,10 @@ pub async fn delete_groups(
     request: DeleteGroupsRequest,
     _version: i16,
 ) -> DeleteGroupsResponse {
-    let deletions = request.groups_names.into_iter().map(|group| async move {
+    let mut seen = HashSet::new();
+    let mut groups = request.groups_names;
+    groups.retain(|group| seen.insert(group.clone()));
+    let deletions = groups.into_iter().map(|group| async move {
         let deleted = match allowed(cx, Operation::Delete, &group) {
             Err(error) => Err(error),
             Ok(()) => cx

@@ -42,7 +42,7 @@ pub async fn describe_groups(
                 ..DescribedGroup::default()
             },
         };
-        if asked {
+        if asked && described.error_code == ErrorCode::None.code() {
             described.authorized_operations = GROUP_OPERATIONS;
         }
         described.group_id = group;
@@ -67,7 +67,7 @@ fn describe(group: GroupDescription) -> DescribedGroup {
                 client_id: member.client_id,
                 client_host: member.client_host,
                 member_metadata: member.metadata,
-                member_assignment: member.assignment,
+                member_assignment: member.last_assignment,
             })
             .collect(),
         ..DescribedGroup::default()

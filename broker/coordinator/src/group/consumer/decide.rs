@@ -54,10 +54,12 @@ pub(super) fn advance(
     let owned = beat.owned.clone();
     let known = draft.table.members.get(&id).cloned();
     let member = updated(known.clone().unwrap_or_default(), beat, classic, settings)?;
-    let reads_others = known.is_none_or(|known| !known.reads_as(&member));
+    let reads_others = !known.unwrap_or_default().reads_as(&member);
+    let assignor = preferred(draft.table, settings);
     draft.put(ConsumerRecord::Member(id.clone(), Some(member)));
+    let assigns_otherwise = assignor != preferred(draft.table, settings);
     look_up_expressions(draft, topics, look_up)?;
-    move_on(draft, topics, reads_others);
+    move_on(draft, topics, reads_others || assigns_otherwise);
     if draft.table.target_epoch.map_or(0, |target| target.epoch) < epoch(draft.table) {
         share_out(draft, topics, now, settings);
     }
@@ -239,14 +241,17 @@ fn epoch(table: &Table) -> i32 {
 
 /// The group's epoch grows if it has to, or if the topics are not what they were.
 fn move_on(draft: &mut Draft<'_>, topics: &dyn Topics, has_to: bool) {
-    let before = draft.table.epoch.unwrap_or_default();
     let now = fingerprint(draft.table, topics);
-    if has_to || now != before.topics {
-        draft.put(ConsumerRecord::Epoch(Some(GroupEpoch {
-            epoch: before.epoch + 1,
-            topics: now,
-        })));
-    }
+    let epoch = match draft.table.epoch {
+        // As in Kafka, a new group is in epoch 1, and its first subscription starts epoch 2.
+        None => 1 + i32::from(has_to),
+        Some(before) if has_to || now != before.topics => before.epoch + 1,
+        Some(_) => return,
+    };
+    draft.put(ConsumerRecord::Epoch(Some(GroupEpoch {
+        epoch,
+        topics: now,
+    })));
 }
 
 pub(super) fn preferred(table: &Table, settings: &ConsumerSettings) -> Assignor {
