@@ -63,16 +63,14 @@ class Producer:
         if not self.implicit and s.chance(0.9):
             self.add_partitions(topic, s.usually([partition], [0, 1], [partition, 9], []))
         identity = self._identity()
-        transactional_id = identity.pop("TransactionalId")
+        del identity["TransactionalId"]
         batch = identity | {
             "Records": logs.records(s, "k"),
             "Attributes": TRANSACTIONAL if s.chance(0.96) else 0,
             "Stream": f"{topic}-{partition}",
             "Skip": s.usually(0, 0, 2),
         }
-        logs.write(
-            s, topic, partition, [batch], TransactionalId=transactional_id, **self._versions(12)
-        )
+        logs.write(s, topic, partition, [batch], TransactionalId=self.id, **self._versions(12))
 
     def commit_offsets(self, member: Member | None = None) -> None:
         s = self.s
