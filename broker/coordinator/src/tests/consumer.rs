@@ -606,3 +606,20 @@ fn the_epoch_grows_with_a_subscription_or_another_assignor() {
     world.fail_over();
     assert_eq!(world.shard.describe_consumer(GROUP), before);
 }
+
+#[test]
+fn a_member_that_unsubscribes_while_it_revokes_is_told_at_once() {
+    let (mut world, _) = world();
+    let a = world.stand(joins("a")).unwrap();
+    world.stand(joins("b")).unwrap();
+    let a = world.stand(stays(&a)).unwrap();
+    let unsubscribes = Heartbeat {
+        topics: Some(Vec::new()),
+        ..stays(&a)
+    };
+    let told = world.stand(unsubscribes).unwrap();
+    assert_eq!(
+        (told.epoch, told.assignment),
+        (a.epoch, Some(Partitions::new()))
+    );
+}

@@ -24,8 +24,19 @@ pub async fn join_group(
     request: JoinGroupRequest,
     version: i16,
 ) -> JoinGroupResponse {
-    let asked_as = request.member_id.clone();
+    let (mut asked_as, group) = (request.member_id.clone(), request.group_id.clone());
     let outcome = ask(cx, request, version).await;
+    // Kafka's refusal repeats the member id unless it comes from a group of KIP-848.
+    if outcome
+        .as_ref()
+        .is_err_and(|error| *error != ErrorCode::InvalidSessionTimeout)
+        && cx
+            .coordinators
+            .act(&group, |shard, _, _| shard.kind(&group))
+            == Ok(Some(Kind::Consumer))
+    {
+        asked_as.clear();
+    }
     answer(outcome, asked_as, version)
 }
 

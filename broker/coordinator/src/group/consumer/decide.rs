@@ -9,7 +9,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Now, PartitionIndex, TopicId};
 
 use super::assignor::{Assignor, Subscriber};
-use super::reconcile::{common, reconcile, without};
+use super::reconcile::{common, reconcile, revoke_unsubscribed, without};
 use super::table::{Draft, Table};
 use super::topics::{self, Topics};
 use super::{Heartbeat, JOINS, LEAVES, LEAVES_FOR_A_MOMENT, Standing};
@@ -65,13 +65,16 @@ pub(super) fn advance(
     }
     let before = draft.table.current.get(&id).cloned().unwrap_or_default();
     let target = draft.table.targets.get(&id).cloned().unwrap_or_default();
-    let next = reconcile(
+    let mut next = reconcile(
         &before,
         epoch(draft.table),
         &target,
         owned.as_ref(),
         |wanted| released(draft.table, &id, wanted),
     );
+    if reads_others && !next.to_give_back.is_empty() {
+        revoke_unsubscribed(&mut next, &subscribed_topics(draft.table, &id, topics));
+    }
     let tell = is_full || next.assigned != before.assigned;
     let standing = Standing {
         member_id: id.clone(),
@@ -80,6 +83,18 @@ pub(super) fn advance(
     };
     draft.put(ConsumerRecord::Current(id, Some(next)));
     Ok(standing)
+}
+
+/// The ids of the topics that a member subscribes to, by name or by expression.
+fn subscribed_topics(table: &Table, id: &str, topics: &dyn Topics) -> BTreeSet<TopicId> {
+    let member = table.members.get(id);
+    let expression = member.and_then(|member| member.expression.as_ref());
+    let matched = expression.and_then(|expression| table.expressions.get(expression));
+    let named = member.into_iter().flat_map(|member| &member.topics);
+    let names = named.chain(matched.into_iter().flatten());
+    names
+        .filter_map(|name| Some(topics.find(name)?.0))
+        .collect()
 }
 
 /// Those of `wanted` that no other member than `id` owns or still has to revoke.

@@ -63,6 +63,17 @@ pub(super) fn reconcile(
     if is_same { current.clone() } else { next }
 }
 
+/// A member that is still revoking partitions also revokes those of topics that it has just left.
+pub(super) fn revoke_unsubscribed(current: &mut Current, subscribed: &BTreeSet<TopicId>) {
+    for (topic, partitions) in std::mem::take(&mut current.assigned) {
+        let place = match subscribed.contains(&topic) {
+            true => &mut current.assigned,
+            false => &mut current.to_give_back,
+        };
+        place.entry(topic).or_default().extend(partitions);
+    }
+}
+
 /// Those that are in both.
 pub(super) fn common(one: &Partitions, other: &Partitions) -> Partitions {
     each(one, |topic, partition| has(other, topic, partition))
