@@ -5,6 +5,7 @@ A procedure returns only when the server has finished all that the request start
 
 from collections.abc import Callable
 from dataclasses import replace
+from io import BytesIO
 
 import batches
 import codec
@@ -14,7 +15,8 @@ from normalize import normalize
 from session import BROKER, TOPIC, Session, polling
 from step import Step
 
-UNKNOWN_TOPIC, LEADER_NOT_AVAILABLE, UNKNOWN_MEMBER_ID, MEMBER_ID_REQUIRED = 3, 5, 25, 79
+UNKNOWN_TOPIC, LEADER_NOT_AVAILABLE = 3, 5
+ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, MEMBER_ID_REQUIRED = 22, 25, 79
 # A transaction with at most this timeout is left to time out as soon as it has begun.
 SHORT_TIMEOUT_MS = 2000
 
@@ -146,6 +148,29 @@ def sync_group(session: Session, step: Step) -> Message:
     return follower.receive() | {"Sync of the leader": leader}
 
 
+def consumer_heartbeat(session: Session, step: Step) -> Message:
+    """When a group becomes classic again, adds where that leaves its classic member."""
+    group = step.body["GroupId"]
+    if step.body.get("MemberEpoch") != -1:
+        return session.call(step)
+    members = session.ask("ConsumerGroupDescribe", 1, GroupIds=[group])["Groups"][0]["Members"]
+    response = session.call(step)
+    classic = [member for member in members if member["MemberType"] == 0]
+    remaining = _classic_group(session, step)["Members"]
+    if response.get("ErrorCode") or len(members) != 2 or not classic or not remaining:
+        return response
+    owned = {
+        t["TopicName"]: set(t["Partitions"]) for t in classic[0]["Assignment"]["TopicPartitions"]
+    }
+    encoded = BytesIO(remaining[0]["MemberAssignment"][2:])
+    topics = codec.decode("ConsumerProtocolAssignment", 0, encoded)["AssignedPartitions"]
+    member_id, epoch = classic[0]["MemberId"], classic[0]["MemberEpoch"]
+    beat = session.ask("Heartbeat", 4, GroupId=group, MemberId=member_id, GenerationId=epoch)
+    is_kept = owned == {t["Topic"]: set(t["Partitions"]) for t in topics}
+    unchanged = is_kept and beat["ErrorCode"] != ILLEGAL_GENERATION
+    return response | {"StateAfterwards": "member unchanged" if unchanged else "member changed"}
+
+
 def describe_groups(session: Session, step: Step) -> Message:
     """Sets groups of KIP-848 apart, so that `intended.md` can speak of them alone."""
     response = session.call(step)
@@ -225,6 +250,7 @@ PROCEDURES: dict[str, Callable[[Session, Step], Message]] = {
     "Produce": produce,
     "JoinGroup": join_group,
     "SyncGroup": sync_group,
+    "ConsumerGroupHeartbeat": consumer_heartbeat,
     "DescribeGroups": describe_groups,
     "CreateTopics": change_metadata,
     "CreatePartitions": change_metadata,

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import pairwise
 
 from codec import Message
 from generators.members import GROUP, TIMEOUT_MS, ClassicMember, ConsumerMember, Member
@@ -142,7 +143,15 @@ def fetch_offsets(s: Script, member: Member | None = None) -> None:
     group = {"GroupId": s.usually(GROUP, "@unknown"), "Topics": s.pick(chosen, chosen, None)}
     identity = {"MemberId": member.id(), "MemberEpoch": member.epoch()} if member else {}
     groups = [group | identity, *s.usually([], [{"GroupId": "@other", "Topics": None}])]
-    s.add("OffsetFetch", Groups=groups, RequireStable=s.chance(0.5), **group)
+    commits = [step.api for step in s.steps if step.api.endswith("OffsetCommit")]
+    s.add(
+        "OffsetFetch",
+        # Not a field of the request: `intended.md` refers to it.
+        CommitAfterTransactionalCommit=("TxnOffsetCommit", "OffsetCommit") in pairwise(commits),
+        Groups=groups,
+        RequireStable=s.chance(0.5),
+        **group,
+    )
 
 
 def describe(s: Script) -> None:
