@@ -35,7 +35,11 @@ pub async fn consumer_group_heartbeat(
         Ok(Answer::Stands(standing)) => ConsumerGroupHeartbeatResponse {
             member_id: Some(standing.member_id),
             member_epoch: standing.epoch,
-            heartbeat_interval_ms: heartbeat_interval_ms(cx, &group),
+            heartbeat_interval_ms: match standing.epoch < JOINS {
+                // It has left, and sends no more.
+                true => 0,
+                false => heartbeat_interval_ms(cx, &group),
+            },
             assignment: standing.assignment.map(|partitions| Assignment {
                 topic_partitions: write(partitions),
             }),
