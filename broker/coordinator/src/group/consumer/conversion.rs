@@ -66,8 +66,9 @@ impl Consumer {
         // The coordinator finishes a rebalance that was under way, or was about to begin.
         let is_settled = classic.state() == State::Stable && is_fully_assigned(classic, topics);
         draft.put(ConsumerRecord::Epoch(Some(GroupEpoch {
-            epoch: generation + i32::from(!is_settled),
-            topics: fingerprint(draft.table, topics),
+            epoch: generation,
+            // A mismatch makes the heartbeat that follows raise the epoch, and only once.
+            topics: fingerprint(draft.table, topics) ^ i64::from(!is_settled),
         })));
         draft.put(ConsumerRecord::TargetEpoch(Some(TargetEpoch {
             epoch: generation,
