@@ -223,7 +223,9 @@ impl MetadataImage {
     ) -> Vec<EffectiveValue> {
         let resource = ConfigResource::Group(group.to_owned());
         let own = |key: &ConfigKey| self.config_value(&resource, key.name);
-        let internal = group::INTERNAL_KEYS.iter().filter(|key| own(key).is_some());
+        let internal = group::INTERNAL_KEYS.iter().filter(|key| {
+            own(key).is_some() || key.synonyms.iter().any(|it| file.contains_key(it.name))
+        });
         let describe = |key: &'static ConfigKey| {
             let synonym = |name, value: &str, source| ConfigSynonym {
                 name,
