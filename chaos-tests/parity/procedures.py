@@ -187,6 +187,7 @@ def read_to_end(session: Session, step: Step) -> Message:
     """Fetches one partition until its end. Where one response ends is the server's choice."""
     topic = step.body["Topics"][0]
     position = topic["Partitions"][0]
+    start = position["FetchOffset"]
     read: list[Message] = []
     aborted: dict[int, Message] = {}
     while True:
@@ -202,9 +203,16 @@ def read_to_end(session: Session, step: Step) -> Message:
             relevant = [
                 t for first, t in aborted.items() if first < position["FetchOffset"] and read
             ]
-            return partition | {"Records": read + fetched, "AbortedTransactions": relevant}
+            return partition | _split(read + fetched, start) | {"AbortedTransactions": relevant}
         read += fetched
         position = position | {"FetchOffset": fetched[-1]["LastOffset"] + 1}
+
+
+def _split(read: list[Message], start: int) -> Message:
+    """Sets apart a first batch that compaction has left no record of from `start` on."""
+    records = read[0].get("Records") if read else None
+    is_before = bool(records and records[-1]["Offset"] < start)
+    return {"Records": read[is_before:], "BatchBeforeOffset": is_before}
 
 
 def compact(session: Session, step: Step) -> Message:
