@@ -187,7 +187,6 @@ fn append_one(
     terms: Terms,
     (place, room): (Place, &mut usize),
 ) -> Result<State, Refusal> {
-    let acks = terms.acks.ok_or(Refusal::Acks)?;
     if !cx.may(Operation::Write, Resource::Topic(&topic.name)) {
         return Err(Refusal::Denied);
     }
@@ -195,6 +194,7 @@ fn append_one(
         return Err(Refusal::Internal);
     }
     let hosted = leaders::replica(cx, topic, index).map_err(Refusal::Elsewhere)?;
+    let acks = terms.acks.ok_or(Refusal::Acks)?;
     let now = cx.clock.now();
     // Who does not lead need not look at the batch.
     cx.replicas
