@@ -24,6 +24,9 @@ SHORT_TIMEOUT_MS = 2000
 def change_metadata(session: Session, step: Step) -> Message:
     response = session.call(step)
     if step.body.get("validateOnly") or step.body.get("ValidateOnly"):
+        for topic in response.get("Topics", []):
+            # The id of a topic that was not created identifies nothing.
+            topic.pop("TopicId", None)
         return response
     session.await_metadata()
     if step.api in ("CreateTopics", "CreatePartitions"):

@@ -89,7 +89,7 @@ class State:
 
     def learn(self, step: Step, response: Message) -> None:
         """Remembers what a client would."""
-        if step.api in ("Metadata", "CreateTopics"):
+        if step.api in ("Metadata", "CreateTopics") and not step.body.get("validateOnly"):
             for topic in response.get("Topics", []):
                 name = topic["Name"] or ""
                 if name.startswith(self.prefix) and topic.get("TopicId", UUID(int=0)).int:

@@ -169,11 +169,14 @@ def list_offsets(s: Script) -> None:
         }
         for partition in s.usually(s.partitions(), [0, 0])
     ]
-    deleted = any(step.api == "DeleteRecords" for step in s.steps)
+    # Records can be deleted, or behind an open transaction.
+    hidden = any(
+        step.api == "DeleteRecords" or step.body.get("TransactionalId") for step in s.steps
+    )
     s.add(
         "ListOffsets",
         # Not a field of the request: `intended.md` refers to it.
-        MaxTimestampAfterDeletion=deleted and any(p["Timestamp"] == -3 for p in partitions),
+        MaxTimestampWithHiddenRecords=hidden and any(p["Timestamp"] == -3 for p in partitions),
         ReplicaId=-1,
         IsolationLevel=s.pick(0, 1),
         Topics=[{"Name": "@" + s.topic(), "Partitions": partitions}],
