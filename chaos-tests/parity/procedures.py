@@ -49,6 +49,8 @@ def metadata(session: Session, step: Step) -> Message:
 
 
 def produce(session: Session, step: Step) -> Message:
+    if step.body.get("TransactionalId") and session.state.skips_first_batch(step):
+        return {"GapBeforeFirstBatch": transactional(session, step)}
     if step.body["Acks"] != 0:
         return transactional(session, step)
     # There is no response. The next one shows whether the connection has survived.

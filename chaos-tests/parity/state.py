@@ -4,6 +4,7 @@ import re
 import secrets
 import time
 from collections import defaultdict
+from collections.abc import Iterator
 from typing import Any
 from uuid import NAMESPACE_OID, UUID, uuid5
 
@@ -117,12 +118,21 @@ class State:
             if response["Assignment"] is not None:
                 actor["owned"] = response["Assignment"]["TopicPartitions"]
 
-    def _advance_sequences(self, step: Step) -> None:
+    def _streams(self, step: Step) -> Iterator[tuple[Message, tuple[int, int, str]]]:
+        """Each batch of a Produce that has a sequence number, with its key in `sequences`."""
         for topic in step.body["TopicData"]:
             for partition in topic["PartitionData"]:
-                for batch in (partition["Records"] or {}).get("Batches", []):
-                    if "Stream" in batch and not batch.get("Skip"):
+                for batch in partition["Records"]["Batches"]:
+                    if "Stream" in batch:
                         producer, epoch = self.resolve(
                             [batch["ProducerId"], batch["ProducerEpoch"]]
                         )
-                        self.sequences[producer, epoch, batch["Stream"]] += len(batch["Records"])
+                        yield batch, (producer, epoch, batch["Stream"])
+
+    def _advance_sequences(self, step: Step) -> None:
+        for batch, key in self._streams(step):
+            if not batch.get("Skip"):
+                self.sequences[key] += len(batch["Records"])
+
+    def skips_first_batch(self, step: Step) -> bool:
+        return any(b.get("Skip") and not self.sequences[key] for b, key in self._streams(step))

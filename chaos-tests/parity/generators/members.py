@@ -192,8 +192,10 @@ class ConsumerMember(Member):
     def rejoin(self) -> None:
         s = self.s
         if s.chance(0.5):
-            self.topics = s.usually(self.choose_topics(), [], ["@unknown"])
-            self._send(SubscribedTopicNames=self.topics)
+            topics = s.usually(self.choose_topics(), [], ["@unknown"])
+            self._send(SubscribedTopicNames=topics)
+            # It never joins without topics: Kafka can then assign it those of the others.
+            self.topics = topics or self.topics
             return
         change = s.pick(
             {},
