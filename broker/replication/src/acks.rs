@@ -1,21 +1,23 @@
-//! When a produce with acks=all is let in, and when it is over.
-//! Law: let in by the *committed* ISR, ended by the high watermark of the epoch that appended it.
+//! Admission and completion of `acks=all` produce requests.
+//!
+//! Invariant: the committed ISR decides admission, and the high watermark of the appending epoch
+//! decides completion.
 
 use kuorum_protocol::Offset;
 
-/// How many must have a record before its producer is answered.
+/// Which replicas must have a record before the producer gets a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// 0: nobody; there is no answer.
+    /// `acks=0`: no response is sent.
     None,
-    /// 1: the leader has appended it.
+    /// `acks=1`: the leader has appended the record.
     Leader,
-    /// −1: everyone in sync has it.
+    /// `acks=-1`: all in-sync replicas have the record.
     All,
 }
 
 impl Acks {
-    /// Reads the wire's number; `None` for anything but −1, 0 and 1 (INVALID_REQUIRED_ACKS).
+    /// Parses the wire value. Returns `None` for anything but −1, 0 and 1 (INVALID_REQUIRED_ACKS).
     #[must_use]
     pub fn from_wire(acks: i16) -> Option<Self> {
         match acks {
@@ -27,24 +29,27 @@ impl Acks {
     }
 }
 
-/// Whether a produce may append: with acks=all at least `min_isr` replicas must be in sync, as
-/// decided. Otherwise NOT_ENOUGH_REPLICAS, and nothing is appended.
+/// Returns whether a produce request may append. With `acks=all` the committed ISR must have at
+/// least `min_isr` members. Otherwise the request fails with NOT_ENOUGH_REPLICAS and appends
+/// nothing.
 #[must_use]
 pub fn admits(acks: Acks, committed_isr: usize, min_isr: usize) -> bool {
     acks != Acks::All || committed_isr >= min_isr
 }
 
-/// How a produce with acks=all ended.
+/// The outcome of an `acks=all` produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Completion {
-    /// Everyone who had to has it.
+    /// All required replicas have the records.
     Done,
-    /// It is below the high watermark, but fewer than min.insync.replicas are in sync by now: the
-    /// client must treat the outcome as unknown (NOT_ENOUGH_REPLICAS_AFTER_APPEND).
+    /// The records are below the high watermark, but the ISR has since shrunk below
+    /// `min.insync.replicas`. The client must treat the outcome as unknown
+    /// (NOT_ENOUGH_REPLICAS_AFTER_APPEND).
     NotEnoughReplicas,
 }
 
-/// Whether a produce whose records end before `until` is over.
+/// Returns the outcome of a produce request whose records end before `until`, or `None` if it must
+/// keep waiting.
 #[must_use]
 pub fn completion(
     until: Offset,

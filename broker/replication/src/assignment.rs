@@ -1,5 +1,6 @@
-//! What the cluster has agreed on about one partition, as far as replication needs it.
-//! Law: plain values, taken from one metadata image.
+//! The partition metadata and settings that replication needs.
+//!
+//! Invariant: all fields of an `Assignment` come from the same metadata image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,30 +9,31 @@ use kuorum_metadata::image::{MetadataImage, PartitionImage};
 use kuorum_metadata::record::LeaderRecoveryState;
 use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 
-/// One partition as the metadata image shows it.
+/// One partition's state in the metadata image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assignment {
-    /// `None` when nobody leads.
+    /// `None` if the partition has no leader.
     pub leader: Option<BrokerId>,
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
-    /// In assignment order.
+    /// The replicas in assignment order.
     pub replicas: Vec<BrokerId>,
-    /// Those that leave once the others are complete: the minimum ISR is held against what stays.
+    /// Replicas that a reassignment removes once the others have caught up. They do not count
+    /// toward the replication factor that caps the minimum ISR.
     pub removing: BTreeSet<BrokerId>,
     pub isr: BTreeSet<BrokerId>,
-    /// Who may be elected although it is not in the ISR (KIP-966).
+    /// Eligible leader replicas: outside the ISR, but electable (KIP-966).
     pub elr: BTreeSet<BrokerId>,
-    /// Elected uncleanly, and the leader has not said yet that its log is in order (KIP-704).
+    /// Whether the leader was elected uncleanly and has not yet reported recovery (KIP-704).
     pub recovering: bool,
     /// The leader epoch of the last unclean election, if there ever was one.
     pub last_unclean_epoch: Option<LeaderEpoch>,
-    /// The registration of each replica's broker; a broker that is not registered is missing.
+    /// The registration of each replica's broker. Unregistered brokers are absent.
     pub standing: BTreeMap<BrokerId, Standing>,
 }
 
 impl Assignment {
-    /// Takes what concerns `partition` from the image it lies in.
+    /// Extracts the assignment of `partition` from the image that contains it.
     #[must_use]
     pub fn of(image: &MetadataImage, partition: &PartitionImage) -> Self {
         Self {
@@ -49,8 +51,8 @@ impl Assignment {
                 .iter()
                 .filter_map(|id| image.broker(*id))
                 .map(|broker| {
-                    // A replica whose directory is offline does not come back by itself: the high
-                    // watermark must not wait for it as for one that is about to join.
+                    // A replica whose directory is offline does not recover on its own, so the high
+                    // watermark must not wait for it as it does for one about to join the ISR.
                     let has_a_disk = partition
                         .directory(broker.id)
                         .is_none_or(|directory| broker.directories.contains(&directory));
@@ -66,7 +68,7 @@ impl Assignment {
 }
 
 impl Assignment {
-    /// How many replicas there are to be, without those that leave.
+    /// Returns the target number of replicas, excluding those being removed.
     #[must_use]
     pub fn replication_factor(&self) -> usize {
         let stays = |replica: &&BrokerId| !self.removing.contains(replica);
@@ -74,36 +76,35 @@ impl Assignment {
     }
 }
 
-/// A broker as the metadata image shows it.
+/// A broker's registration state in the metadata image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// The incarnation that is registered.
+    /// The broker epoch of the registered incarnation.
     pub broker_epoch: BrokerEpoch,
-    /// Neither fenced nor in its controlled shutdown (KIP-841), and the replica's directory is
-    /// online.
+    /// Whether the broker is neither fenced nor in controlled shutdown (KIP-841), and the replica's
+    /// directory is online.
     pub may_join: bool,
 }
 
-/// When a record counts as being on a replica (`acks.durability`).
+/// When a record counts as stored on a replica (`acks.durability`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// When it is flushed to the disk.
+    /// Once it is flushed to disk.
     #[default]
     Flushed,
-    /// When it is in the page cache: it survives a process, not a power cut.
+    /// Once it is in the page cache, where it survives a process crash but not a power loss.
     PageCache,
 }
 
-/// The settings replication lives by. They may change at any time.
+/// Replication settings. They may change at any time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Terms {
     /// `min.insync.replicas`, as configured.
     pub min_insync_replicas: usize,
     pub durability: Durability,
-    /// `replica.lag.time.max.ms`: how long ago a follower may have been caught up last.
+    /// `replica.lag.time.max.ms`: how long a follower stays in sync after it was last caught up.
     pub replica_lag_time_max: Duration,
-    /// How long to wait before a proposal without an answer is sent again, or one is made anew
-    /// after a refusal.
+    /// The backoff before retrying an unanswered proposal, or making a new one after a rejection.
     pub isr_retry_backoff: Duration,
 }
 
@@ -119,7 +120,7 @@ impl Default for Terms {
 }
 
 impl Terms {
-    /// How many replicas must have a record: never more than there are.
+    /// Returns `min.insync.replicas`, capped at the number of replicas.
     #[must_use]
     pub fn effective_min_isr(&self, replicas: usize) -> usize {
         self.min_insync_replicas.min(replicas)

@@ -1,7 +1,9 @@
-//! The follower's side of one partition: first cut back to where the histories part, then copy.
-//! Law: every new leader epoch starts at `Truncating`, even under the same leader (KAFKA-7164). An
-//! answer counts only for the request it belongs to: same leader epoch, same generation, same
-//! offset.
+//! The follower's state for one partition: truncate to where the log diverges from the leader's,
+//! then fetch.
+//!
+//! Invariant: every new leader epoch starts in `Truncating`, even under the same leader
+//! (KAFKA-7164). A response applies only if its request's leader epoch, generation and offset are
+//! still current.
 
 #[cfg(test)]
 mod tests;
@@ -12,40 +14,40 @@ use kuorum_protocol::{BrokerId, LeaderEpoch, Monotonic, Offset};
 
 use crate::assignment::Durability;
 
-/// What the follower must know of its own log to decide.
+/// The state of the local log that the follower's decisions depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogView {
     pub log_start: Offset,
     pub log_end: Offset,
     pub flushed_end: Offset,
     pub high_watermark: Offset,
-    /// The newest leader epoch in the log; `None` if it knows none.
+    /// The newest leader epoch in the log, or `None` if it has none.
     pub latest_epoch: Option<LeaderEpoch>,
 }
 
-/// Names one request. Hand it back with the answer.
+/// Identifies one request. The caller passes it back with the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
     pub leader_epoch: LeaderEpoch,
-    /// Rises with every cut and every new beginning.
+    /// Incremented on every truncation and every restart of the log.
     pub generation: u64,
-    /// The offset fetched from; −1 for a question about epochs.
+    /// The fetch offset, or −1 for an `OffsetsForLeaderEpoch` request.
     pub offset: Offset,
-    /// The epoch asked about, or the last fetched epoch; −1 for none.
+    /// The requested epoch or the last fetched epoch, or −1 if there is none.
     pub epoch: LeaderEpoch,
 }
 
-/// What to ask the leader next.
+/// The next request to send to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FollowerStep {
-    /// OffsetsForLeaderEpoch: where does `epoch` end in the leader's log?
+    /// Send `OffsetsForLeaderEpoch` to find where `epoch` ends in the leader's log.
     EpochEnd {
         leader: BrokerId,
         epoch: LeaderEpoch,
         current_leader_epoch: LeaderEpoch,
         ticket: Ticket,
     },
-    /// Fetch from `offset`, which also reports everything before it.
+    /// Fetch from `offset`, which also acknowledges all earlier offsets.
     Fetch {
         leader: BrokerId,
         offset: Offset,
@@ -54,37 +56,37 @@ pub enum FollowerStep {
         log_start: Offset,
         ticket: Ticket,
     },
-    /// Nothing now: nobody leads, a flush is under way, or it is too early to try again.
+    /// Send nothing: there is no leader, a flush is pending, or a backoff has not expired.
     Nothing,
 }
 
-/// What an answer demands of the log.
+/// The truncation that a response requires.
 #[must_use]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// Nothing: the answer is stale, or asks for another question.
+    /// No truncation: the response is stale, or another request is needed first.
     None,
-    /// Remove everything from this offset on, epoch entries included, even if the log ends there
-    /// already.
+    /// Truncate to this offset, including leader epoch entries, even if the log already ends there.
     To(Offset),
-    /// Nothing of this log is the leader's, or the leader's begins after this one ends: start anew
-    /// at this offset, the high watermark with it (KAFKA-9491).
+    /// Discard the log and restart it at this offset, moving the high watermark there too
+    /// (KAFKA-9491). Used when the log shares nothing with the leader's, or ends before the
+    /// leader's starts.
     Restart(Offset),
 }
 
-/// What a fetch that went wrong says.
+/// The kind of error that a fetch returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchFailure {
-    /// OFFSET_OUT_OF_RANGE, with where the leader's log starts if the answer told.
+    /// OFFSET_OUT_OF_RANGE, with the leader's log start offset if the response included it.
     OutOfRange { leader_log_start: Option<Offset> },
-    /// FENCED_LEADER_EPOCH, NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_*: newer metadata is on its way.
+    /// FENCED_LEADER_EPOCH, NOT_LEADER_OR_FOLLOWER or `UNKNOWN_TOPIC_*`: wait for newer metadata.
     WaitForMetadata,
-    /// Anything else: try again.
+    /// Any other error: retry.
     Retry,
 }
 
 impl FetchFailure {
-    /// Reads the error code of a partition in a Fetch or OffsetForLeaderEpoch answer.
+    /// Classifies a partition's error code in a `Fetch` or `OffsetForLeaderEpoch` response.
     #[must_use]
     pub fn from_error(code: i16, leader_log_start: Option<Offset>) -> Self {
         match code {
@@ -112,14 +114,14 @@ pub struct Follower {
     not_before: Monotonic,
 }
 
-/// How long to wait after an error before asking again.
+/// The backoff before retrying after an error.
 const BACKOFF: Duration = Duration::from_millis(100);
-/// How long to wait when only newer metadata can help.
+/// The backoff after an error that only newer metadata can resolve.
 const METADATA_BACKOFF: Duration = Duration::from_millis(500);
 
 impl Follower {
-    /// Follows `leader` in `leader_epoch`. Generations count on from `generation`, so that no
-    /// ticket of an earlier life fits.
+    /// Starts following `leader` in `leader_epoch`. Generations continue from `generation`, so that
+    /// tickets issued by an earlier `Follower` are stale.
     #[must_use]
     pub fn new(leader: BrokerId, leader_epoch: LeaderEpoch, generation: u64) -> Self {
         Self {
@@ -132,29 +134,32 @@ impl Follower {
         }
     }
 
-    /// In a new leader epoch histories are compared before anything is fetched.
+    /// Returns the initial phase. In a new leader epoch the follower checks for divergence before
+    /// it fetches.
     #[cfg_attr(feature = "mutations", without(
-        // The rule about divergence in a fetch shows only where nothing was compared before.
+        // A bug in handling diverging fetches is only observable if the truncation phase is
+        // skipped.
         NoTruncation | NoTruncatingPhase | DivergenceIsProgress => Phase::Fetching
     ))]
     fn first_phase() -> Phase {
         Phase::Truncating
     }
 
-    /// The partition's last unclean election: a log without an epoch as new has not been compared
-    /// with a leader's since.
+    /// Sets the epoch of the partition's last unclean election. A log whose latest epoch is older
+    /// has not been checked against a leader's log since that election.
     #[must_use]
     pub fn after_unclean(mut self, last_unclean_epoch: Option<LeaderEpoch>) -> Self {
         self.last_unclean_epoch = last_unclean_epoch;
         self
     }
 
-    /// What is to be done before the first question. A log that is empty, begins somewhere, and
-    /// knows no epoch was begun there because an earlier leader's log did. There is nothing in it
-    /// to compare, and a leader elected uncleanly since may have records before that place: the log
-    /// begins at the very beginning again, so that this leader says where its own begins. Not if
-    /// the replica is `counted_on` (of the ISR or eligible): then it was complete under this
-    /// history.
+    /// Returns the truncation needed before the first request.
+    ///
+    /// An empty log with a non-zero start offset and no epochs took that offset from an earlier
+    /// leader. It has no epochs to compare, and a leader since elected uncleanly may hold records
+    /// before that offset. The log therefore restarts at zero and learns the start offset from the
+    /// current leader. This does not apply if the replica is `counted_on` (in the ISR or ELR),
+    /// because its log was then complete under the current history.
     pub fn at_first(&mut self, log: &LogView, counted_on: bool) -> Cut {
         let holds_nothing = log.latest_epoch.is_none() && log.log_start == log.log_end;
         if holds_nothing
@@ -178,20 +183,21 @@ impl Follower {
         self.leader_epoch
     }
 
-    /// The current generation, to build the next follower from.
+    /// Returns the current generation, for constructing the next `Follower`.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// Whether the histories have not been compared yet in this epoch.
+    /// Returns whether the follower has yet to finish checking for divergence in this epoch.
     #[must_use]
     pub fn is_truncating(&self) -> bool {
         self.phase == Phase::Truncating
     }
 
-    /// What to ask next. With durability `Flushed` nothing is fetched until all that was fetched is
-    /// flushed: the next fetch is what tells the leader.
+    /// Returns the next request to send. With `Flushed` durability the follower does not fetch
+    /// until everything fetched so far is flushed, because the next fetch acknowledges those
+    /// records.
     #[must_use]
     pub fn next_step(&self, log: &LogView, durability: Durability, now: Monotonic) -> FollowerStep {
         if now < self.not_before {
@@ -204,7 +210,7 @@ impl Follower {
                 current_leader_epoch: self.leader_epoch,
                 ticket: self.ticket(Offset::UNKNOWN, Some(epoch)),
             },
-            // Nothing written under any epoch: there is no history that could differ.
+            // A log without epochs cannot diverge, so it skips truncation.
             (Phase::Truncating, None) | (Phase::Fetching, _) => {
                 if Self::awaits_flush(log, durability) {
                     return FollowerStep::Nothing;
@@ -227,7 +233,7 @@ impl Follower {
         durability == Durability::Flushed && log.flushed_end < log.log_end
     }
 
-    /// The epoch by which the leader sees in a fetch that the logs diverge (KIP-595).
+    /// Returns the epoch to send in a fetch so that the leader can detect divergence (KIP-595).
     #[cfg_attr(feature = "mutations", without(NoTruncation | StaleAnswersAppended => None))]
     fn last_fetched_epoch(&self, log: &LogView) -> Option<LeaderEpoch> {
         match self.phase {
@@ -236,7 +242,7 @@ impl Follower {
         }
     }
 
-    /// Whether an answer is one to the question that stands.
+    /// Returns whether a response with this ticket belongs to the current request.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(
         StaleAnswersAppended => ticket.offset == Offset::UNKNOWN || ticket.offset == log.log_end
@@ -247,9 +253,9 @@ impl Follower {
             && (ticket.offset == Offset::UNKNOWN || ticket.offset == log.log_end)
     }
 
-    /// The leader says that `answer.0`, the newest epoch it knows not above the one asked about,
-    /// ends at `answer.1`; `None` if it knows none. `own_end_of` tells, for this log, the newest
-    /// epoch not above the given one and where it ends. A current ticket is assumed.
+    /// Handles an `OffsetsForLeaderEpoch` response. `answer` is the leader's newest epoch not above
+    /// the requested one, with its end offset, or `None` if it has no such epoch. `own_end_of` does
+    /// that lookup in the local log. The ticket must be current.
     pub fn on_epoch_end(
         &mut self,
         ticket: &Ticket,
@@ -264,7 +270,8 @@ impl Follower {
         self.cut_by_epochs(answer, log, own_end_of)
     }
 
-    /// The epochs say where the logs diverge; the high watermark does not (KIP-101).
+    /// Finds the truncation point from leader epochs, because the high watermark does not show
+    /// where logs diverge (KIP-101).
     #[cfg_attr(feature = "mutations", without(
         TruncateToHighWatermark => { self.phase = Phase::Fetching; Cut::To(log.high_watermark) }
     ))]
@@ -275,8 +282,8 @@ impl Follower {
         own_end_of: impl Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
     ) -> Cut {
         let Some((epoch, leader_end)) = answer else {
-            // A log from before there were epochs: only what is below the high watermark is sure to
-            // be shared.
+            // The log predates leader epochs, so only records below the high watermark are known to
+            // match.
             self.phase = Phase::Fetching;
             return Cut::To(log.high_watermark.max(log.log_start));
         };
@@ -285,8 +292,8 @@ impl Follower {
                 self.phase = Phase::Fetching;
                 self.cut_to(own_end.min(leader_end), log)
             }
-            // The leader's epoch is unknown here: cut off everything newer than what is known, and
-            // ask again (KIP-279).
+            // The local log lacks the leader's epoch. Truncate to the end of the closest older
+            // epoch and repeat the request (KIP-279).
             Some((_, own_end)) => {
                 self.phase = Phase::Truncating;
                 self.cut_to(own_end, log)
@@ -298,8 +305,8 @@ impl Follower {
         }
     }
 
-    /// A fetch was answered with a divergence: back to truncating, with that answer. A current
-    /// ticket is assumed.
+    /// Handles a fetch response with a diverging epoch by returning to the truncation phase. The
+    /// ticket must be current.
     pub fn on_diverging(
         &mut self,
         ticket: &Ticket,
@@ -311,12 +318,12 @@ impl Follower {
         self.on_epoch_end(ticket, Some(answer), log, own_end_of)
     }
 
-    /// A fetch was answered with records, or with none, and the histories agree.
+    /// Handles a fetch response without divergence, whether or not it has records.
     pub fn on_fetched(&mut self) {
         self.phase = Phase::Fetching;
     }
 
-    /// A request failed. A current ticket is assumed.
+    /// Handles a failed request. Its ticket must be current.
     pub fn on_failure(&mut self, failure: FetchFailure, log: &LogView, now: Monotonic) -> Cut {
         match failure {
             FetchFailure::OutOfRange {
@@ -326,7 +333,8 @@ impl Follower {
                 self.phase = Phase::Fetching;
                 Cut::Restart(start)
             }
-            // This log is the longer one, or nobody knows: compare histories again.
+            // The local log is longer than the leader's, or the cause is unknown. Check for
+            // divergence again.
             FetchFailure::OutOfRange { .. } => {
                 self.generation += 1;
                 self.compare_again();
@@ -349,12 +357,13 @@ impl Follower {
         self.phase = Phase::Truncating;
     }
 
-    /// Cuts where the histories part. After an unclean election that may lie at this log's start or
-    /// before it: the leader need not have deleted what was deleted here. Then nothing that is left
-    /// of this log is known to be shared, and it begins anew: not there, since what the leader has
-    /// before that is not here, but at the very beginning, so that the leader says where its log
-    /// begins. (Nobody who may be waited for or elected does so: only the leader outlives an
-    /// unclean election in the ISR.)
+    /// Returns the truncation for logs that diverge at `end`.
+    ///
+    /// After an unclean election, `end` may be at or before the local log start, because the leader
+    /// may retain records that were deleted here. No remaining local record is then known to match,
+    /// so the log restarts. It restarts at zero rather than `end`, so that it learns the leader's
+    /// start offset and fetches the earlier records too. This never happens to an ISR or ELR
+    /// member, since only the leader stays in the ISR after an unclean election.
     fn cut_to(&self, end: Offset, log: &LogView) -> Cut {
         if self.shares_nothing(end, log) {
             return Cut::Restart(Offset::ZERO);

@@ -1,19 +1,19 @@
-//! How far one follower has come, as its leader knows it from the follower's fetches.
-//! Law: known only from fetches of this leader epoch; a new epoch, or a new incarnation of the
-//! follower, starts over.
+//! The leader's record of one follower's progress, derived from its fetch requests.
+//!
+//! Invariant: only fetches in the current leader epoch count. A new leader epoch or a new
+//! incarnation of the follower resets the progress.
 
 use std::time::Duration;
 
 use kuorum_protocol::{BrokerEpoch, Monotonic, Offset};
 
-/// One follower's place in the leader's log.
+/// One follower's position in the leader's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FollowerProgress {
     broker_epoch: BrokerEpoch,
-    /// Everything before this is on the follower, as durably as it counts. `None` until it fetched
-    /// in this epoch.
+    /// The follower's log end, at the configured durability. `None` until it fetches in this epoch.
     log_end: Option<Offset>,
-    /// Where the follower's log begins. `None` until it fetched in this epoch.
+    /// The follower's log start offset. `None` until it fetches in this epoch.
     log_start: Option<Offset>,
     last_caught_up: Option<Monotonic>,
     last_fetch: Option<LastFetch>,
@@ -22,13 +22,13 @@ pub struct FollowerProgress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct LastFetch {
     at: Monotonic,
-    /// Where the leader's log ended when that fetch was answered, before anything was read.
+    /// The leader's log end when that fetch was handled, taken before reading any records.
     leader_end: Offset,
 }
 
 impl FollowerProgress {
-    /// A follower the leader has not heard from in this epoch. A member of the ISR has the benefit
-    /// of the doubt: it counts as caught up from `now` on.
+    /// Creates the progress of a follower that has not fetched in this epoch. An ISR member is
+    /// assumed to have been caught up at `in_sync_since`.
     #[must_use]
     pub fn unheard(in_sync_since: Option<Monotonic>) -> Self {
         Self {
@@ -40,19 +40,19 @@ impl FollowerProgress {
         }
     }
 
-    /// The incarnation that fetched last, −1 if none did.
+    /// Returns the broker epoch of the incarnation that fetched last, or −1 if none has.
     #[must_use]
     pub fn broker_epoch(&self) -> BrokerEpoch {
         self.broker_epoch
     }
 
-    /// Where the follower's log ends, if it has said so in this epoch.
+    /// Returns the follower's log end, if it has reported one in this epoch.
     #[must_use]
     pub fn log_end(&self) -> Option<Offset> {
         self.log_end
     }
 
-    /// Where the follower's log begins, if it has said so in this epoch.
+    /// Returns the follower's log start offset, if it has reported one in this epoch.
     #[must_use]
     pub fn log_start(&self) -> Option<Offset> {
         self.log_start
@@ -62,21 +62,21 @@ impl FollowerProgress {
         self.log_start = Some(start);
     }
 
-    /// When it fetched last.
+    /// Returns the time of the follower's last fetch.
     #[must_use]
     pub fn last_fetch(&self) -> Option<Monotonic> {
         self.last_fetch.map(|fetch| fetch.at)
     }
 
-    /// When it had everything last.
+    /// Returns the last time the follower was caught up.
     #[must_use]
     pub fn last_caught_up(&self) -> Option<Monotonic> {
         self.last_caught_up
     }
 
-    /// The follower asks for what follows `from`, so it has everything before. `leader_end` is the
-    /// leader's log end from before anything was read for this fetch: what is appended meanwhile
-    /// must not make it look behind.
+    /// Records a fetch at `from`, which confirms that the follower has all earlier offsets.
+    /// `leader_end` is the leader's log end before reading for this fetch, so that concurrent
+    /// appends do not make the follower appear to lag.
     pub(crate) fn on_fetch(
         &mut self,
         now: Monotonic,
@@ -96,7 +96,7 @@ impl FollowerProgress {
         });
     }
 
-    /// The latest time at which the leader had no more than this fetch reports, if one is known.
+    /// Returns the latest known time at which the leader's log end was at most `from`.
     #[cfg_attr(feature = "mutations", without(
         IdleFollowersLeave if self.log_end == Some(from) => None
     ))]
@@ -110,7 +110,8 @@ impl FollowerProgress {
         }
     }
 
-    /// Another process serves this replica now: what the one before it had is hearsay.
+    /// Resets the progress for a new incarnation of the follower, which may have lost records that
+    /// the previous one reported.
     #[cfg_attr(feature = "mutations", without(
         JoinIgnoresBrokerEpoch => self.broker_epoch = broker_epoch
     ))]
@@ -125,14 +126,15 @@ impl FollowerProgress {
         };
     }
 
-    /// In sync: its log ends where the leader's does, or it had everything at most `lag` ago.
+    /// Returns whether the follower is at the leader's log end, or was caught up at most `lag` ago.
     #[must_use]
     pub fn is_caught_up(&self, now: Monotonic, leader_end: Offset, lag: Duration) -> bool {
         self.has_everything(leader_end)
             || self.last_caught_up.is_some_and(|at| now.since(at) <= lag)
     }
 
-    /// However long ago it fetched: an idle partition keeps its ISR (KAFKA-7152).
+    /// Returns whether the follower is at the leader's log end, however old its last fetch is. An
+    /// idle partition thus keeps its ISR (KAFKA-7152).
     #[cfg_attr(feature = "mutations", without(IdleFollowersLeave => false))]
     fn has_everything(&self, leader_end: Offset) -> bool {
         self.log_end == Some(leader_end)

@@ -1,6 +1,8 @@
-//! The in-sync replicas of a partition, as its leader sees them while a change is on its way.
-//! Law: one change in flight. The high watermark is held back by `maximal`, and does not move at
-//! all while somebody outside the ISR may lead (the ELR); acks=all is admitted by `committed`.
+//! The leader's view of a partition's ISR, including any pending change.
+//!
+//! Invariant: at most one change is in flight. The high watermark waits for the `maximal` ISR, and
+//! does not advance while the ELR is non-empty. The `committed` ISR decides admission of `acks=all`
+//! requests.
 
 use std::collections::BTreeSet;
 
@@ -13,25 +15,25 @@ use crate::assignment::Assignment;
 /// A set of brokers.
 pub type Replicas = BTreeSet<BrokerId>;
 
-/// The ISR and what is being asked for (KIP-497).
+/// The committed ISR and any pending change to it (KIP-497).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Isr {
-    /// As the controllers decided it.
+    /// The ISR as committed by the controller, with no change pending.
     Committed { isr: Replicas },
     /// One follower has been proposed as a new member.
     Expanding { isr: Replicas, joining: BrokerId },
-    /// Some members have been proposed to leave.
+    /// Some members have been proposed for removal.
     Shrinking { isr: Replicas, leaving: Replicas },
-    /// Nobody joins or leaves: the leader says that its log is in order after an unclean election
-    /// (KIP-704).
+    /// The leader is reporting recovery from an unclean election (KIP-704). Membership does not
+    /// change.
     Recovering { isr: Replicas },
-    /// Nobody joins or leaves: the leader asks whether it still leads. An answer that accepts was
-    /// decided after the question.
+    /// The leader is checking that it still leads: an accepted proposal proves that it led when the
+    /// proposal was sent. Membership does not change.
     Confirming { isr: Replicas },
 }
 
 impl Isr {
-    /// The last ISR known to be decided.
+    /// Returns the last ISR known to be committed.
     #[must_use]
     pub fn committed(&self) -> &Replicas {
         match self {
@@ -43,8 +45,8 @@ impl Isr {
         }
     }
 
-    /// Everyone who may be in the ISR as the controllers see it: the only set that may hold back
-    /// the high watermark.
+    /// Returns every replica that may be in the controller's ISR. The high watermark must wait for
+    /// this set, not the committed or proposed one.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(
         HighWatermarkIgnoresMaximalIsr => match self {
@@ -66,7 +68,7 @@ impl Isr {
         }
     }
 
-    /// How many are in `maximal`.
+    /// Returns the size of the maximal ISR.
     #[must_use]
     pub fn maximal_len(&self) -> usize {
         match self {
@@ -78,7 +80,7 @@ impl Isr {
         }
     }
 
-    /// What the controllers are asked for; the committed set when nothing is.
+    /// Returns the proposed ISR, or the committed one if no change is pending.
     #[must_use]
     pub fn proposed(&self) -> Replicas {
         match self {
@@ -94,51 +96,50 @@ impl Isr {
         }
     }
 
-    /// Whether a change is on its way.
+    /// Returns whether a proposal is pending.
     #[must_use]
     pub fn is_pending(&self) -> bool {
         !matches!(self, Self::Committed { .. })
     }
 }
 
-/// What a leader asks the controllers for. It goes into an `AlterPartition` as it is.
+/// An ISR change to send to the controller in an `AlterPartition` request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrProposal {
-    /// Distinguishes this proposal from others of the same partition on this broker; the answer
-    /// must carry it.
+    /// Identifies this proposal among those for the same partition on this broker. The caller
+    /// passes it back with the response.
     pub number: u64,
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
-    /// Each member with the incarnation the leader heard from, −1 if it never did.
+    /// Each member with the broker epoch from its last fetch, or −1 if it has not fetched.
     pub new_isr: Vec<(BrokerId, BrokerEpoch)>,
-    /// A leader that proposes has put its log in order (KIP-704).
+    /// Always `Recovered`: a leader only proposes once its log is recovered (KIP-704).
     pub leader_recovery_state: LeaderRecoveryState,
 }
 
-/// What became of a proposal.
+/// The outcome of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IsrReply {
-    /// It was decided; this is how the partition stands.
+    /// The proposal was committed. Holds the resulting partition state.
     Accepted {
         leader_epoch: LeaderEpoch,
         partition_epoch: PartitionEpoch,
         isr: Replicas,
-        /// Who else may lead (KIP-966).
+        /// The eligible leader replicas (KIP-966).
         elr: Replicas,
     },
-    /// It was certainly not applied (INELIGIBLE_REPLICA, OPERATION_NOT_ATTEMPTED).
+    /// The proposal was definitely not applied (INELIGIBLE_REPLICA, OPERATION_NOT_ATTEMPTED).
     NotApplied,
-    /// Refused because the two sides know different things: the metadata on its way will tell which
-    /// holds (FENCED_LEADER_EPOCH, INVALID_UPDATE_VERSION, UNKNOWN_*, NEW_LEADER_ELECTED,
-    /// INVALID_REQUEST).
+    /// The proposal was rejected because the leader and the controller disagree about the
+    /// partition's state, which a metadata update will resolve (FENCED_LEADER_EPOCH,
+    /// INVALID_UPDATE_VERSION, `UNKNOWN_*`, NEW_LEADER_ELECTED, INVALID_REQUEST).
     WaitForMetadata,
-    /// No answer, or one that says nothing about the proposal (timeouts, NOT_CONTROLLER): ask
-    /// again.
+    /// The outcome is unknown (a timeout, NOT_CONTROLLER), so the proposal must be retried.
     Unanswered,
 }
 
 impl IsrReply {
-    /// Reads the code of an `AlterPartition` answer that is an error.
+    /// Classifies the error code of an `AlterPartition` response.
     #[must_use]
     pub fn from_error(code: i16) -> Self {
         const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
@@ -178,21 +179,21 @@ impl From<&AlterPartitionResult> for IsrReply {
     }
 }
 
-/// The ISR, the proposal that is on its way for it, and how replies change both.
+/// The ISR state machine: the ISR and its in-flight proposal, updated by controller responses.
 #[derive(Clone, Debug)]
 pub(crate) struct IsrState {
     pub(crate) isr: Isr,
-    /// Who may be elected although it is not in the ISR: the high watermark waits until there is
-    /// nobody.
+    /// The eligible leader replicas. The high watermark does not advance until this set is empty.
     pub(crate) elr: Replicas,
-    /// Whether the controllers still take the log for one that is being put in order.
+    /// Whether the controller still has the partition in the `Recovering` state.
     pub(crate) recovering: bool,
     pub(crate) partition_epoch: PartitionEpoch,
     request: Option<Request>,
     next_number: u64,
-    /// The newest proposal that was accepted: when it was sent the leader still led.
+    /// The number of the newest accepted proposal. This broker was still the leader when it sent
+    /// it.
     pub(crate) accepted: Option<u64>,
-    /// After a refusal nothing is proposed before this.
+    /// The end of the backoff after a rejected proposal.
     not_before: Monotonic,
 }
 
@@ -200,12 +201,13 @@ pub(crate) struct IsrState {
 struct Request {
     proposal: IsrProposal,
     awaiting: Awaiting,
-    /// The controllers were asked at least once in vain.
+    /// Whether at least one attempt ended in `IsrReply::Unanswered`.
     is_unheard: bool,
 }
 
 impl Request {
-    /// An unanswered proposal is sent again, or the ISR would stay pending (KAFKA-14144).
+    /// Schedules a retry of an unanswered proposal. Without one the ISR would stay pending
+    /// (KAFKA-14144).
     #[cfg_attr(feature = "mutations", without(UnansweredIsForgotten => {}))]
     fn retry_at(&mut self, at: Monotonic) {
         self.awaiting = Awaiting::Retry(at);
@@ -215,7 +217,7 @@ impl Request {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaiting {
     Reply,
-    /// Send the same again at this time.
+    /// Resend the proposal at this time.
     Retry(Monotonic),
     Metadata,
 }
@@ -240,18 +242,19 @@ impl IsrState {
         self.next_number
     }
 
-    /// Whether a new change may be proposed.
+    /// Returns whether a new change may be proposed.
     pub(crate) fn may_propose(&self, now: Monotonic) -> bool {
         !self.isr.is_pending() && now >= self.not_before
     }
 
-    /// Members of the ISR are silent, and so are the controllers that should hear of it.
+    /// Returns whether a proposal to shrink the ISR went unanswered, which suggests that the leader
+    /// is isolated from both those followers and the controller.
     pub(crate) fn is_cut_off(&self) -> bool {
         let unheard = self.request.as_ref().is_some_and(|one| one.is_unheard);
         unheard && matches!(self.isr, Isr::Shrinking { .. })
     }
 
-    /// Goes into `pending` and returns what to send.
+    /// Enters the `pending` state and returns the proposal to send.
     pub(crate) fn propose(
         &mut self,
         pending: Isr,
@@ -281,8 +284,8 @@ impl IsrState {
         proposal
     }
 
-    /// The metadata image shows the partition so. Older news is ignored; newer news settles
-    /// whatever was pending. Returns whether anything changed.
+    /// Applies the partition state from the metadata image. A newer partition epoch resolves any
+    /// pending proposal, and any other is ignored. Returns whether anything changed.
     #[cfg_attr(feature = "mutations", without(
         MetadataSettlesNothing if self.isr.is_pending() => false
     ))]
@@ -299,7 +302,8 @@ impl IsrState {
         true
     }
 
-    /// A reply to proposal `number` has come, or will never come. Returns whether the ISR changed.
+    /// Handles the response to proposal `number`, or its loss. Returns whether the ISR state
+    /// changed.
     pub(crate) fn on_reply(
         &mut self,
         number: u64,
@@ -325,8 +329,8 @@ impl IsrState {
                     request.awaiting = Awaiting::Metadata;
                     return false;
                 }
-                // Equal: the controllers had it so already (KAFKA-12751).
-                // Every proposal says that the log is in order.
+                // An equal partition epoch means the controller already had this state
+                // (KAFKA-12751). Every proposal reports the leader as recovered.
                 self.recovering = false;
                 self.accepted = Some(number);
                 self.settle(isr, elr, partition_epoch);
@@ -351,7 +355,7 @@ impl IsrState {
         }
     }
 
-    /// The proposal that is due to be sent again.
+    /// Returns the in-flight proposal if its retry is due.
     pub(crate) fn due_retry(&mut self, now: Monotonic) -> Option<IsrProposal> {
         let request = self.request.as_mut()?;
         match request.awaiting {

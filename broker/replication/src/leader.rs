@@ -1,7 +1,9 @@
-//! The leader's view of one partition: who is in sync and how far anyone may read.
-//! Law: no clock, no file, no socket. Whoever may be elected is waited for. A follower outside
-//! `maximal` holds the high watermark back only while it is caught up and allowed to join; the high
-//! watermark never falls; everything known of followers is of this epoch.
+//! The leader's state for one partition: follower progress, the ISR and the high watermark. It does
+//! no I/O and reads no clock.
+//!
+//! Invariant: the high watermark never decreases and never passes a replica that could be elected.
+//! A follower outside the `maximal` ISR holds it back only while caught up and eligible to join.
+//! All follower progress is from the current leader epoch.
 
 #[cfg(test)]
 mod tests;
@@ -16,45 +18,46 @@ use crate::assignment::{Assignment, Durability, Standing, Terms};
 use crate::follower_progress::FollowerProgress;
 use crate::isr::{Isr, IsrProposal, IsrReply, IsrState, Replicas};
 
-/// How long a leader that was confirmed does not ask again: other proposals must get their turn.
+/// The minimum interval between leadership confirmations, so that they do not starve other
+/// proposals.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(100);
 
-/// Where the leader's own log ends.
+/// The end offsets of the leader's own log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnds {
-    /// Everything before this is appended.
+    /// The offset after the last appended record.
     pub log_end: Offset,
-    /// Everything before this is flushed; never beyond `log_end`.
+    /// The offset after the last flushed record. Never greater than `log_end`.
     pub flushed_end: Offset,
 }
 
-/// What a step has led to. Both must be acted upon.
+/// The effects of a state change. The caller must act on both fields.
 #[must_use]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Step {
-    /// Waiters are to be released, parked fetches woken.
+    /// If set, the caller must release waiting produce requests and wake parked fetches.
     pub high_watermark_advanced: bool,
-    /// To be sent to the controllers.
+    /// A proposal to send to the controller.
     pub proposal: Option<IsrProposal>,
 }
 
-/// One fetch of a follower, found to be within the log and not diverging.
+/// A follower's fetch, already checked to be in range and not diverging.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerFetch {
     pub broker: BrokerId,
-    /// The follower's incarnation, −1 if the request does not carry it (before Fetch v15).
+    /// The follower's broker epoch, or −1 if the request does not carry it (before Fetch v15).
     pub broker_epoch: BrokerEpoch,
-    /// The follower has everything before this, flushed if that is what counts.
+    /// The fetch offset. The follower has all earlier records, at the configured durability.
     pub from: Offset,
     /// The leader's log end, taken before anything was read for this fetch.
     pub leader_end: Offset,
 }
 
-/// Why a follower's fetch is not taken as progress, and must not be answered with records.
+/// Why a follower's fetch does not count as progress and must not receive records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchRefused {
-    /// The leader's metadata does not list it as a replica (yet): UNKNOWN_LEADER_EPOCH, so that it
-    /// asks again.
+    /// The leader's metadata does not list the broker as a replica, perhaps not yet. Maps to
+    /// UNKNOWN_LEADER_EPOCH, so that the follower retries.
     NotAReplica,
     /// A later incarnation of the same broker is registered.
     StaleBrokerEpoch,
@@ -67,7 +70,7 @@ pub struct Leader {
     leader_epoch: LeaderEpoch,
     epoch_start: Offset,
     replicas: Vec<BrokerId>,
-    /// How many replicas there are to be, without those that leave.
+    /// The target number of replicas, excluding those being removed.
     replication_factor: usize,
     isr: IsrState,
     followers: BTreeMap<BrokerId, FollowerProgress>,
@@ -76,15 +79,16 @@ pub struct Leader {
     ends: LogEnds,
     high_watermark: Offset,
     next_lag_check: Monotonic,
-    /// Somebody waits for this proposal, or a later one, to be accepted.
+    /// The number of the proposal that must be accepted to confirm leadership. A later one also
+    /// counts.
     to_confirm: Option<u64>,
     next_confirm: Monotonic,
 }
 
 impl Leader {
-    /// Takes office for the leader epoch of `assignment`, which starts at the log end.
-    /// `high_watermark` is what this replica knew before: a floor. Proposals are numbered from
-    /// `first_proposal` on.
+    /// Becomes leader for the epoch of `assignment`, which starts at the log end. `high_watermark`
+    /// is this replica's previous high watermark and serves as a lower bound. Proposal numbers
+    /// start at `first_proposal`.
     ///
     /// # Panics
     /// If the assignment does not make `me` the leader, or the high watermark lies beyond the log.
@@ -135,52 +139,52 @@ impl Leader {
         self.isr.partition_epoch
     }
 
-    /// Where the log ended when this epoch began.
+    /// Returns the start offset of this leader epoch.
     #[must_use]
     pub fn epoch_start(&self) -> Offset {
         self.epoch_start
     }
 
-    /// Everything before this may be read by anyone.
+    /// Returns the high watermark, below which consumers may read.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// Whether the high watermark is the true one: not before it has reached the start of this
-    /// epoch.
+    /// Returns whether the high watermark has reached the start of this epoch. Until then it may be
+    /// behind the previous leader's.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(LatestBeforeEpochStart => true))]
     pub fn knows_high_watermark(&self) -> bool {
         self.high_watermark >= self.epoch_start
     }
 
-    /// Whether others may have gone on without this leader: it hears neither from them nor from the
-    /// controllers.
+    /// Returns whether this leader may have been replaced without knowing it: followers have
+    /// stopped fetching and the controller does not respond.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
         self.isr.is_cut_off()
     }
 
-    /// The ISR and what is being asked for.
+    /// Returns the ISR and any pending change.
     #[must_use]
     pub fn isr(&self) -> &Isr {
         &self.isr.isr
     }
 
-    /// In assignment order.
+    /// Returns the replicas in assignment order.
     #[must_use]
     pub fn replicas(&self) -> &[BrokerId] {
         &self.replicas
     }
 
-    /// Each follower and how far it has come.
+    /// Returns each follower with its progress.
     pub fn followers(&self) -> impl Iterator<Item = (BrokerId, &FollowerProgress)> {
         self.followers.iter().map(|(id, progress)| (*id, progress))
     }
 
-    /// Which of these followers a consumer at `offset` should read from (KIP-392): of those in the
-    /// ISR whose logs hold the offset, the one that has come furthest.
+    /// Picks the follower in `among` that a consumer at `offset` should read from (KIP-392): the
+    /// ISR member with the highest log end whose log contains the offset.
     #[must_use]
     pub fn read_replica(&self, among: &[BrokerId], offset: Offset) -> Option<BrokerId> {
         let in_sync = among
@@ -194,26 +198,27 @@ impl Leader {
         holders.max().map(|(_, broker)| broker)
     }
 
-    /// How many replicas must have a record.
+    /// Returns the effective `min.insync.replicas`.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(HighWatermarkIgnoresMinIsr => 1))]
     pub fn min_isr(&self) -> usize {
         self.terms.effective_min_isr(self.replication_factor)
     }
 
-    /// The number the next proposal will have.
+    /// Returns the number that the next proposal will have.
     #[must_use]
     pub fn next_proposal(&self) -> u64 {
         self.isr.next_number()
     }
 
-    /// Whether a produce may append (NOT_ENOUGH_REPLICAS if not).
+    /// Returns whether a produce request may append. If not, it fails with NOT_ENOUGH_REPLICAS.
     #[must_use]
     pub fn admits(&self, acks: Acks) -> bool {
         acks::admits(acks, self.isr.isr.committed().len(), self.min_isr())
     }
 
-    /// Whether a produce whose records end before `until` is over, and how.
+    /// Returns the outcome of a produce request whose records end before `until`, or `None` if it
+    /// must keep waiting.
     #[must_use]
     pub fn completion(&self, until: Offset) -> Option<Completion> {
         acks::completion(
@@ -224,8 +229,8 @@ impl Leader {
         )
     }
 
-    /// Whether the high watermark will reach `until` with the leader's own flush: no follower is in
-    /// sync, and none has to be.
+    /// Returns whether the leader's own flush is enough to move the high watermark to `until`,
+    /// because no follower is in sync and none is required.
     #[must_use]
     pub fn awaits_only_flush(&self, until: Offset) -> bool {
         let is_alone = self.isr.isr.maximal_len() == 1 && self.min_isr() <= 1;
@@ -233,7 +238,7 @@ impl Leader {
         is_alone && is_pending && !self.outsider_may_lead()
     }
 
-    /// The settings have changed.
+    /// Applies changed replication settings.
     pub fn set_terms(&mut self, terms: Terms, now: Monotonic) -> Step {
         self.terms = terms;
         self.next_lag_check = self
@@ -242,7 +247,7 @@ impl Leader {
         self.stepped(now, None)
     }
 
-    /// The leader's own log has grown, or more of it is flushed.
+    /// Handles an append to, or a flush of, the leader's own log.
     pub fn on_log(&mut self, ends: LogEnds, now: Monotonic) -> Step {
         assert!(
             ends.log_end >= self.ends.log_end,
@@ -254,11 +259,10 @@ impl Leader {
         self.stepped(now, None)
     }
 
-    /// A follower asks for more, which tells what it has. May propose it as a new member of the
-    /// ISR.
+    /// Records a follower's progress from its fetch, and may propose adding it to the ISR.
     ///
     /// # Errors
-    /// If it is not a replica or not its broker's current incarnation.
+    /// If the sender is not a replica, or not its broker's current incarnation.
     pub fn on_follower_fetch(
         &mut self,
         fetch: FollowerFetch,
@@ -288,7 +292,7 @@ impl Leader {
         Ok(self.stepped(now, proposal))
     }
 
-    /// Whether a later incarnation of this broker is registered.
+    /// Returns whether a later incarnation of this broker is registered.
     #[cfg_attr(feature = "mutations", without(JoinIgnoresBrokerEpoch => false))]
     fn is_replaced(&self, broker: BrokerId, broker_epoch: BrokerEpoch) -> bool {
         self.standing.get(&broker).is_some_and(|standing| {
@@ -296,8 +300,7 @@ impl Leader {
         })
     }
 
-    /// A follower whose fetch was taken as progress has said where its log begins. Returns whether
-    /// that has changed.
+    /// Records the log start offset from a follower's accepted fetch. Returns whether it changed.
     pub fn on_follower_start(&mut self, broker: BrokerId, start: Offset) -> bool {
         let Some(progress) = self.followers.get_mut(&broker) else {
             return false;
@@ -307,8 +310,9 @@ impl Leader {
         is_news
     }
 
-    /// Whether every follower in service has deleted what lies before `start`. One that is fenced,
-    /// shutting down or without its disk is not waited for: it deletes when it follows again.
+    /// Returns whether every active follower has deleted its records before `start`. Followers that
+    /// are fenced, shutting down or on an offline disk are skipped: they delete when they resume
+    /// fetching.
     #[must_use]
     pub fn all_begin_at(&self, start: Offset) -> bool {
         self.followers.iter().all(|(broker, progress)| {
@@ -318,16 +322,16 @@ impl Leader {
         })
     }
 
-    /// The metadata image shows the partition, or the brokers of its replicas, differently, in the
-    /// same leader epoch.
+    /// Applies a metadata change to the partition or its replicas' brokers, within the same leader
+    /// epoch.
     pub fn on_metadata(&mut self, assignment: &Assignment, now: Monotonic) -> Step {
         assert_eq!(
             assignment.leader_epoch, self.leader_epoch,
             "another epoch is another leader"
         );
         self.isr.on_metadata(assignment);
-        // The answer to a proposal may have told of this partition epoch first, but not of its
-        // replicas.
+        // An `AlterPartition` response may already have delivered this partition epoch, but it
+        // carries no replica list.
         if assignment.partition_epoch >= self.isr.partition_epoch {
             self.replicas.clone_from(&assignment.replicas);
             self.replication_factor = assignment.replication_factor();
@@ -345,7 +349,7 @@ impl Leader {
         self.recount(now, None)
     }
 
-    /// The controllers have answered proposal `number`, or the answer is lost.
+    /// Handles the controller's response to proposal `number`, or its loss.
     pub fn isr_decided(&mut self, number: u64, reply: IsrReply, now: Monotonic) -> Step {
         let changed = self.isr.on_reply(
             number,
@@ -360,8 +364,8 @@ impl Leader {
         self.recount(now, None)
     }
 
-    /// What is about to be said rests on being the leader now: to be said when [`Self::confirmed`]
-    /// reaches the number returned.
+    /// Starts confirming that this broker is still the leader. A response that depends on this may
+    /// be sent once [`Self::confirmed`] reaches the returned number.
     pub fn confirm(&mut self, now: Monotonic) -> (u64, Step) {
         let number = self.isr.next_number();
         self.to_confirm = Some(number);
@@ -369,15 +373,16 @@ impl Leader {
         (number, self.stepped(now, proposal))
     }
 
-    /// The newest proposal of which the controllers have said that it came from the leader.
+    /// Returns the number of the newest proposal that the controller accepted, confirming this
+    /// leader.
     #[must_use]
     pub fn confirmed(&self) -> Option<u64> {
         self.isr.accepted
     }
 
-    /// Time has passed: proposes to remove members that are out of sync, every half of the lag
-    /// allowed, sends an unanswered proposal again, says after an unclean election that the log is
-    /// in order, and asks what is still to be confirmed.
+    /// Runs periodic work: retries an unanswered proposal, reports recovery after an unclean
+    /// election, proposes removing lagging ISR members (checked every half of the maximum lag), and
+    /// sends any outstanding leadership confirmation.
     pub fn tick(&mut self, now: Monotonic) -> Step {
         let mut proposal = self
             .isr
@@ -393,8 +398,8 @@ impl Leader {
         self.recount(now, proposal)
     }
 
-    /// Whether time alone changes nothing: nothing is proposed or to be confirmed, and every member
-    /// of the ISR has the whole log.
+    /// Returns whether `tick` has nothing to do: no proposal or confirmation is outstanding, and
+    /// every ISR member has the whole log.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         let has_all = |(broker, progress): (&BrokerId, &FollowerProgress)| {
@@ -408,7 +413,7 @@ impl Leader {
             && self.followers.iter().all(has_all)
     }
 
-    /// Members of the ISR that have fallen out of sync.
+    /// Returns the ISR members that have fallen out of sync.
     fn out_of_sync(&self, now: Monotonic) -> Replicas {
         self.isr
             .isr
@@ -441,8 +446,8 @@ impl Leader {
         Some(self.propose(Isr::Shrinking { isr, leaving }))
     }
 
-    /// After an unclean election this log is the partition's from now on: said before anybody
-    /// joins.
+    /// Reports recovery after an unclean election, which makes this log authoritative. This must
+    /// happen before any follower joins the ISR.
     fn propose_recovered(&mut self, now: Monotonic) -> Option<IsrProposal> {
         if !self.isr.recovering || !self.isr.may_propose(now) {
             return None;
@@ -469,9 +474,9 @@ impl Leader {
         Some(self.propose(Isr::Expanding { isr, joining }))
     }
 
-    /// Whether a follower has what a member of the ISR must have: everything below the high
-    /// watermark *and* everything up to the start of this epoch (KAFKA-7128), told by its current
-    /// incarnation in this epoch.
+    /// Returns whether a follower may join the ISR. Its current incarnation must have reported, in
+    /// this epoch, a log end at or past both the high watermark *and* the start of this epoch
+    /// (KAFKA-7128).
     fn may_join(&self, broker: BrokerId) -> bool {
         let Some(progress) = self.followers.get(&broker) else {
             return false;
@@ -488,15 +493,16 @@ impl Leader {
         end >= self.high_watermark && end >= self.epoch_start
     }
 
-    /// Whether the controllers would take it: registered, not fenced, not leaving, and the very
-    /// incarnation that fetched.
+    /// Returns whether the controller would accept the follower into the ISR: it is registered, not
+    /// fenced and not shutting down, and the registered incarnation is the one that fetched.
     fn is_eligible(&self, broker: BrokerId, progress: &FollowerProgress) -> bool {
         self.standing.get(&broker).is_some_and(|standing| {
             is_in_service(standing) && is_same_incarnation(standing, progress)
         })
     }
 
-    /// Names each follower by the incarnation that fetched, not by the registered one (KIP-903).
+    /// Builds a proposal that lists each follower with the broker epoch from its fetch, not the
+    /// registered one (KIP-903).
     #[cfg_attr(feature = "mutations", without(
         JoinIgnoresBrokerEpoch => self.isr.propose(pending, self.leader_epoch, |broker| {
             self.standing.get(&broker).map_or(BrokerEpoch::UNKNOWN, |it| it.broker_epoch)
@@ -519,7 +525,7 @@ impl Leader {
         })
     }
 
-    /// Where the leader's own log ends, as far as it counts.
+    /// Returns the leader's own log end at the configured durability.
     #[cfg_attr(feature = "mutations", without(LeaderCountsUnflushed => self.ends.log_end))]
     fn counted_end(&self) -> Offset {
         match self.terms.durability {
@@ -528,7 +534,7 @@ impl Leader {
         }
     }
 
-    /// Raises the high watermark to what everyone who matters has. Returns whether it rose.
+    /// Advances the high watermark to the replicated end. Returns whether it advanced.
     fn advance_high_watermark(&mut self, now: Monotonic) -> bool {
         let in_sync = self.isr.isr.committed().len();
         if in_sync < self.min_isr() {
@@ -546,8 +552,9 @@ impl Leader {
         }
     }
 
-    /// Whether the controllers may elect somebody who does not follow. That fewer are in sync than
-    /// the minimum says so already, except while a new minimum is known there and not here.
+    /// Returns whether the controller may elect a replica outside the ISR. The minimum ISR check
+    /// normally covers this case, except while the controller knows a new minimum that this broker
+    /// does not.
     #[cfg_attr(feature = "mutations", without(
         HighWatermarkIgnoresElr | HighWatermarkIgnoresMinIsr => false
     ))]
@@ -555,7 +562,8 @@ impl Leader {
         !self.isr.elr.is_empty()
     }
 
-    /// How far everyone who is waited for has come. `None` until all of the maximal ISR have said.
+    /// Returns the lowest log end among the replicas that hold back the high watermark, or `None`
+    /// until every member of the maximal ISR has fetched.
     #[cfg_attr(feature = "mutations", without(LeaderAcknowledgesAlone => Some(self.counted_end())))]
     fn replicated_end(&self, now: Monotonic) -> Option<Offset> {
         let maximal = self.isr.isr.maximal();
@@ -587,7 +595,8 @@ impl Leader {
         }
     }
 
-    /// Fewer followers may be waited for now, so the high watermark may rise without any fetch.
+    /// Recomputes the high watermark, which can advance without a fetch when fewer followers hold
+    /// it back.
     #[cfg_attr(feature = "mutations", without(
         ShrinkForgetsHighWatermark => Step { high_watermark_advanced: false, proposal }
     ))]
@@ -595,7 +604,7 @@ impl Leader {
         self.stepped(now, proposal)
     }
 
-    /// Keeps the progress of those who stay, and makes room for those who are new.
+    /// Updates the followers to match the replica list, keeping the progress of those that remain.
     fn follow_replica_set(&mut self, now: Monotonic) {
         let me = self.me;
         let replicas = &self.replicas;
@@ -609,13 +618,15 @@ impl Leader {
     }
 }
 
-/// Neither fenced nor shutting down (KIP-841).
+/// Returns whether the broker is neither fenced nor shutting down (KIP-841), and the replica's
+/// directory is online.
 #[cfg_attr(feature = "mutations", without(LeavingIsProposed | LeavingMayJoin => true))]
 fn is_in_service(standing: &Standing) -> bool {
     standing.may_join
 }
 
-/// Whether the process that fetched is the one that is registered, as far as fetches tell.
+/// Returns whether the incarnation that fetched is the registered one. A fetch without a broker
+/// epoch is assumed to match.
 #[cfg_attr(feature = "mutations", without(JoinIgnoresBrokerEpoch => true))]
 fn is_same_incarnation(standing: &Standing, progress: &FollowerProgress) -> bool {
     progress.broker_epoch() == standing.broker_epoch

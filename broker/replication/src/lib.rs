@@ -1,6 +1,7 @@
-//! Who is in sync, how far may anyone read, where to cut: the replication of one partition, as
-//! decisions.
-//! Law: pure. No clock, no file, no socket; time is handed in, and what must happen is handed out.
+//! Replication logic for one partition: ISR membership, the high watermark and truncation.
+//!
+//! Invariant: this crate does no I/O and reads no clock. The caller passes in the time and carries
+//! out the returned actions.
 
 #[cfg(feature = "mutations")]
 #[macro_use(without)]

@@ -1,12 +1,13 @@
-//! Produces that wait: for the high watermark, or for the controllers to confirm who leads.
-//! Law: each has a deadline and belongs to one leader epoch; whoever changes the epoch takes all of
-//! them out first.
+//! Produce requests waiting for the high watermark, or for the controller to confirm leadership.
+//!
+//! Invariant: each waiter has a deadline and belongs to one leader epoch. The caller drains all
+//! waiters before changing the epoch.
 
 use std::collections::BTreeMap;
 
 use kuorum_protocol::Monotonic;
 
-/// Tokens of type `T`, ordered by what they wait for: something that only rises.
+/// Tokens of type `T`, each waiting for a monotonically increasing value `K` to reach a target.
 #[derive(Debug)]
 pub struct Waiters<K, T> {
     parked: BTreeMap<(K, u64), Parked<T>>,
@@ -29,15 +30,15 @@ impl<K, T> Default for Waiters<K, T> {
 }
 
 impl<K: Copy + Ord, T> Waiters<K, T> {
-    /// Parks `token` until what is waited for reaches `until`, or `deadline` passes.
+    /// Parks `token` until the awaited value reaches `until`, or `deadline` passes.
     pub fn park(&mut self, until: K, deadline: Monotonic, token: T) {
         self.parked
             .insert((until, self.next), Parked { deadline, token });
         self.next += 1;
     }
 
-    /// Takes out, in order, everyone who waits for no more than `reached`, each with what it waited
-    /// for.
+    /// Removes and returns, in order, the waiters whose target is at most `reached`, each with its
+    /// target.
     pub fn release(&mut self, reached: K) -> Vec<(K, T)> {
         let waiting = self.parked.split_off(&(reached, u64::MAX));
         let done = std::mem::replace(&mut self.parked, waiting);
@@ -46,7 +47,7 @@ impl<K: Copy + Ord, T> Waiters<K, T> {
             .collect()
     }
 
-    /// Takes out everyone, in order.
+    /// Removes and returns all waiters, in order.
     pub fn drain(&mut self) -> Vec<T> {
         std::mem::take(&mut self.parked)
             .into_values()
@@ -54,7 +55,7 @@ impl<K: Copy + Ord, T> Waiters<K, T> {
             .collect()
     }
 
-    /// Takes out everyone whose deadline has come.
+    /// Removes and returns the waiters whose deadline has passed.
     pub fn expire(&mut self, now: Monotonic) -> Vec<T> {
         if self.next_deadline().is_none_or(|deadline| deadline > now) {
             return Vec::new();
@@ -66,19 +67,19 @@ impl<K: Copy + Ord, T> Waiters<K, T> {
         late.into_values().map(|parked| parked.token).collect()
     }
 
-    /// The earliest deadline.
+    /// Returns the earliest deadline.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Monotonic> {
         self.parked.values().map(|parked| parked.deadline).min()
     }
 
-    /// How many wait.
+    /// Returns the number of waiters.
     #[must_use]
     pub fn len(&self) -> usize {
         self.parked.len()
     }
 
-    /// Whether nobody waits.
+    /// Returns whether there are no waiters.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.parked.is_empty()
