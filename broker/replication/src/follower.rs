@@ -264,7 +264,7 @@ impl Follower {
         own_end_of: impl Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
     ) -> Cut {
         if ticket.offset == Offset::UNKNOWN && self.phase != Phase::Truncating {
-            return Cut::None; // a second copy of an answer already acted upon
+            return Cut::None; // duplicate of a response already handled
         }
         self.generation += 1;
         self.cut_by_epochs(answer, log, own_end_of)

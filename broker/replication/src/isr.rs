@@ -316,7 +316,7 @@ impl IsrState {
             return false;
         };
         if request.proposal.number != number {
-            return false; // it answers a proposal that was given up (KAFKA-12686)
+            return false; // response to an abandoned proposal (KAFKA-12686)
         }
         match reply {
             IsrReply::Accepted {

@@ -1,8 +1,12 @@
-//! Which transactions were given up, so that a read_committed consumer leaves out what they wrote:
-//! Kafka's `.txnindex`, entries of (version 0, producer, first offset, marker, last stable offset).
-//! Law: an entry is written before its marker is in the log, and durable with it. Markers never
-//! fall from entry to entry, through all files. A file is named for the segment that its first
-//! marker was written to, and may outlive it: compaction joins segments.
+//! Kafka's `.txnindex` files, which list aborted transactions so that `read_committed` consumers
+//! can skip their records. An entry is (version 0, producer id, first offset, marker offset, last
+//! stable offset).
+//!
+//! A file is named after the segment that its first marker was written to. It may outlive that
+//! segment, because compaction merges segments.
+//!
+//! Invariant: an entry is written before its marker becomes visible in the log, and is synced with
+//! it. Marker offsets never decrease, within or across files.
 
 use std::io;
 use std::sync::Arc;
@@ -18,7 +22,7 @@ use crate::transactions::EndedTransaction;
 pub(crate) const TXN_INDEX: &str = "txnindex";
 
 const ENTRY_SIZE: usize = 34;
-/// So many entries are read at once.
+/// The number of entries per read.
 const BLOCK: u64 = 128;
 
 type RawEntry = [u8; ENTRY_SIZE];
@@ -47,7 +51,7 @@ fn marker(entry: &RawEntry) -> Offset {
     Offset(number(entry, 2))
 }
 
-/// `None` if that is not what was written.
+/// Decodes an entry. Returns `None` if it is corrupt.
 fn read(entry: &RawEntry) -> Option<EndedTransaction> {
     let aborted = EndedTransaction {
         producer_id: ProducerId(number(entry, 0)),
@@ -71,13 +75,14 @@ struct IndexFile<F> {
     last: EndedTransaction,
 }
 
-/// See the module.
+/// The aborted transaction index files of one log.
 #[derive(Debug)]
 pub(crate) struct AbortedIndex<D: Dir> {
     files: Vec<IndexFile<D::File>>,
 }
 
-/// So many entries of one file, to be read without the log's lock: what is written stays as it is.
+/// The first `count` entries of an index file. Written entries do not change, so they can be read
+/// without the log's lock.
 #[derive(Debug)]
 pub(crate) struct IndexExtent<F> {
     pub(crate) file: Arc<F>,
@@ -85,9 +90,9 @@ pub(crate) struct IndexExtent<F> {
 }
 
 impl<D: Dir> AbortedIndex<D> {
-    /// The files that are among the `entries` of a log's directory. One whose end is not what was
-    /// written is removed: then transactions are missing whose markers are at or above the offset
-    /// that is returned, too.
+    /// Opens the index files among the directory `entries`, removing any whose last entry is
+    /// missing or corrupt. If one is removed, also returns the offset from which entries may be
+    /// missing.
     pub(crate) fn open(dir: &D, entries: &[Entry]) -> io::Result<(Self, Option<Offset>)> {
         let (mut files, mut lost_from) = (Vec::new(), None);
         for entry in entries {
@@ -113,14 +118,14 @@ impl<D: Dir> AbortedIndex<D> {
         Ok((Self { files }, lost_from))
     }
 
-    /// Where the files begin.
+    /// Returns the base offsets of the files.
     pub(crate) fn bases(&self) -> Vec<Offset> {
         self.files.iter().map(|file| file.base).collect()
     }
 
-    /// Puts in order what a power cut may have left, and makes it durable: `ended` are all that
-    /// have ended since it was known to be complete, in the log that ends at `end`. `segment_of`
-    /// says where the segment of a marker begins, if that is still in the log.
+    /// Durably repairs the index after a possible power loss. `ended` lists all transactions that
+    /// ended since the index was last known to be complete, and `end` is the log end. `segment_of`
+    /// returns the base offset of a marker's segment, if the marker is still in the log.
     pub(crate) fn restore<'a>(
         &mut self,
         dir: &D,
@@ -149,8 +154,8 @@ impl<D: Dir> AbortedIndex<D> {
         }
     }
 
-    /// Adds a transaction whose marker is about to be written to `segment`. Returns the file, which
-    /// is to be synced with the log, and whether its name is new.
+    /// Adds a transaction whose marker goes into `segment`. Returns the file, which the caller must
+    /// sync with the log, and whether it was newly created.
     pub(crate) fn push(
         &mut self,
         dir: &D,
@@ -177,7 +182,7 @@ impl<D: Dir> AbortedIndex<D> {
         Ok((file, true))
     }
 
-    /// Forgets the transactions whose markers are at or above `end`; durable when it returns.
+    /// Durably removes the entries whose markers are at or above `end`.
     pub(crate) fn truncate(&mut self, dir: &D, end: Offset) -> io::Result<()> {
         let mut is_fewer = false;
         while let Some(newest) = self.files.last_mut()
@@ -208,7 +213,7 @@ impl<D: Dir> AbortedIndex<D> {
         }
     }
 
-    /// Removes the files that only know of markers below `start`.
+    /// Removes the files whose markers are all below `start`.
     pub(crate) fn forget_below(&mut self, dir: &D, start: Offset) -> io::Result<()> {
         let gone = self.files.partition_point(|file| file.last.marker < start);
         for file in self.files.drain(..gone) {
@@ -217,7 +222,7 @@ impl<D: Dir> AbortedIndex<D> {
         Ok(())
     }
 
-    /// Forgets the transactions with these `markers`, which rise.
+    /// Removes the entries for `markers`, which must be in ascending order.
     pub(crate) fn forget(&mut self, dir: &D, markers: &[Offset]) -> io::Result<()> {
         for mut file in std::mem::take(&mut self.files) {
             let known = file.base..=file.last.marker;
@@ -247,8 +252,7 @@ impl<D: Dir> AbortedIndex<D> {
         Ok(())
     }
 
-    /// Where the transactions are to be found that have written between `from` and `until`. Reads
-    /// nothing.
+    /// Returns the files that may list transactions overlapping `from..until`. Does no I/O.
     pub(crate) fn extents(&self, from: Offset, until: Offset) -> Vec<IndexExtent<D::File>> {
         let first = self.files.partition_point(|file| file.last.marker < from);
         let mut extents = Vec::new();
@@ -265,8 +269,8 @@ impl<D: Dir> AbortedIndex<D> {
     }
 }
 
-/// The transactions that were given up and have written between `from` and `until`, by their
-/// markers: from so many entries of each of these files.
+/// Returns the aborted transactions that overlap `from..until`, in marker order. `files` yields
+/// each index file with its entry count.
 pub(crate) fn aborted_between<'a, F: DirFile>(
     files: impl Iterator<Item = (&'a F, u64)>,
     from: Offset,

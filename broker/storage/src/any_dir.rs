@@ -1,7 +1,7 @@
-//! A directory whose kind is chosen when a process starts: the disk in production, its lossy twin
-//! in a simulation.
-//! Law: passes everything on, once, and decides nothing. A call more for each system call is what
-//! the choice costs, and noting that it is under way ([`Pulse`]).
+//! A type-erased directory, chosen at startup: the real disk in production, or a simulated one.
+//!
+//! Each call is forwarded exactly once. The cost per system call is one dynamic dispatch, plus
+//! tracking the operation in [`Pulse`].
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -15,21 +15,21 @@ use kuorum_protocol::Timestamp;
 use crate::dir::{Dir, DirFile, Entry};
 use crate::pulse::Pulse;
 
-/// A directory of any kind, and the pulse of its disk, which those inside of it share.
+/// A type-erased directory. It shares its disk's `Pulse` with its subdirectories.
 #[derive(Clone, Debug)]
 pub struct AnyDir {
     inner: Arc<dyn Directory>,
     pulse: Arc<Pulse>,
 }
 
-/// An open file of any kind.
+/// A type-erased open file.
 #[derive(Debug)]
 pub struct AnyFile {
     inner: Box<dyn DirFile>,
     pulse: Arc<Pulse>,
 }
 
-/// A lock of any kind.
+/// A type-erased lock.
 #[derive(Debug)]
 pub struct AnyLock {
     _lock: Box<dyn Lock>,
@@ -132,7 +132,7 @@ impl<D: Dir> Directory for D {
 }
 
 impl AnyDir {
-    /// The same directory, its kind forgotten.
+    /// Wraps `dir`, erasing its type.
     pub fn new(dir: impl Dir) -> Self {
         Self {
             inner: Arc::new(dir),
@@ -140,7 +140,7 @@ impl AnyDir {
         }
     }
 
-    /// What is under way in it and in the directories inside of it.
+    /// Returns the tracker of in-flight operations in this directory and its subdirectories.
     pub fn pulse(&self) -> &Arc<Pulse> {
         &self.pulse
     }
@@ -152,15 +152,15 @@ impl AnyDir {
         }
     }
 
-    /// Where it is in the file system, if it is there at all.
+    /// Returns the file system path, or `None` for a simulated directory.
     pub fn as_path(&self) -> Option<&Path> {
         let real = self.inner.as_any().downcast_ref::<crate::RealDir>();
         real.map(crate::RealDir::as_path)
     }
 }
 
-/// A sync that failed is never tried again: the kernel forgets what it could not write, and says
-/// yes to the next.
+/// Runs a sync without retrying. After a failure the kernel discards the unwritten data, so a retry
+/// would falsely succeed.
 #[cfg_attr(feature = "mutations", without(FailedSyncIsRepeated => sync().or_else(|_| sync())))]
 fn sync_once(sync: impl Fn() -> io::Result<()>) -> io::Result<()> {
     sync()
@@ -208,7 +208,7 @@ impl Dir for AnyDir {
     }
 
     fn remove_all(&self, name: &str) -> io::Result<()> {
-        // As many files as it likes: that takes its time on the best of disks.
+        // Not tracked by the pulse, because removing many files is slow even on a healthy disk.
         self.inner.remove_all(name)
     }
 

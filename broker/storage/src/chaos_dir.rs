@@ -1,12 +1,13 @@
-//! The disk of the chaos build: the real one, with a journal of everything that is not durable yet,
-//! and with failures by schedule.
-//! Law: what the kernel's memory survives, a killed process survives; only [`cut_power`] takes it
-//! away, and never what a finished sync covered. Built with the feature `chaos` only, and then it
-//! stands in for [`RealDir`] under that name.
+//! The disk of the chaos build: the real file system, plus a journal of unsynced changes and
+//! injected faults. Only built with the `chaos` feature, where it is exported in place of
+//! [`RealDir`].
 //!
-//! A process keeps its laboratory in the directory that `KUORUM_CHAOS_DIR` names; without it this
-//! is the plain disk. In it lie the `journal`, `removed` files that may have to come back, `faults`
-//! (what fails now, see [`Fault`]) and `boot-id`.
+//! Invariant: data in the page cache survives a killed process. Only [`cut_power`] discards it, and
+//! never anything that a completed sync covered.
+//!
+//! `KUORUM_CHAOS_DIR` names the process's chaos directory. If it is unset, this is the plain disk.
+//! The directory holds the `journal`, `removed` files that may have to be restored, the active
+//! `faults` (see [`Fault`]) and `boot-id`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, File, OpenOptions};
@@ -25,18 +26,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::dir::{Dir, DirFile, Entry, RealDir, RealFile, RealLock};
 
-/// Names the laboratory of a process.
+/// The environment variable that names a process's chaos directory.
 pub const CHAOS_DIR: &str = "KUORUM_CHAOS_DIR";
 
 const JOURNAL: &str = "journal";
 const REMOVED: &str = "removed";
 const FAULTS: &str = "faults";
 const BOOT_ID: &str = "boot-id";
-/// A disk writes this much as a whole.
+/// The unit that a disk writes atomically.
 const SECTOR: u64 = 512;
 
-/// One change, told before it is made, or one sync, told after it is done. Files and directories go
-/// by their inode: names change.
+/// A journal entry: a change, recorded before it is made, or a sync, recorded after it completes.
+/// Files and directories are identified by inode, since names change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Line {
     Made {
@@ -79,7 +80,7 @@ enum Line {
 }
 
 impl Line {
-    /// Which file's bytes, or which directory's names, it changes.
+    /// Returns the inode of the file or directory that this entry affects.
     fn node(&self) -> u64 {
         match self {
             Self::Made { parent, .. } => *parent,
@@ -103,10 +104,11 @@ impl Line {
     }
 }
 
-/// Something that fails, or takes longer, for as long as its line stands in the file `faults`:
-/// `OPERATION PATH EFFECT`, where the operation is `read`, `write`, `sync` or `any`, PATH is part
-/// of the file's path (`*` for every file), and the effect `eio`, `enospc`, `short` (half of it is
-/// written, then an error) or `delay=MILLISECONDS`.
+/// An injected failure or delay, active while its line is in the `faults` file.
+///
+/// The format is `OPERATION PATH EFFECT`. The operation is `read`, `write`, `sync` or `any`. PATH
+/// is a substring of the file's path, or `*` for every file. The effect is `eio`, `enospc`, `short`
+/// (write half, then fail) or `delay=MILLISECONDS`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     operation: String,
@@ -123,7 +125,7 @@ enum Effect {
 }
 
 impl Fault {
-    /// Reads one line; `None` if it is not of that form.
+    /// Parses one line. Returns `None` if it is malformed.
     #[must_use]
     pub fn parse(line: &str) -> Option<Self> {
         let mut words = line.split_whitespace();
@@ -151,7 +153,7 @@ impl Fault {
     }
 }
 
-/// The journal of one process, and what is to fail.
+/// One process's chaos directory, with its journal and injected faults.
 #[derive(Debug)]
 struct Laboratory {
     home: PathBuf,
@@ -168,8 +170,8 @@ struct Journal {
 }
 
 impl Laboratory {
-    /// Opens the laboratory in `home`, made if need be; lines that no power cut could undo any more
-    /// are dropped.
+    /// Opens or creates the chaos directory `home`, dropping journal entries that are already
+    /// durable.
     fn open(home: &Path) -> io::Result<Self> {
         let removed = home.join(REMOVED);
         fs::create_dir_all(&removed)?;
@@ -215,7 +217,7 @@ impl Laboratory {
         self.ordered(operation, path).is_some()
     }
 
-    /// What `faults` orders for one operation.
+    /// Applies the fault, if any, that the `faults` file specifies for an operation.
     fn fault(&self, operation: &str, path: &Path) -> io::Result<Option<Effect>> {
         match self.ordered(operation, path) {
             Some(Effect::InputOutput) => Err(io::Error::from_raw_os_error(5)),
@@ -231,8 +233,8 @@ impl Laboratory {
         }
     }
 
-    /// Tells a change, then makes it: a process that dies between the two has told what it did not
-    /// do, and undoing that is harmless.
+    /// Journals a change, then makes it. A crash in between leaves an entry for a change that never
+    /// happened, which is harmless to undo.
     fn change<R>(
         &self,
         line: impl FnOnce(&mut Journal) -> io::Result<Line>,
@@ -244,23 +246,22 @@ impl Laboratory {
         make()
     }
 
-    /// Keeps a second name of a file that is about to lose its first.
+    /// Hard-links a file that is about to be removed or replaced, so that it can be restored.
     fn keep(&self, journal: &mut Journal, path: &Path) -> io::Result<String> {
         let name = journal.next_name();
         fs::hard_link(path, self.home.join(REMOVED).join(&name))?;
         Ok(name)
     }
 
-    /// Keeps bytes that are about to be overwritten.
+    /// Saves bytes that are about to be overwritten.
     fn save(&self, journal: &mut Journal, bytes: &[u8]) -> io::Result<String> {
         let name = journal.next_name();
         fs::write(self.home.join(REMOVED).join(&name), bytes)?;
         Ok(name)
     }
 
-    /// Runs a sync; what was told before it began is durable once it is done. One that is to fail
-    /// says so once, as Linux does: what could not be written is forgotten, and the next sync says
-    /// yes although nothing has become durable.
+    /// Runs a sync and journals that earlier changes are durable. An injected failure is reported
+    /// only once, as on Linux: the next sync succeeds although nothing has become durable.
     fn synced(
         &self,
         path: &Path,
@@ -306,7 +307,7 @@ fn read_journal(home: &Path) -> io::Result<Vec<Line>> {
     };
     let mut lines = Vec::new();
     for text in BufReader::new(file).lines() {
-        // The last line may be half there: what it would have told was not done.
+        // The last line may be incomplete, in which case its change was never made.
         match serde_json::from_str(&text?) {
             Ok(line) => lines.push(line),
             Err(_) => break,
@@ -315,7 +316,7 @@ fn read_journal(home: &Path) -> io::Result<Vec<Line>> {
     Ok(lines)
 }
 
-/// The lines that no sync covers, with their numbers.
+/// Returns the entries that no sync covers, with their line numbers.
 fn pending_lines(lines: &[Line]) -> Vec<(u64, Line)> {
     let mut durable: HashMap<u64, u64> = HashMap::new();
     for line in lines {
@@ -342,7 +343,7 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// A directory of the file system, watched.
+/// A real directory whose changes are journaled.
 #[derive(Clone, Debug)]
 pub struct ChaosDir {
     real: RealDir,
@@ -350,10 +351,11 @@ pub struct ChaosDir {
 }
 
 impl ChaosDir {
-    /// The directory at `path`, watched by this process's laboratory if it has one.
+    /// Returns a handle to `path`, journaled in this process's chaos directory if it has one.
     ///
     /// # Panics
-    /// When the laboratory cannot be opened: an unwatched disk would prove nothing.
+    /// If the chaos directory cannot be opened, since a test without the journal would prove
+    /// nothing.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         static MINE: OnceLock<Option<Arc<Laboratory>>> = OnceLock::new();
         let laboratory = MINE.get_or_init(|| {
@@ -368,11 +370,11 @@ impl ChaosDir {
         }
     }
 
-    /// The directory at `path`, watched from the laboratory in `home`, as a process does that
-    /// begins now.
+    /// Returns a handle to `path`, journaled in the chaos directory `home`, which is opened as by a
+    /// newly started process.
     ///
     /// # Errors
-    /// When the laboratory cannot be opened.
+    /// If the chaos directory cannot be opened.
     pub fn watched(path: impl Into<PathBuf>, home: &Path) -> io::Result<Self> {
         Ok(Self {
             real: RealDir::new(path),
@@ -380,7 +382,7 @@ impl ChaosDir {
         })
     }
 
-    /// Where it is.
+    /// Returns the path.
     pub fn as_path(&self) -> &Path {
         self.real.as_path()
     }
@@ -457,7 +459,7 @@ impl Dir for ChaosDir {
         let path = self.as_path().join(name);
         if let Some(laboratory) = &self.laboratory {
             laboratory.fault("write", &path)?;
-            // Emptying what is there is a change of its bytes, not of its name.
+            // Emptying an existing file changes its contents, not its directory entry.
             match self.open(name) {
                 Ok(file) => {
                     file.set_len(0)?;
@@ -517,7 +519,7 @@ impl Dir for ChaosDir {
             name: name.to_owned(),
             kept: kept.clone(),
         })?;
-        // A directory cannot have two names: it moves.
+        // Directories cannot be hard-linked, so move it instead.
         fs::rename(path, laboratory.home.join(REMOVED).join(kept))
     }
 
@@ -601,18 +603,18 @@ impl Dir for ChaosDir {
     }
 }
 
-/// An open file of the file system, watched.
+/// A real file whose changes are journaled.
 #[derive(Debug)]
 pub struct ChaosFile {
     real: RealFile,
     node: u64,
-    /// Where it was opened, for `faults`.
+    /// The path at which it was opened, for matching `faults`.
     path: PathBuf,
     laboratory: Option<Arc<Laboratory>>,
 }
 
 impl ChaosFile {
-    /// The bytes from `at` on, as far as `len` and the file go, kept aside; `None` if there are
+    /// Saves up to `len` bytes from `at`, so that they can be restored. Returns `None` if there are
     /// none.
     fn save(
         &self,
@@ -650,7 +652,7 @@ impl DirFile for ChaosFile {
         self.real.read_at(buf, at)
     }
 
-    /// Where reading is disturbed, nothing is in memory.
+    /// While a read fault is active, behaves as if nothing were in the page cache.
     fn read_at_once(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         match &self.laboratory {
             Some(laboratory) if laboratory.is_disturbed("read", &self.path) => {
@@ -735,22 +737,22 @@ impl DirFile for ChaosFile {
     }
 }
 
-/// What a power cut took.
+/// A summary of what a simulated power loss discarded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PowerCut {
-    /// Changes of files and names that were not durable when the power went.
+    /// The number of file and directory changes that were not durable.
     pub pending: usize,
-    /// How many of them are undone.
+    /// The number of those changes that were undone.
     pub undone: usize,
-    /// Bytes at the ends of files that are gone.
+    /// The number of bytes removed from the ends of files.
     pub bytes_lost: u64,
-    /// Writes that are half there.
+    /// The number of torn writes.
     pub torn: usize,
 }
 
-/// Takes away what a power cut may take from a process that has been killed: for every file some of
-/// the writes since its last sync, for every directory some of the names, by seed; with
-/// `everything`, all of them. The process must not run.
+/// Simulates a power loss by undoing some of the unsynced changes of each file and directory,
+/// chosen by `seed`. With `everything`, undoes all of them. The process must have been killed
+/// first.
 ///
 /// # Errors
 /// When the files cannot be changed.
@@ -758,7 +760,7 @@ pub fn cut_power(home: &Path, seed: u64, everything: bool) -> io::Result<PowerCu
     let lines = read_journal(home)?;
     let pending = pending_lines(&lines);
     let mut random = StdRng::seed_from_u64(seed);
-    // Of each file or directory, how many of its pending changes reached the disk.
+    // For each file or directory, choose how many of its pending changes reached the disk.
     let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
     for (_, line) in &pending {
         *counts.entry(line.node()).or_default() += 1;
@@ -812,7 +814,7 @@ pub fn cut_power(home: &Path, seed: u64, everything: bool) -> io::Result<PowerCu
     Ok(cut)
 }
 
-/// The files whose bytes are to be changed, opened before any name changes.
+/// Opens the files whose contents will be restored, before any directory change is undone.
 fn open_all(root: &Path, pending: &[(u64, Line)]) -> io::Result<HashMap<u64, File>> {
     let wanted: BTreeSet<u64> = pending
         .iter()
@@ -840,7 +842,7 @@ fn walk(path: &Path, visit: &mut impl FnMut(&Path, u64, bool) -> io::Result<()>)
     Ok(())
 }
 
-/// The directory of this inode, wherever it is by now; `None` if it is gone.
+/// Finds the current path of the directory with this inode, or `None` if it no longer exists.
 fn directory(root: &Path, node: u64) -> io::Result<Option<PathBuf>> {
     let mut found = None;
     walk(root, &mut |path, inode, is_dir| {

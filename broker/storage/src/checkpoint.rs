@@ -1,6 +1,6 @@
-//! Small files that are replaced as a whole, and Kafka's text checkpoints of an offset per
-//! partition among them.
-//! Law: after a power cut a file is the old one or the new one, never a mixture.
+//! Atomic replacement of small files, and Kafka's text format for per-partition offset checkpoints.
+//!
+//! Invariant: after a power loss a file has either its old or its new contents, never a mixture.
 
 use std::io;
 
@@ -8,22 +8,23 @@ use kuorum_protocol::{Offset, PartitionIndex};
 
 use crate::dir::{Dir, DirFile};
 
-/// Everything below was flushed.
+/// The checkpoint of recovery points, below which each log is flushed.
 pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
-/// Where logs begin.
+/// The checkpoint of log start offsets.
 pub const LOG_STARTS: &str = "log-start-offset-checkpoint";
-/// High watermarks.
+/// The checkpoint of high watermarks.
 pub const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
-/// Up to where logs are compacted.
+/// The checkpoint of the offsets up to which logs are compacted.
 pub const CLEANED: &str = "cleaner-offset-checkpoint";
 
-/// The ending of files that are being written.
+/// The suffix of files that are still being written.
 pub(crate) const TEMPORARY: &str = ".tmp";
 
-/// Replaces the file `name`: written beside it, flushed, renamed, and the rename flushed.
+/// Atomically replaces the file `name`: writes and syncs a temporary file, renames it, and syncs
+/// the directory.
 ///
 /// # Errors
-/// Whatever the disk says; the old file is then still there, or the new one.
+/// Any I/O error. The file then has either its old or its new contents.
 pub fn write_atomically<D: Dir>(dir: &D, name: &str, bytes: &[u8]) -> io::Result<()> {
     let temporary = format!("{name}{TEMPORARY}");
     let file = dir.create_file(&temporary)?;
@@ -36,7 +37,7 @@ pub fn write_atomically<D: Dir>(dir: &D, name: &str, bytes: &[u8]) -> io::Result
 /// One line of a checkpoint: a partition and its offset.
 pub type OffsetLine = (String, PartitionIndex, Offset);
 
-/// The text of a checkpoint: version 0, the number of lines, then `topic partition offset`.
+/// Formats a checkpoint: version 0, the number of lines, then `topic partition offset` lines.
 pub fn offsets_to_text(lines: &[OffsetLine]) -> String {
     let mut text = format!("0\n{}\n", lines.len());
     for (topic, partition, offset) in lines {
@@ -45,7 +46,7 @@ pub fn offsets_to_text(lines: &[OffsetLine]) -> String {
     text
 }
 
-/// Reads the text of a checkpoint; `None` if it is not one, or not whole.
+/// Parses a checkpoint. Returns `None` if it is malformed or incomplete.
 pub fn offsets_from_text(text: &str) -> Option<Vec<OffsetLine>> {
     let parse = |line: [&str; 3]| {
         let [topic, partition, offset] = line;
@@ -55,8 +56,8 @@ pub fn offsets_from_text(text: &str) -> Option<Vec<OffsetLine>> {
     lines_of(text)?.into_iter().map(parse).collect()
 }
 
-/// The lines of a checkpoint of version 0, of `N` words each; `None` if they are not as many as it
-/// says.
+/// Splits a version 0 checkpoint into lines of `N` words. Returns `None` if it is malformed or its
+/// line count is wrong.
 pub(crate) fn lines_of<'a, const N: usize>(text: &'a str) -> Option<Vec<[&'a str; N]>> {
     let mut lines = text.lines();
     let version = lines.next()?.trim();

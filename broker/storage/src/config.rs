@@ -1,5 +1,4 @@
-//! What a log is told about itself: Kafka's topic keys that concern storage, as typed values.
-//! Law: plain values, validated by whoever read them.
+//! Kafka's storage-related topic configs as typed values. The caller validates them.
 
 pub use kuorum_protocol::record::TimestampType;
 
@@ -14,33 +13,34 @@ pub struct LogConfig {
     pub segment_index_bytes: u64,
     /// `index.interval.bytes`: bytes of log between two index entries.
     pub index_interval_bytes: u64,
-    /// `max.message.bytes`: the largest batch a leader takes.
+    /// `max.message.bytes`: the largest batch that a leader accepts.
     pub max_message_bytes: usize,
-    /// `retention.ms`; `None` keeps records for ever.
+    /// `retention.ms`. `None` means no time limit.
     pub retention_ms: Option<i64>,
-    /// `retention.bytes`; `None` keeps any amount.
+    /// `retention.bytes`. `None` means no size limit.
     pub retention_bytes: Option<i64>,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
-    /// `flush.messages`: records after which a flush is due whatever the acks.
+    /// `flush.messages`: the number of records after which a flush is due, regardless of `acks`.
     pub flush_messages: i64,
     /// `flush.ms`: age of the oldest unflushed record after which a flush is due.
     pub flush_ms: i64,
-    /// Whether `cleanup.policy` names `compact`: of the records with the same key the last one
-    /// stays.
+    /// Whether `cleanup.policy` includes `compact`, which keeps the latest record of each key.
     pub compact: bool,
-    /// `min.cleanable.dirty.ratio`, in millionths: the part of a log that is not compacted yet,
-    /// above which it is time to.
+    /// `min.cleanable.dirty.ratio` in millionths: the uncompacted share of a log above which
+    /// compaction is due.
     pub min_dirty_ppm: u32,
-    /// `min.compaction.lag.ms`: how long every record stays.
+    /// `min.compaction.lag.ms`: the minimum time before a record can be compacted.
     pub min_compaction_lag_ms: i64,
-    /// `max.compaction.lag.ms`: a record that is older and was never looked at makes it time to.
+    /// `max.compaction.lag.ms`: compaction is due once an uncompacted record is older than this.
     pub max_compaction_lag_ms: i64,
-    /// `delete.retention.ms`: how long a tombstone stays after its key's other records.
+    /// `delete.retention.ms`: how long a tombstone is kept after compaction has removed its key's
+    /// earlier records.
     pub delete_retention_ms: i64,
-    /// Whether `cleanup.policy` names `delete`: retention applies.
+    /// Whether `cleanup.policy` includes `delete`, which enables retention.
     pub delete: bool,
-    /// `producer.id.expiration.ms`: an idempotent producer silent for this long is forgotten.
+    /// `producer.id.expiration.ms`: an idempotent producer's state expires after this long without
+    /// a write.
     pub producer_id_expiration_ms: i64,
     /// Whether segments are preallocated ahead in steps that double (64 KiB to 16 MiB).
     pub preallocate: bool,

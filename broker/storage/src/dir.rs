@@ -1,7 +1,8 @@
-//! The one door to the disk: a directory, the files in it, and what it takes to make either
-//! durable.
-//! Law: positioned reads and writes only, no mmap; nothing here decides anything. [`RealDir`] is
-//! the disk, and [`crate::SimDir`] its lossy twin; both pass the same conformance suite.
+//! The interface for all disk access: directories, files, and the syncs that make them durable.
+//!
+//! It uses only positioned reads and writes, no mmap, and contains no policy. [`RealDir`] is the
+//! real file system and [`crate::SimDir`] a simulated one that loses unsynced data. Both pass the
+//! same conformance suite.
 
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions};
@@ -20,20 +21,20 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use crate::open_files::{CachedFile, OpenFiles};
 
-/// The last part of a disk is for data: whoever reserves it ahead takes it from others, who would
-/// fail to write.
+/// Preallocation stops when less than 1/16 of the disk is free, because reserving that space could
+/// make other logs' writes fail.
 const LEFT_TO_DATA: u64 = 16;
 
-/// So much is read at once of what is in memory.
+/// The chunk size for non-blocking reads from the page cache.
 const AT_ONCE: usize = 128 * 1024;
 
 /// `RWF_DONTCACHE`, from Linux 6.14 on.
 const DONTCACHE: ReadWriteFlags = ReadWriteFlags::from_bits_retain(0x80);
 
-/// The type of a file system that is all memory.
+/// The `statfs` type of tmpfs, whose files are all in memory.
 const TMPFS: FsWord = 0x0102_1994;
 
-/// One name in a directory.
+/// A directory entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
     /// The name, without its directory.
@@ -42,52 +43,51 @@ pub struct Entry {
     pub is_dir: bool,
 }
 
-/// A directory. A handle is cheap to clone and says nothing about whether the directory exists.
+/// A handle to a directory, which need not exist. Cheap to clone.
 pub trait Dir: Clone + Send + Sync + Debug + 'static {
     /// An open file of this directory.
     type File: DirFile;
     /// An exclusive lock, held until it is dropped or the process ends.
     type Lock: Send + Sync + Debug + 'static;
 
-    /// Where it is, for messages.
+    /// Returns the path, for use in messages.
     fn path(&self) -> String;
-    /// The directory called `name` inside this one.
+    /// Returns a handle to the subdirectory `name`.
     fn subdirectory(&self, name: &str) -> Self;
-    /// Makes the directory and those above it; `true` if it did not exist. Durable after
+    /// Creates the directory and its parents. Returns `true` if it did not exist. Durable after
     /// `sync_parent`.
     fn create(&self) -> io::Result<bool>;
-    /// Whether the directory exists.
+    /// Returns whether the directory exists.
     fn exists(&self) -> io::Result<bool>;
-    /// Every name in it, in the order of the names.
+    /// Lists the entries, sorted by name.
     fn list(&self) -> io::Result<Vec<Entry>>;
     /// Opens a file that exists, for reading and writing.
     fn open(&self, name: &str) -> io::Result<Self::File>;
-    /// Creates a file, or empties the one that is there. The name is durable after `sync`.
+    /// Creates a file, or empties an existing one. The directory entry is durable after `sync`.
     fn create_file(&self, name: &str) -> io::Result<Self::File>;
-    /// Removes a file; its name is gone for good after `sync`.
+    /// Removes a file. Durable after `sync`.
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Removes the directory called `name` and all it holds.
     fn remove_all(&self, name: &str) -> io::Result<()>;
     /// Renames a file or directory, replacing a file called `to`; durable after `sync`.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
-    /// Gives a file a second name, `as_name` in the directory `to`: the same bytes under both,
-    /// until one of them is removed. The name is durable after `to.sync`. Not every file system
-    /// can.
+    /// Hard-links the file `name` as `as_name` in the directory `to`. Durable after `to.sync`. Not
+    /// every file system supports this.
     fn link(&self, name: &str, to: &Self, as_name: &str) -> io::Result<()>;
-    /// Makes the names in this directory durable.
+    /// Makes this directory's entries durable.
     fn sync(&self) -> io::Result<()>;
-    /// Makes this directory's own name durable.
+    /// Makes this directory's entry in its parent durable.
     fn sync_parent(&self) -> io::Result<()>;
-    /// Takes the exclusive lock called `name`; `None` if somebody else holds it.
+    /// Takes the exclusive lock called `name`. Returns `None` if it is already held.
     fn lock(&self, name: &str) -> io::Result<Option<Self::Lock>>;
-    /// Whether its disk has stopped answering, as far as somebody watches it.
+    /// Returns whether a watchdog considers the disk hung.
     fn hangs(&self) -> bool {
         false
     }
-    /// What the running kernel is called since it booted: the page cache lives as long as this.
+    /// Returns the kernel's boot id. The page cache survives for as long as this is unchanged.
     fn boot_id(&self) -> io::Result<String>;
 
-    /// The whole of a small file; `None` if there is none.
+    /// Reads a whole small file. Returns `None` if it does not exist.
     fn read_file(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
         let file = match self.open(name) {
             Ok(file) => file,
@@ -98,62 +98,60 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
     }
 }
 
-/// A file that can be used until it is dropped, also when it was removed meanwhile: as long as it
-/// is in use, or holds changes that were not synced. Whether it holds a descriptor is its own
-/// business.
+/// An open file. The implementation decides when it holds a descriptor. After removal, the file
+/// stays usable only while it is in use or has unsynced changes.
 pub trait DirFile: Send + Sync + Debug + 'static {
-    /// Reads at a position; fewer bytes than asked for only at the end or by the system's whim, 0
-    /// at the end.
+    /// Reads at a position and returns the byte count, which may be short. Returns 0 at the end of
+    /// the file.
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize>;
-    /// The same, of what is in memory: fails with `WouldBlock` where it would have to wait for the
-    /// disk.
+    /// Like `read_at`, but fails with `WouldBlock` unless the data is in the page cache.
     fn read_at_once(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         self.read_at(buf, at)
     }
-    /// As `read_full_at`, for bytes that will not be read again: those that were not in memory do
-    /// not stay there, where they would push out what consumers read.
+    /// Like `read_full_at`, for data that will not be read again. Avoids adding it to the page
+    /// cache, where it would evict data that consumers read.
     fn read_uncached_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         self.read_full_at(buf, at)
     }
-    /// Lets go of the memory that holds what is synced of the file.
+    /// Drops the file's synced pages from the page cache.
     fn evict(&self) {}
     /// Writes all of `buf` at a position, growing the file if need be.
     fn write_at(&self, buf: &[u8], at: u64) -> io::Result<()>;
-    /// As `write_at`, for bytes that are checked by whoever reads them and can be made again:
-    /// nobody need hear that they were lost.
+    /// Like `write_at`, for data that readers validate and can rebuild, so that losing it need not
+    /// be reported.
     fn write_hint_at(&self, buf: &[u8], at: u64) -> io::Result<()> {
         self.write_at(buf, at)
     }
-    /// The file's length in bytes.
+    /// Returns the file's length in bytes.
     fn len(&self) -> io::Result<u64>;
-    /// Whether the file has no bytes.
+    /// Returns whether the file is empty.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// Cuts or grows the file; new bytes are zero.
+    /// Truncates the file or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Makes everything written to the file so far durable, and its length. Never call it again
-    /// after an error.
+    /// Makes the file's contents and length durable. Never call it again after an error.
     fn sync_data(&self) -> io::Result<()>;
-    /// Reserves space up to `len`, so that a later sync need not; refused where little is left. The
-    /// file stays as long as it is: whoever reads a log while it is being written finds its last
+    /// Preallocates space up to `len`, so that a later sync need not allocate. Fails if the disk is
+    /// nearly full. The file's length is unchanged, so a tool reading a live log finds the last
     /// batch at the end.
     fn allocate(&self, len: u64) -> io::Result<()>;
-    /// When the file was last written to; `None` on a disk that keeps no times.
+    /// Returns the modification time, or `None` if the disk does not record one.
     fn modified(&self) -> io::Result<Option<Timestamp>>;
-    /// Announces that the file will be deleted, and that its space may be freed at leisure.
+    /// Announces that the file will be deleted, so that its space can be freed gradually.
     fn retire(&self) {}
-    /// Whether `send_at` works.
+    /// Returns whether `send_at` is supported.
     fn can_send(&self) -> bool {
         false
     }
-    /// Sends up to `len` bytes from a position on, without a copy; how many, 0 at the end. The
-    /// socket shares the file's pages until its peer has them, also after this has returned.
+    /// Sends up to `len` bytes from a position to a socket without copying. Returns the byte count,
+    /// or 0 at the end of the file. The socket references the file's pages until the peer has
+    /// received them, even after this returns.
     fn send_at(&self, _to: BorrowedFd<'_>, _len: usize, _at: u64) -> io::Result<usize> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Reads until `buf` is full or the file ends; how many bytes were read.
+    /// Reads until `buf` is full or the file ends. Returns the byte count.
     fn read_full_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         let mut done = 0;
         while done < buf.len() {
@@ -167,7 +165,7 @@ pub trait DirFile: Send + Sync + Debug + 'static {
         Ok(done)
     }
 
-    /// The `wanted` bytes from a position on, or those up to the end of the file.
+    /// Reads `wanted` bytes from a position, or fewer if the file ends first.
     fn read_up_to(&self, wanted: usize, at: u64) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; wanted];
         let read = self.read_full_at(&mut bytes, at)?;
@@ -175,12 +173,13 @@ pub trait DirFile: Send + Sync + Debug + 'static {
         Ok(bytes)
     }
 
-    /// The same, of what is in memory, or `WouldBlock`.
+    /// Like `read_up_to`, but fails with `WouldBlock` unless the data is in the page cache.
     fn read_up_to_at_once(&self, wanted: usize, at: u64) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(wanted);
         while bytes.len() < wanted {
             let begin = bytes.len();
-            // The zeros are still in the processor's cache when they are overwritten.
+            // Zero one chunk at a time, so that it is still in the CPU cache when the read
+            // overwrites it.
             bytes.resize(wanted.min(begin + AT_ONCE), 0);
             let read = match self.read_at_once(&mut bytes[begin..], at + begin as u64) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => None,
@@ -203,7 +202,7 @@ pub struct RealDir {
 }
 
 impl RealDir {
-    /// The directory at `path`, whether it exists or not.
+    /// Returns a handle to `path`, which need not exist.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self {
             path: path.into(),
@@ -219,7 +218,7 @@ impl RealDir {
         }
     }
 
-    /// Where it is.
+    /// Returns the path.
     pub fn as_path(&self) -> &Path {
         &self.path
     }
@@ -260,7 +259,7 @@ impl Dir for RealDir {
         let mut entries = Vec::new();
         for entry in self.files.patiently(|| fs::read_dir(&self.path))? {
             let entry = entry?;
-            // A name that is not UTF-8 cannot be one of ours.
+            // Kuorum never creates names that are not UTF-8.
             if let Ok(name) = entry.file_name().into_string() {
                 entries.push(Entry {
                     name,
@@ -319,7 +318,7 @@ impl Dir for RealDir {
         let path = self.path.join(name);
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
-        // Not one of the cache's: whoever closes it gives the lock away.
+        // Bypass the descriptor cache, because closing the file would release the lock.
         let file = self.files.patiently(|| options.open(&path))?;
         match file.try_lock() {
             Ok(()) => Ok(Some(RealLock { _file: file })),
@@ -334,11 +333,12 @@ impl Dir for RealDir {
     }
 }
 
-/// A file of the file system, open while it is used.
+/// A file of the real file system, whose descriptor is opened on demand.
 #[derive(Debug)]
 pub struct RealFile {
     file: CachedFile,
-    /// Sending failed because of the file. It is read from then on, which reports a bad disk.
+    /// Set when `sendfile` failed because of the file. Later fetches use ordinary reads, which
+    /// report a bad disk.
     is_unsendable: AtomicBool,
 }
 
@@ -385,7 +385,8 @@ impl DirFile for RealFile {
         let read = self
             .file
             .with(|file| match preadv2(file, into, at, DONTCACHE) {
-                // The kernel or the file system does not know the flag.
+                // The kernel or file system does not support the flag. Fall back to an ordinary
+                // read.
                 Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::INTR) => Ok(0),
                 read => Ok(read?),
             })?;
@@ -393,7 +394,7 @@ impl DirFile for RealFile {
     }
 
     fn evict(&self) {
-        // It is only advice.
+        // This is only advice, so ignore errors.
         let _ = self
             .file
             .with(|file| Ok(fadvise(file, 0, None, Advice::DontNeed)?));
@@ -443,14 +444,14 @@ impl DirFile for RealFile {
                 return file.read_at(buf, at);
             }
             read.map_err(|error| match error {
-                // A file system that cannot tell may wait.
+                // Without `RWF_NOWAIT` support, assume that the read would block.
                 Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL => io::ErrorKind::WouldBlock.into(),
                 error => error.into(),
             })
         })
     }
 
-    /// Into memory that nobody has written zeros to before.
+    /// Reads into uninitialized memory, to avoid zeroing the buffer first.
     fn read_up_to(&self, wanted: usize, at: u64) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(wanted);
         self.file.with(|file| {
@@ -464,7 +465,7 @@ impl DirFile for RealFile {
             }
             Ok(())
         })?;
-        // The memory may have room for more than was wanted.
+        // The buffer's capacity, and so the read, may exceed `wanted`.
         bytes.truncate(wanted);
         Ok(bytes)
     }

@@ -1,6 +1,7 @@
-//! A file of entries of one size in rising order: what both indexes are made of.
-//! Law: an index is a hint. It is written lazily and never waited for; whoever uses an entry
-//! verifies where it lands, and recovery writes anew what is missing.
+//! A file of fixed-size entries in ascending order, used by the offset and time indexes.
+//!
+//! Invariant: an index is only a hint. It is written lazily and no request waits for it. Readers
+//! verify the batch that an entry points to, and recovery rebuilds missing entries.
 
 use std::io;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ pub(crate) struct EntryFile<F, const N: usize> {
 }
 
 impl<F: DirFile, const N: usize> EntryFile<F, N> {
-    /// The entries in `file`; bytes after the last whole one are ignored.
+    /// Opens the entries in `file`, ignoring a partial entry at the end.
     pub(crate) fn open(file: Arc<F>) -> io::Result<Self> {
         let written = file.len()? / N as u64;
         let mut entries = Self {
@@ -78,7 +79,8 @@ impl<F: DirFile, const N: usize> EntryFile<F, N> {
         Ok(())
     }
 
-    /// How many entries `keep` holds for; it must hold for a prefix.
+    /// Returns the number of leading entries that satisfy `keep`, which must be true for a prefix
+    /// only.
     pub(crate) fn partition_point(&self, keep: impl Fn(&[u8; N]) -> bool) -> io::Result<u64> {
         if let Some(first) = self.pending.first()
             && keep(first)
@@ -88,12 +90,12 @@ impl<F: DirFile, const N: usize> EntryFile<F, N> {
         written_partition_point(&*self.file, self.written, keep)
     }
 
-    /// How many entries are in the file; the others are in memory, and come after them.
+    /// Returns the number of entries in the file. Any later entries are buffered in memory.
     pub(crate) fn written(&self) -> u64 {
         self.written
     }
 
-    /// The first entry that is in memory only.
+    /// Returns the first entry that has not been written yet.
     pub(crate) fn first_pending(&self) -> Option<&[u8; N]> {
         self.pending.first()
     }
@@ -114,7 +116,7 @@ impl<F: DirFile, const N: usize> EntryFile<F, N> {
         Ok(())
     }
 
-    /// Whether `rises` holds between every two neighbours. Reads the whole file.
+    /// Returns whether `rises` holds for every pair of adjacent entries. Reads the whole file.
     pub(crate) fn all_rise(&self, rises: impl Fn(&[u8; N], &[u8; N]) -> bool) -> io::Result<bool> {
         let mut entries = vec![[0; N]; self.written as usize];
         self.file.read_full_at(entries.as_flattened_mut(), 0)?;
@@ -122,7 +124,7 @@ impl<F: DirFile, const N: usize> EntryFile<F, N> {
         Ok(entries.windows(2).all(|pair| rises(&pair[0], &pair[1])))
     }
 
-    /// Drops bytes after the last whole entry, writes what is pending and makes all of it durable.
+    /// Writes the buffered entries, drops any partial entry and syncs the file.
     pub(crate) fn close(&mut self) -> io::Result<()> {
         self.write_pending()?;
         self.file.set_len(self.written * N as u64)?;
@@ -134,7 +136,8 @@ impl<F: DirFile, const N: usize> EntryFile<F, N> {
     }
 }
 
-/// How many of the `written` entries of a file `keep` holds for; it must hold for a prefix.
+/// Returns how many of a file's first `written` entries satisfy `keep`, which must be true for a
+/// prefix only.
 pub(crate) fn written_partition_point<F: DirFile, const N: usize>(
     file: &F,
     written: u64,
@@ -154,7 +157,7 @@ pub(crate) fn written_partition_point<F: DirFile, const N: usize>(
     Ok(low + block.partition_point(keep) as u64)
 }
 
-/// One entry of a file.
+/// Reads the entry at index `at`.
 pub(crate) fn written_entry<F: DirFile, const N: usize>(file: &F, at: u64) -> io::Result<[u8; N]> {
     let mut entry = [0; N];
     file.read_full_at(&mut entry, at * N as u64)?;

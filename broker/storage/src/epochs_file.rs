@@ -1,7 +1,9 @@
-//! The leader epochs of one log, and the file that keeps them.
-//! Law: a restart believes the file of what lies below the recovery point, and the batches of the
-//! rest. So no flush waits for the file, and it is written before a recovery point passes what it
-//! lacks.
+//! A log's leader epochs and their checkpoint file.
+//!
+//! Recovery trusts the file below the recovery point, and the batches above it. Flushes therefore
+//! do not normally wait for the file.
+//!
+//! Invariant: the file is rewritten before the recovery point passes a change that it lacks.
 
 use std::io;
 
@@ -11,7 +13,7 @@ use crate::checkpoint::write_atomically;
 use crate::dir::Dir;
 use crate::leader_epochs::LeaderEpochs;
 
-/// The file's name, which is Kafka's.
+/// The file name, as in Kafka.
 pub(crate) const EPOCHS: &str = "leader-epoch-checkpoint";
 
 const EVERYTHING: Offset = Offset(i64::MAX);
@@ -19,15 +21,15 @@ const EVERYTHING: Offset = Offset(i64::MAX);
 #[derive(Debug)]
 pub(crate) struct EpochsFile {
     known: LeaderEpochs,
-    /// What the file says of records below is true.
+    /// The file is accurate for offsets below this.
     true_below: Offset,
-    /// The recovery point that the log was opened with. A damaged log may end below, and grows
-    /// under it.
+    /// The recovery point that the log was opened with. A damaged log may end below it, and
+    /// recovery would then trust the file for records appended since.
     believed_below: Offset,
 }
 
 impl EpochsFile {
-    /// `is_written` if the file says just this.
+    /// Wraps `known`. `is_written` says whether the file already has exactly these entries.
     pub(crate) fn new(known: LeaderEpochs, is_written: bool, recovery_point: Offset) -> Self {
         Self {
             known,
@@ -40,31 +42,31 @@ impl EpochsFile {
         &self.known
     }
 
-    /// `epoch` begins at `start`.
+    /// Records that `epoch` starts at `start`.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) {
         if self.known.assign(epoch, start) {
             self.true_below = self.true_below.min(start);
         }
     }
 
-    /// The log ends at `end`.
+    /// Removes the epochs that start at or after `end`.
     pub(crate) fn truncate_from_end(&mut self, end: Offset) {
         if self.known.truncate_from_end(end) {
             self.true_below = self.true_below.min(end);
         }
     }
 
-    /// The log begins at `start`. What the file says of records before does no harm.
+    /// Removes the epochs before `start`. Their stale entries in the file are harmless.
     pub(crate) fn truncate_from_start(&mut self, start: Offset) {
         self.known.truncate_from_start(start);
     }
 
-    /// Writes the file if it lacks anything.
+    /// Writes the file if it is out of date.
     pub(crate) fn write<D: Dir>(&mut self, dir: &D) -> io::Result<()> {
         self.write_below(dir, EVERYTHING)
     }
 
-    /// The recovery point may move to `end`.
+    /// Writes the file if it is out of date below `end`, so that the recovery point can move there.
     pub(crate) fn write_below<D: Dir>(&mut self, dir: &D, end: Offset) -> io::Result<()> {
         if self.true_below < end {
             write_atomically(dir, EPOCHS, self.known.to_text().as_bytes())?;
@@ -73,8 +75,8 @@ impl EpochsFile {
         Ok(())
     }
 
-    /// Everything below `end` is flushed, and what of it a recovery point of before covers a
-    /// restart asks the file about.
+    /// Handles a flush up to `end`. Writes the file if it is out of date for flushed offsets below
+    /// the old recovery point, since recovery would trust it there.
     pub(crate) fn flushed<D: Dir>(&mut self, dir: &D, end: Offset) -> io::Result<()> {
         self.write_below(dir, end.min(self.believed_below))
     }

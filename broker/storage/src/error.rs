@@ -1,7 +1,8 @@
-//! What can go wrong with a log, by what the caller can do about it.
-//! Law: an IO error is never retried; it becomes a [`StorageFailure`] that every later call
-//! repeats. Only what says nothing about a disk passes: it fails one request, and no directory goes
-//! offline for it.
+//! Log errors, grouped by how the caller can handle them.
+//!
+//! Invariant: an I/O error is never retried. It becomes a [`StorageFailure`] that every later call
+//! returns. The exception is a transient error that does not indicate a bad disk, which fails one
+//! request and takes no directory offline.
 
 use std::io;
 use std::sync::Arc;
@@ -10,15 +11,15 @@ use kuorum_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, Sequence};
 use rustix::io::Errno;
 use thiserror::Error;
 
-/// The disk said no. Final for the log and for its directory.
+/// An I/O error. Unless it is transient, it permanently fails the log and its log directory.
 #[derive(Clone, Debug, Error)]
 #[error("{what} in {path}: {cause}")]
 pub struct StorageFailure {
-    /// What was being done.
+    /// The operation that failed.
     pub what: &'static str,
-    /// The directory it was done in.
+    /// The directory in which it failed.
     pub path: String,
-    /// What the system said.
+    /// The underlying error.
     pub cause: Arc<io::Error>,
 }
 
@@ -31,14 +32,15 @@ impl StorageFailure {
         }
     }
 
-    /// Whether this says nothing about the disk: the process or the system was short of something,
-    /// or the file was removed on purpose while somebody still used it.
+    /// Returns whether the error is transient rather than a disk fault: a resource shortage, or a
+    /// file that was deliberately removed while still in use.
     pub fn is_passing(&self) -> bool {
         is_passing(&self.cause)
     }
 }
 
-/// A file that was closed is not there any more, or another one has its name.
+/// A file could not be reopened, because it was removed or replaced after its descriptor was
+/// closed.
 #[derive(Clone, Copy, Debug, Error)]
 #[error("the file was removed")]
 pub(crate) struct Removed;
@@ -49,13 +51,13 @@ impl From<Removed> for io::Error {
     }
 }
 
-/// Whether the process or the system is short of descriptors, memory or threads.
+/// Returns whether the error means a shortage of descriptors, memory or threads.
 pub(crate) fn is_shortage(error: &io::Error) -> bool {
     let short = [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::AGAIN];
     Errno::from_io_error(error).is_some_and(|code| short.contains(&code))
 }
 
-/// Whether a file is not there any more that was.
+/// Returns whether the error wraps `Removed`.
 pub(crate) fn is_removed(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<Removed>())
 }
@@ -86,7 +88,7 @@ pub enum AppendError {
     /// The bytes are not a valid batch.
     #[error("the batch for offset {offset} is damaged: {reason}")]
     Corrupt {
-        /// Where it would have gone.
+        /// The offset that the batch would have had.
         offset: Offset,
         /// What is wrong with it.
         reason: &'static str,
@@ -99,8 +101,8 @@ pub enum AppendError {
         /// The batch's base offset.
         found: Offset,
     },
-    /// The batch is of an epoch newer than the one it was fetched under (KAFKA-18723), or older
-    /// than the log's last.
+    /// The batch's epoch is newer than the one it was fetched under (KAFKA-18723), or older than
+    /// the log's latest.
     #[error("a batch of epoch {batch} does not belong after epoch {last} under epoch {current}")]
     WrongEpoch {
         /// The batch's leader epoch.
@@ -113,7 +115,7 @@ pub enum AppendError {
     /// The producer skipped or repeated a sequence.
     #[error("sequence {found} where {expected} was expected")]
     OutOfOrderSequence {
-        /// The sequence that would have been right.
+        /// The expected sequence.
         expected: Sequence,
         /// The batch's first sequence.
         found: Sequence,
@@ -123,18 +125,18 @@ pub enum AppendError {
     InvalidProducerEpoch {
         /// The newest epoch seen.
         current: ProducerEpoch,
-        /// The batch's.
+        /// The batch's producer epoch.
         found: ProducerEpoch,
     },
-    /// Another leader has taken over the coordinator's partition since.
+    /// The marker is from a transaction coordinator that has since been replaced.
     #[error("coordinator epoch {found} is older than {current}")]
     CoordinatorFenced {
         /// The newest epoch seen.
         current: i32,
-        /// The marker's.
+        /// The marker's coordinator epoch.
         found: i32,
     },
-    /// A batch outside the producer's open transaction.
+    /// The batch is not transactional, but its producer has an open transaction.
     #[error("the producer has an open transaction and the batch is not part of it")]
     InvalidTransactionState,
     /// The disk failed.
@@ -142,20 +144,20 @@ pub enum AppendError {
     Storage(#[from] StorageFailure),
 }
 
-/// Why nothing could be read.
+/// Why a read failed.
 #[derive(Clone, Debug, Error)]
 pub enum ReadError {
     /// The offset is below the log's start or above its end.
     #[error("offset {offset} is outside of [{start}, {end}]")]
     OutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         offset: Offset,
         /// The log's start.
         start: Offset,
         /// The log's end.
         end: Offset,
     },
-    /// Bytes on disk are not what was written; they are not handed out.
+    /// The data on disk is corrupt and is not returned.
     #[error("the log is damaged at offset {offset}")]
     Corrupt {
         /// The first offset that cannot be read.
@@ -166,30 +168,30 @@ pub enum ReadError {
     Storage(#[from] StorageFailure),
 }
 
-/// Why a log could not be opened, cut or maintained.
+/// Why a log could not be opened, truncated or maintained.
 #[derive(Clone, Debug, Error)]
 pub enum LogError {
     /// The offset is outside of what the operation allows.
     #[error("offset {offset} is outside of [{start}, {end}]")]
     OutOfRange {
-        /// What was asked for.
+        /// The requested offset.
         offset: Offset,
         /// The smallest allowed.
         start: Offset,
         /// The largest allowed.
         end: Offset,
     },
-    /// A file of ours was written by a newer version.
+    /// A newer version of Kuorum wrote one of the log's files.
     #[error("{file} has version {version}, this program knows versions up to {known}")]
     NewerVersion {
         /// The file.
         file: String,
-        /// Its version.
+        /// The file's format version.
         version: u16,
-        /// The newest known here.
+        /// The newest supported version.
         known: u16,
     },
-    /// Bytes on disk are not what was written.
+    /// The data on disk is corrupt.
     #[error("the log is damaged at offset {offset}")]
     Corrupt {
         /// The first offset that cannot be read.
@@ -206,7 +208,7 @@ impl From<&AppendError> for ErrorCode {
             AppendError::TooLarge { .. } => Self::MessageTooLarge,
             AppendError::LargerThanSegment { .. } => Self::RecordListTooLarge,
             AppendError::Corrupt { .. } => Self::CorruptMessage,
-            // A follower's own business; no client can cause it.
+            // These errors are internal to replication. No client can cause them.
             AppendError::OutOfSequence { .. } | AppendError::WrongEpoch { .. } => {
                 Self::UnknownServerError
             }

@@ -1,6 +1,8 @@
-//! Batches that go from the page cache to a socket without being read.
-//! Law: only bytes that this process wrote are sent unread. A cut changes them even after they were
-//! sent, unless the log was told to [protect](crate::Log::protect) them.
+//! Zero-copy sending of batches from the page cache to a socket.
+//!
+//! Invariant: only bytes that this process wrote are sent without being read. Truncation can change
+//! them even after the send returns, unless the caller has asked the log to
+//! [protect](crate::Log::protect) them.
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -10,7 +12,7 @@ use kuorum_protocol::Offset;
 
 use crate::dir::DirFile;
 
-/// Fewer bytes are cheaper to copy.
+/// The smallest range worth sending without a copy.
 pub(crate) const LEAST_RANGE: u64 = 32 * 1024;
 
 /// Whole batches in a segment's file.
@@ -18,19 +20,19 @@ pub(crate) const LEAST_RANGE: u64 = 32 * 1024;
 pub struct FileRange {
     pub(crate) file: Arc<dyn DirFile>,
     pub(crate) position: u64,
-    /// In bytes.
+    /// The length in bytes.
     pub size: usize,
-    /// How many records they hold.
+    /// The number of records in the batches.
     pub records: u64,
     /// The offset after the last batch.
     pub next: Offset,
 }
 
 impl FileRange {
-    /// Sends as much as the socket takes of what follows the first `sent` bytes.
+    /// Sends the bytes after the first `sent`, as many as the socket accepts.
     ///
     /// # Errors
-    /// Those of the socket and of the disk.
+    /// Any socket or disk error.
     pub fn send(&self, to: BorrowedFd<'_>, sent: usize) -> io::Result<usize> {
         self.file
             .send_at(to, self.size - sent, self.position + sent as u64)
@@ -83,7 +85,7 @@ mod tests {
             .range
     }
 
-    /// Not every file system can tell what is in memory.
+    /// Uses tmpfs, because not every file system supports non-blocking reads.
     fn home() -> tempfile::TempDir {
         tempfile::tempdir_in("/dev/shm").unwrap()
     }

@@ -1,6 +1,7 @@
-//! Group commit: one flush covers everything appended before it began, for everybody who waits.
-//! Law: what a job covers is fixed under the log's lock before the first sync, and the syncs run
-//! without the lock. One flush of a log is under way at a time; a failed one is never repeated.
+//! Group commit: one flush covers everything appended before it began, on behalf of all waiters.
+//!
+//! Invariant: a job's scope is fixed under the log's lock, and its syncs run without the lock. Each
+//! log has at most one flush in progress, and a failed sync is never retried.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,50 +17,49 @@ use parking_lot::{Condvar, Mutex};
 use crate::dir::Dir;
 use crate::unsynced::Dirty;
 
-/// What was dirty when it was made; running it makes that durable.
+/// A snapshot of a log's dirty state. Running the job makes that state durable.
 #[derive(Debug)]
 pub struct FlushJob<D: Dir> {
     pub(crate) dir: D,
     pub(crate) upto: Offset,
-    /// Which history of the log `upto` belongs to; a truncation begins another.
+    /// The log's `history` counter when the job was created. A truncation changes it.
     pub(crate) history: u64,
     pub(crate) dirty: Dirty<D>,
 }
 
 impl<D: Dir> FlushJob<D> {
-    /// Makes everything durable that was appended before the job was made. Needs no lock.
+    /// Syncs everything appended before the job was created. Needs no lock.
     ///
     /// # Errors
-    /// Whatever the disk says. Hand it to `Log::finish_flush`; running the job again proves
-    /// nothing.
+    /// Any I/O error. Pass it to `Log::finish_flush` and do not retry, since a later success would
+    /// not prove durability.
     pub fn run(&self) -> io::Result<()> {
         self.dirty.sync(&self.dir)
     }
 
-    /// The end offset that is durable once the job has run.
+    /// Returns the end offset that is durable once the job has run.
     pub fn upto(&self) -> Offset {
         self.upto
     }
 }
 
-/// Something that can be dirty: begins a flush under its lock, runs it without, finishes it under
-/// the lock again.
+/// A target of the flusher. It begins a flush under its lock, runs it without the lock, and
+/// finishes it under the lock again.
 pub trait Flushable: Send + Sync + 'static {
-    /// One group commit. Called by a thread or a task of the flusher, never twice at once for one
-    /// handle.
+    /// Runs one group commit. The flusher never calls this concurrently for the same handle.
     fn flush(&self);
 }
 
-/// A few dedicated threads that run group commits, several at once, because a hundred syncs one
-/// after the other take a hundred times as long (docs/adr/0002-group-commit.md). A simulation lends
-/// it tasks instead, which live on its clock.
+/// A pool of dedicated threads that run group commits in parallel, because a hundred sequential
+/// syncs take a hundred times as long (docs/adr/0002-group-commit.md). In simulation, tasks on the
+/// simulated clock replace the threads.
 pub struct Flusher {
-    /// One for each log directory: a disk that hangs keeps only its own threads.
+    /// One queue per log directory, so that a hung disk blocks only its own threads.
     queues: Vec<Arc<Queue>>,
-    /// Likewise for flushes that nobody waits for. They run one at a time: a sync that a producer
-    /// waits for would queue in the disk behind all of them.
+    /// One queue per log directory for flushes that no request waits for. These run one at a time,
+    /// because a sync that a producer waits for would queue behind all of them in the disk.
     background: Vec<Arc<Queue>>,
-    /// None if they are borrowed.
+    /// Empty for a flusher created with `borrowed`.
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -71,8 +71,8 @@ impl fmt::Debug for Flusher {
     }
 }
 
-/// What is submitted: says "I am dirty" as often as it likes, and is flushed once for all that was
-/// said before the flush began. A queue of handles is bounded by their number.
+/// A handle for requesting flushes of one target. All requests made before a flush begins share
+/// that flush, so a queue holds each handle at most once.
 #[derive(Clone)]
 pub struct FlushHandle {
     ticket: Arc<Ticket>,
@@ -97,7 +97,7 @@ enum State {
     Idle,
     Queued,
     Running,
-    /// Submitted again while running: what came since is not covered by that run.
+    /// Submitted again while running. The current flush does not cover the new data.
     RunningAndDirty,
 }
 
@@ -111,7 +111,7 @@ struct Queue {
 struct Waiting {
     tickets: VecDeque<Arc<Ticket>>,
     closed: bool,
-    /// The task that waits for the next ticket, if a task does.
+    /// The waker of the task waiting for the next ticket, if any.
     task: Option<Waker>,
 }
 
@@ -127,7 +127,8 @@ impl Queue {
         }
     }
 
-    /// The next ticket; `None` once the queue is closed and empty.
+    /// Blocks until the next ticket is available. Returns `None` once the queue is closed and
+    /// empty.
     fn pop(&self) -> Option<Arc<Ticket>> {
         let mut waiting = self.waiting.lock();
         loop {
@@ -172,8 +173,7 @@ impl Queue {
     }
 }
 
-/// What a flusher without threads of its own has to do: one task takes it, and may let time pass
-/// before each flush.
+/// The work queue of a flusher without threads. One task consumes it, and may delay each flush.
 pub struct Flushes {
     queue: Arc<Queue>,
 }
@@ -184,8 +184,7 @@ impl fmt::Debug for Flushes {
     }
 }
 
-/// A flush that was asked for and has not begun. Dropping it loses it, as the end of a process
-/// does.
+/// A requested flush that has not begun. Dropping it loses the flush, as a process exit would.
 pub struct DueFlush {
     ticket: Arc<Ticket>,
     queue: Arc<Queue>,
@@ -198,7 +197,8 @@ impl fmt::Debug for DueFlush {
 }
 
 impl Flushes {
-    /// Waits for the next one; `None` once the flusher is shut down and nothing is left.
+    /// Waits for the next requested flush. Returns `None` once the flusher is shut down and the
+    /// queue is empty.
     pub async fn next(&mut self) -> Option<DueFlush> {
         poll_fn(|context| {
             let mut waiting = self.queue.waiting.lock();
@@ -217,19 +217,21 @@ impl Flushes {
 }
 
 impl DueFlush {
-    /// Runs it. What was submitted until now is covered.
+    /// Runs the flush, covering everything submitted so far.
     pub fn run(self) {
         self.queue.flush(self.ticket);
     }
 }
 
 impl Flusher {
-    /// Starts `threads` threads for each of so many directories, at least one. Each thread makes
-    /// itself one of `essential` and keeps it for as long as it works, so that somebody learns of
-    /// its end: a log whose flush has panicked is never flushed again.
+    /// Starts `threads` threads (at least one) and one background thread for each of `directories`
+    /// log directories.
+    ///
+    /// Each thread calls `essential` and holds the result until it exits, so that its exit can be
+    /// detected. This matters because a log whose flush panicked is never flushed again.
     ///
     /// # Errors
-    /// If the system gives no thread.
+    /// If a thread cannot be spawned.
     pub fn new<E>(
         directories: usize,
         threads: usize,
@@ -261,7 +263,7 @@ impl Flusher {
         Ok(flusher)
     }
 
-    /// One without threads: whoever calls takes what is to be done, and does it.
+    /// Creates a flusher without threads. The caller runs the flushes from the returned queue.
     pub fn borrowed() -> (Self, Flushes) {
         let queue = Arc::new(Queue::default());
         let flushes = Flushes {
@@ -275,20 +277,21 @@ impl Flusher {
         (flusher, flushes)
     }
 
-    /// A handle through which `target` is flushed, which lies in the directory of that number.
+    /// Returns a handle for flushing `target`, which is in the log directory with index
+    /// `directory`.
     pub fn register(&self, target: Arc<dyn Flushable>, directory: usize) -> FlushHandle {
         FlushHandle::new(target, &self.queues[directory % self.queues.len()])
     }
 
-    /// The same for flushes that nobody waits for.
+    /// Like `register`, but for flushes that no request waits for.
     pub fn register_background(&self, target: Arc<dyn Flushable>, directory: usize) -> FlushHandle {
         FlushHandle::new(target, &self.background[directory % self.background.len()])
     }
 
-    /// Runs what is queued, then ends the threads and waits for them.
+    /// Runs the queued flushes, then stops and joins the threads.
     pub fn shutdown(&mut self) {
         self.end();
-        // Without threads nobody has done it yet.
+        // A flusher without threads still has its flushes queued.
         for queue in &self.queues {
             queue.work();
         }
@@ -321,7 +324,7 @@ impl FlushHandle {
         }
     }
 
-    /// Asks for a flush that begins after this call. Cheap, and never waits for a disk.
+    /// Requests a flush that begins after this call. Cheap, and never blocks on the disk.
     pub fn submit(&self) {
         let mut state = self.ticket.state.lock();
         match *state {

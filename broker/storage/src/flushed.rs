@@ -1,6 +1,7 @@
-//! How much of a log is durable, and what the checkpoints on the disk may say of that.
-//! Law: nothing that a checkpoint may call flushed is cut away before the floor says that it no
-//! longer is.
+//! Tracks a log's flushed end and how much the on-disk checkpoints may claim is flushed.
+//!
+//! Invariant: the truncation floor is lowered before truncating anything that a checkpoint may
+//! claim is flushed.
 
 use std::io;
 
@@ -11,29 +12,30 @@ use crate::mark::FLOOR;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Flushed {
-    /// Everything below is durable.
+    /// The offset below which all records are durable.
     pub(crate) end: Offset,
-    /// The highest offset that a checkpoint may call flushed.
+    /// The highest offset that a checkpoint may claim is flushed.
     told: Offset,
-    /// At and above it nothing counts as flushed, whatever a checkpoint says.
+    /// The truncation floor. Nothing at or above it counts as flushed, regardless of checkpoints.
     floor: Option<Offset>,
 }
 
 impl Flushed {
-    /// All up to `end` is durable, and checkpoints speak of `told`.
+    /// Creates the state of a log that is durable up to `end`, with checkpoints that claim up to
+    /// `told`.
     pub(crate) fn new(end: Offset, told: Offset, floor: Option<Offset>) -> Self {
         let told = told.max(end);
         Self { end, told, floor }
     }
 
-    /// Everything below `end` is durable, and nothing above is known to be.
+    /// Sets the flushed end, which may move in either direction.
     pub(crate) fn set(&mut self, end: Offset) {
         self.end = end;
         self.told = self.told.max(end);
     }
 
-    /// Makes sure that no checkpoint calls anything at or above `end` flushed; durable when it
-    /// returns.
+    /// Durably lowers the truncation floor to `end` if a checkpoint may claim that later offsets
+    /// are flushed.
     pub(crate) fn lower_floor<D: Dir>(&mut self, dir: &D, end: Offset) -> io::Result<()> {
         if end < self.floor.map_or(self.told, |floor| floor.min(self.told)) {
             FLOOR.write(dir, end)?;
@@ -42,7 +44,7 @@ impl Flushed {
         Ok(())
     }
 
-    /// The checkpoints speak of the log as it is now.
+    /// Records that the checkpoints are up to date, and removes the truncation floor.
     pub(crate) fn checkpointed<D: Dir>(&mut self, dir: &D) -> io::Result<()> {
         self.told = self.end;
         match self.floor.take() {

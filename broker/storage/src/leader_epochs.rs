@@ -1,6 +1,8 @@
-//! Which leader epoch began at which offset (KIP-101), as one replica knows it.
-//! Law: pure. Epochs and start offsets both rise strictly from entry to entry; epoch 0 is an epoch
-//! like any other.
+//! A replica's leader epoch cache, which maps each epoch to its start offset (KIP-101). Does no
+//! I/O.
+//!
+//! Invariant: epochs and start offsets both increase strictly from entry to entry. Epoch 0 is not
+//! special.
 
 use std::ops::RangeInclusive;
 
@@ -15,7 +17,7 @@ use crate::checkpoint::lines_of;
 pub struct EpochEntry {
     /// The epoch.
     pub epoch: LeaderEpoch,
-    /// Where it begins.
+    /// The epoch's start offset.
     #[serde(rename = "start_offset")]
     pub start: Offset,
 }
@@ -28,46 +30,47 @@ pub struct LeaderEpochs {
 }
 
 impl LeaderEpochs {
-    /// No epoch yet.
+    /// Creates an empty cache.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Every epoch, oldest first.
+    /// Returns all entries, oldest first.
     pub fn entries(&self) -> &[EpochEntry] {
         &self.entries
     }
 
-    /// The newest epoch.
+    /// Returns the newest epoch.
     pub fn latest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|entry| entry.epoch)
     }
 
-    /// The epoch that the record at `offset` was (or would be) written in.
+    /// Returns the epoch that the record at `offset` was (or would be) written in.
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self.entries.partition_point(|entry| entry.start <= offset);
         after.checked_sub(1).map(|at| self.entries[at].epoch)
     }
 
-    /// The epoch that a batch was written in. Its last record tells: a log may begin inside of it.
+    /// Returns the epoch that a batch was written in. Uses its last offset, because the log may
+    /// start inside the batch.
     pub(crate) fn epoch_of(&self, batch: &BatchView<'_>) -> Option<LeaderEpoch> {
         self.epoch_at(batch.last_offset())
     }
 
-    /// The epoch before `epoch`, if one is known.
+    /// Returns the entry before `epoch`, if there is one.
     pub fn before(&self, epoch: LeaderEpoch) -> Option<EpochEntry> {
         let at = self.entries.partition_point(|entry| entry.epoch < epoch);
         at.checked_sub(1).map(|at| self.entries[at])
     }
 
-    /// `epoch` begins at `start`: whatever stood at or after either is no longer true. Returns
-    /// whether anything changed.
+    /// Records that `epoch` starts at `start`, removing entries whose epoch or start offset is not
+    /// lower. Returns whether anything changed.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if epoch.0 < 0 || start.0 < 0 {
             return false;
         }
         if let Some(last) = self.entries.last() {
-            // The epoch goes on; where it began stays.
+            // The latest epoch continues, so keep its start offset.
             if last.epoch == epoch && last.start <= start {
                 return false;
             }
@@ -78,16 +81,16 @@ impl LeaderEpochs {
         true
     }
 
-    /// The log now ends at `end`: epochs that begin there or later are gone, also when no record
-    /// was cut (KAFKA-10706). Returns whether anything changed.
+    /// Removes the epochs that start at or after `end`, even if no record was truncated
+    /// (KAFKA-10706). Returns whether anything changed.
     pub fn truncate_from_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.start < end);
         self.entries.len() != before
     }
 
-    /// The log now begins at `start`: epochs that ended before it are gone, the one that covers it
-    /// begins there. Returns whether anything changed.
+    /// Removes the epochs that end before `start`, and moves the start of the epoch that covers it
+    /// to `start`. Returns whether anything changed.
     pub fn truncate_from_start(&mut self, start: Offset) -> bool {
         let after = self.entries.partition_point(|entry| entry.start <= start);
         let Some(covering) = after.checked_sub(1) else {
@@ -101,7 +104,7 @@ impl LeaderEpochs {
         true
     }
 
-    /// The epochs of the records in `[start, end)`.
+    /// Returns the epochs of the records in `[start, end)`.
     pub(crate) fn within(&self, start: Offset, end: Offset) -> Self {
         let mut within = self.clone();
         within.truncate_from_end(end);
@@ -109,9 +112,8 @@ impl LeaderEpochs {
         within
     }
 
-    /// Where `epoch` ends in this log, which ends at `log_end`: the largest known epoch that is not
-    /// above it, and the offset after its last record. `None` when nothing can be said: the epoch
-    /// is above every one known, or negative.
+    /// Returns the largest known epoch not above `epoch`, and its end offset in a log that ends at
+    /// `log_end`. Returns `None` if `epoch` is negative or above every known epoch.
     ///
     /// | asked for | answer |
     /// |---|---|
@@ -143,7 +145,7 @@ impl LeaderEpochs {
         Some((floor, end))
     }
 
-    /// The text of a `leader-epoch-checkpoint` file.
+    /// Formats the entries as a `leader-epoch-checkpoint` file.
     pub fn to_text(&self) -> String {
         let mut text = format!("0\n{}\n", self.entries.len());
         for entry in &self.entries {
@@ -152,7 +154,7 @@ impl LeaderEpochs {
         text
     }
 
-    /// Reads the text of a `leader-epoch-checkpoint` file; `None` if it is not one.
+    /// Parses a `leader-epoch-checkpoint` file. Returns `None` if it is malformed.
     pub fn from_text(text: &str) -> Option<Self> {
         let parse = |[epoch, start]: [&str; 2]| {
             let epoch = LeaderEpoch(epoch.parse().ok()?);
@@ -167,8 +169,8 @@ impl LeaderEpochs {
     }
 }
 
-/// What `epoch` was before one of its bits flipped, if only one of the `possible` can have become
-/// it.
+/// Returns the epoch in `possible` that differs from `epoch` in a single bit, if there is exactly
+/// one.
 pub(crate) fn before_a_flip(
     epoch: LeaderEpoch,
     possible: RangeInclusive<LeaderEpoch>,

@@ -1,8 +1,10 @@
-//! One partition's log on disk: segments, indexes, epochs, producer state, group commit, and what a
-//! restart makes of them.
-//! Law: synchronous, no async runtime and no clock. Every byte passes through [`Dir`]; nothing is
-//! durable before a flush that began after it was written; an IO error is final for the log and for
-//! the directory it happened in.
+//! On-disk storage of a partition's log: segments, indexes, leader epochs, producer state, group
+//! commit and recovery.
+//!
+//! The crate is synchronous, with no async runtime and no clock. All I/O goes through [`Dir`].
+//!
+//! Invariant: data is only durable after a flush that began after it was written. An I/O error,
+//! unless transient, permanently fails the log and its log directory.
 
 #[cfg(feature = "mutations")]
 #[macro_use(without)]

@@ -1,8 +1,8 @@
-//! One partition's log: what it consists of, how it is opened and closed, and what it says of
-//! itself.
-//! Law: offsets have no gaps and epochs never go back. What is not flushed is not claimed. After an
-//! IO error every call answers with that error. The caller holds the lock; only
-//! [`FlushJob::run`](crate::FlushJob::run) works without it.
+//! The log of one partition: its state, opening and closing, and accessors.
+//!
+//! Invariant: offsets have no gaps and leader epochs never decrease. Unflushed data is never
+//! reported as durable. After a fatal I/O error every call returns that error. The caller holds the
+//! lock, except for [`FlushJob::run`](crate::FlushJob::run).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -41,32 +41,32 @@ pub use backlog::{Backlog, BacklogScan};
 pub use flush::RecoveryPoint;
 use producers::Producers;
 
-/// What is known about a log before it is opened.
+/// Checkpointed state that is known before a log is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Known {
-    /// Where it begins, from the log-start checkpoint.
+    /// The log start offset, from its checkpoint.
     pub log_start: Offset,
-    /// Everything below was flushed, from the recovery-point checkpoint.
+    /// The checkpointed recovery point. All earlier records were flushed.
     pub recovery_point: Offset,
-    /// The high watermark checkpoint, as far as this replica had flushed.
+    /// The checkpointed high watermark, capped at what this replica had flushed.
     pub high_watermark: Offset,
-    /// Up to where it was compacted.
+    /// The offset up to which the log was compacted.
     pub cleaned: Offset,
-    /// The directory was closed in an orderly way.
+    /// Whether the log directory was shut down cleanly.
     pub clean: bool,
-    /// The page cache can have lost nothing: the log was closed in an orderly way, or the kernel
-    /// has not booted since it was written.
+    /// Whether the page cache cannot have lost data, because the log was closed cleanly or the
+    /// machine has not rebooted since it was written.
     pub same_boot: bool,
 }
 
-/// One segment, for DescribeLogDirs and tools.
+/// A summary of one segment, for `DescribeLogDirs` and tools.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentInfo {
-    /// Its first offset.
+    /// The segment's first offset.
     pub base_offset: Offset,
-    /// Bytes of its log file that hold records.
+    /// The bytes of the log file that hold records.
     pub size_bytes: u64,
-    /// The highest timestamp in it, if any record has a time.
+    /// The highest timestamp in the segment, if any record has one.
     pub max_timestamp: Option<Timestamp>,
 }
 
@@ -75,7 +75,7 @@ pub struct SegmentInfo {
 pub struct Log<D: Dir> {
     dir: D,
     config: LogConfig,
-    /// The directory's, or the log's own once it has failed.
+    /// The health of the log directory. Once the log fails, a private copy that stays failed.
     health: Arc<DirHealth>,
     segments: Segments<D>,
     start: Start,
@@ -83,25 +83,28 @@ pub struct Log<D: Dir> {
     unsynced: Unsynced<D>,
     epochs: EpochsFile,
     producers: Producers,
-    /// Up to here it is compacted: nothing below has an older record of its key below it.
+    /// The offset up to which the log is compacted. Below it, each key has at most one record.
     cleaned: Offset,
     aborted: AbortedIndex<D>,
-    /// Raised by every truncation: a flush that began before says nothing about what came after.
+    /// Incremented by every truncation and compaction swap, to invalidate flushes and reads that
+    /// began earlier.
     history: u64,
-    /// What the wall clock said last.
+    /// The most recently seen wall-clock time.
     wall: Timestamp,
-    /// What the last batch with a time says of it; a transaction's marker has the broker's time.
+    /// The maximum timestamp of the last batch that had one. Transaction markers carry the broker's
+    /// time, so appending one does not update this.
     latest: Option<Timestamp>,
-    /// Where reads found other bytes than were written.
+    /// The offsets at which reads found corruption.
     damaged: Mutex<BTreeSet<Offset>>,
 }
 
 impl<D: Dir> Log<D> {
-    /// Opens the log in `dir`, which is created if need be. What is found is made durable before
-    /// this returns, so the flushed end is the end.
+    /// Opens the log in `dir`, creating the directory if needed. Recovered data is flushed before
+    /// this returns, so the flushed end equals the log end.
     ///
     /// # Errors
-    /// `Storage` if the disk fails, `NewerVersion` if a newer program wrote a file of ours.
+    /// `Storage` if the disk fails, or `NewerVersion` if a newer version of Kuorum wrote one of the
+    /// files.
     pub fn open(
         dir: D,
         config: LogConfig,
@@ -111,10 +114,10 @@ impl<D: Dir> Log<D> {
         Self::open_in(dir, config, known, now, Arc::default())
     }
 
-    /// As [`open`](Self::open), sharing the health of the directory it lies in.
+    /// Like [`open`](Self::open), but shares the `health` of the enclosing log directory.
     ///
     /// # Errors
-    /// As `open`; a failure is noted in `health`.
+    /// As for `open`. A storage failure is also recorded in `health`.
     pub fn open_in(
         dir: D,
         config: LogConfig,
@@ -153,31 +156,31 @@ impl<D: Dir> Log<D> {
         Ok((log, opened.recovery))
     }
 
-    /// The first offset that may be read.
+    /// Returns the log start offset, the first that may be read.
     pub fn start_offset(&self) -> Offset {
         self.start.at
     }
 
-    /// The offset after the last record.
+    /// Returns the log end offset, which follows the last record.
     pub fn end_offset(&self) -> Offset {
-        // A reset that failed half-way leaves no segment. The log has failed then, and may still be
-        // asked.
+        // A reset that failed midway leaves no segments, and this can still be called on a failed
+        // log.
         self.segments
             .last()
             .map_or(self.start.at, |segment| segment.next)
     }
 
-    /// Everything below is durable.
+    /// Returns the offset below which all records are durable.
     pub fn flushed_end(&self) -> Offset {
         self.flushed.end
     }
 
-    /// Bytes of all batches.
+    /// Returns the total size of all batches.
     pub fn size_bytes(&self) -> u64 {
         self.segments.size_bytes()
     }
 
-    /// About how many of them come after `offset`: to the size of a segment, for a progress bar.
+    /// Estimates the bytes after `offset`, for progress reporting. Accurate to within one segment.
     pub fn bytes_after(&self, offset: Offset) -> u64 {
         if offset >= self.end_offset() {
             return 0;
@@ -185,7 +188,7 @@ impl<D: Dir> Log<D> {
         let segments = self.segments.from(offset).iter();
         segments
             .map(|segment| {
-                // Within the first one, as if all its records were of one size.
+                // In the first segment, assume that all records have the same size.
                 let records = (segment.next.0 - segment.base.0).max(1) as u64;
                 let left = (segment.next.0 - offset.0.max(segment.base.0)).max(0) as u64;
                 (u128::from(segment.size) * u128::from(left) / u128::from(records)) as u64
@@ -193,27 +196,27 @@ impl<D: Dir> Log<D> {
             .sum()
     }
 
-    /// Which epoch began where.
+    /// Returns the leader epochs and their start offsets.
     pub fn leader_epochs(&self) -> &LeaderEpochs {
         self.epochs.known()
     }
 
-    /// The idempotent producers.
+    /// Returns the state of the idempotent producers.
     pub fn producers(&self) -> &ProducerStates {
         &self.producers.states
     }
 
-    /// The configuration.
+    /// Returns the configuration.
     pub fn config(&self) -> &LogConfig {
         &self.config
     }
 
-    /// Changes the configuration, from the next call on.
+    /// Replaces the configuration. It takes effect from the next call.
     pub fn set_config(&mut self, config: LogConfig) {
         self.config = config;
     }
 
-    /// Every segment, oldest first.
+    /// Returns a summary of every segment, oldest first.
     pub fn segments(&self) -> Vec<SegmentInfo> {
         let info = |segment: &Segment<D>| SegmentInfo {
             base_offset: segment.base,
@@ -223,17 +226,18 @@ impl<D: Dir> Log<D> {
         self.segments.iter().map(info).collect()
     }
 
-    /// The time that records of late have, also if retention has taken them since.
+    /// Returns the timestamp of the most recently appended records, even if retention has since
+    /// deleted them.
     pub fn latest_timestamp(&self) -> Option<Timestamp> {
         self.latest
     }
 
-    /// The directory it lies in.
+    /// Returns the log's directory.
     pub fn dir(&self) -> &D {
         &self.dir
     }
 
-    /// The IO error that ended this log or its directory, if any.
+    /// Returns the I/O error that failed this log or its log directory, if any.
     pub fn failure(&self) -> Option<StorageFailure> {
         self.usable().err()
     }
@@ -242,7 +246,7 @@ impl<D: Dir> Log<D> {
         self.health.check()
     }
 
-    /// An IO error: the log ends here, and its directory with it.
+    /// Marks the log and its log directory as failed after an I/O error.
     fn fail(&mut self, what: &'static str, cause: io::Error) -> StorageFailure {
         let failure = StorageFailure::new(self.dir.path(), what, cause);
         self.health.fail(&failure);
@@ -250,8 +254,8 @@ impl<D: Dir> Log<D> {
         failure
     }
 
-    /// As [`Self::fail`], where nothing is half done: what says nothing about the disk fails this
-    /// call, and the log goes on.
+    /// Like [`Self::fail`], for operations that leave no partial state. A transient error that does
+    /// not indicate a bad disk fails only this call.
     fn fail_or_pass(&mut self, what: &'static str, cause: io::Error) -> StorageFailure {
         match is_passing(&cause) {
             true => StorageFailure::new(self.dir.path(), what, cause),
@@ -266,8 +270,8 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// Flushes and trims everything, with a snapshot of the producers, so that the next opening
-    /// reads next to nothing. Answers with the end, which is the recovery point.
+    /// Flushes and trims the log and writes a producer snapshot, so that the next open reads almost
+    /// nothing. Returns the log end, which is the new recovery point.
     ///
     /// # Errors
     /// `Storage`.
@@ -275,8 +279,8 @@ impl<D: Dir> Log<D> {
         self.usable()?;
         self.try_close()
             .map_err(|cause| self.fail("close", cause))?;
-        // One that was only raised so far: whoever opens the log next may have no leader to hear it
-        // from again.
+        // Persist a start offset that was only raised in memory. After reopening there may be no
+        // leader to learn it from again.
         self.advance_start(self.start.at)?;
         Ok(self.end_offset())
     }
@@ -290,7 +294,7 @@ impl<D: Dir> Log<D> {
         self.unsynced.sync(&self.dir)
     }
 
-    /// Deletes every file of the log; the directory itself stays.
+    /// Deletes every file of the log, but not the directory itself.
     ///
     /// # Errors
     /// `Storage`.

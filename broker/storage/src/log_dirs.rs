@@ -1,9 +1,11 @@
-//! The log directories of one broker: whose they are, what lies in them, what is known of it, and
-//! which still work.
-//! Law: a directory is held by an exclusive lock. The mark of an orderly shutdown is deleted as
-//! soon as it is read (KAFKA-10471). What one start found wrong the next one finds again, until the
-//! controllers know of it. One directory's failure takes only its own partitions, and nothing moves
-//! elsewhere by itself.
+//! A broker's log directories: their identity, partitions, checkpoints and health.
+//!
+//! Each directory is held with an exclusive lock. The clean shutdown marker is deleted as soon as
+//! it is read (KAFKA-10471). A directory's failure affects only its own partitions, which are never
+//! moved automatically.
+//!
+//! Invariant: damage found at startup is found again by every later startup, until the controller
+//! has been informed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -27,25 +29,25 @@ use crate::meta_properties::{META_PROPERTIES, MetaProperties, id_from_text, id_t
 use crate::recovery::Recovery;
 use crate::salvage::SALVAGE;
 
-/// The lock that a running process holds.
+/// The lock file that a running process holds.
 const LOCK: &str = ".lock";
-/// The mark of an orderly shutdown.
+/// The clean shutdown marker.
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
-/// Which boot of the kernel the directory was last used under: a file of ours.
+/// A Kuorum-specific file with the kernel boot id under which the directory was last used.
 const BOOT_ID: &str = ".boot-id";
 const BOOT_ID_HEAD: &str = "kuorum boot-id 1";
 /// The id of the quorum that the directory's logs belong to. Older releases ignore the file.
 const QUORUM_ID: &str = "quorum-id";
-/// The topic's id, beside a partition's log.
+/// The file in a partition's directory that holds the topic id.
 pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
-/// The ending of a partition's directory that is being deleted.
+/// The suffix of a partition directory that is being deleted.
 const DELETED: &str = "-delete";
-/// The ending of a partition's directory that is kept until an operator removes it.
+/// The suffix of a partition directory that is kept until an operator removes it.
 const STRAY: &str = "-stray";
-/// The longest name that file systems take.
+/// The maximum file name length.
 const LONGEST_NAME: usize = 255;
 
-/// Whether a directory still works; shared by every log in it.
+/// Whether a log directory is online. Shared by every log in it.
 #[derive(Debug, Default)]
 pub struct DirHealth {
     failure: Mutex<Option<StorageFailure>>,
@@ -53,7 +55,7 @@ pub struct DirHealth {
 }
 
 impl DirHealth {
-    /// One that has failed already, for a log that ends alone where its directory goes on.
+    /// Creates an already failed health, for a log that fails while its directory may stay online.
     pub(crate) fn failed(failure: StorageFailure) -> Self {
         Self {
             failure: Mutex::new(Some(failure)),
@@ -70,8 +72,8 @@ impl DirHealth {
         self.failure.lock().clone().map_or(Ok(()), Err)
     }
 
-    /// Takes the directory offline, for good, unless the failure says nothing about its disk. The
-    /// first one is told.
+    /// Takes the directory offline permanently, unless the failure is transient. Only the first
+    /// failure is kept and logged as an error.
     pub fn fail(&self, failure: &StorageFailure) {
         if failure.is_passing() {
             tracing::warn!(%failure, "something failed that a disk has no part in");
@@ -95,11 +97,11 @@ pub struct FoundLog<D: Dir> {
     pub partition: PartitionIndex,
     /// The topic's id, from partition.metadata; `None` if the file is missing or damaged.
     pub topic_id: Option<TopicId>,
-    /// The directory it lies in.
+    /// The log directory that contains it.
     pub directory: DirectoryId,
     /// The partition's own directory.
     pub dir: D,
-    /// What the checkpoints say of it.
+    /// The partition's checkpointed state.
     pub known: Known,
 }
 
@@ -115,27 +117,27 @@ pub struct Stray {
 /// Why the log directories could not be opened.
 #[derive(Debug, Error)]
 pub enum LogDirsError {
-    /// Another process holds it.
+    /// Another process holds the directory's lock.
     #[error("{path} is in use by another process")]
     Locked {
         /// The directory.
         path: String,
     },
-    /// It has no meta.properties.
+    /// The directory has no `meta.properties`.
     #[error("{path} is not formatted")]
     Unformatted {
         /// The directory.
         path: String,
     },
-    /// It belongs to another cluster or node.
+    /// The directory belongs to another cluster, node or quorum.
     #[error("{path} cannot be used: {reason}")]
     Foreign {
         /// The directory.
         path: String,
-        /// Whose it is.
+        /// A description of the mismatch.
         reason: String,
     },
-    /// Its meta.properties cannot be read.
+    /// The directory's `meta.properties` cannot be parsed.
     #[error("{path} cannot be used: {reason}")]
     Damaged {
         /// The directory.
@@ -146,31 +148,31 @@ pub enum LogDirsError {
     /// Two logs of the same partition: one of them is stale.
     #[error("{path} and {other} are logs of the same partition")]
     Doubled {
-        /// One of them.
+        /// The path of one log.
         path: String,
-        /// The other.
+        /// The path of the other log.
         other: String,
     },
-    /// No directory works.
+    /// No directory is usable.
     #[error(transparent)]
     Storage(#[from] StorageFailure),
 }
 
-/// So many wishes for places of new logs are remembered.
+/// The most placement preferences to keep for logs not yet created.
 const PREFERRED_MOST: usize = 10_000;
 
 /// The log directories of one broker.
 #[derive(Debug)]
 pub struct LogDirs<D: Dir> {
     directories: Vec<Directory<D>>,
-    /// Of those that were named some could not be read when the others were opened.
+    /// Whether some configured directory could not be read at startup.
     some_unread: bool,
     found: Vec<FoundLog<D>>,
-    /// The controllers know what the opening of the logs found.
+    /// Whether the controller has been informed of the state in which the logs were found.
     settled: AtomicBool,
-    /// Makes the names of deleted directories different.
+    /// A counter that makes the names of deleted directories unique.
     deletions: AtomicU64,
-    /// Where partitions that have no log yet are to get theirs.
+    /// The preferred directory of partitions that have no log yet.
     preferred: Mutex<BTreeMap<(String, PartitionIndex), DirectoryId>>,
 }
 
@@ -183,26 +185,26 @@ struct Directory<D: Dir> {
     health: Arc<DirHealth>,
     was_clean: bool,
     same_boot: bool,
-    /// Held while a partition's directory gets or loses its name.
+    /// Held while creating or renaming a partition directory.
     names: Mutex<()>,
     /// Partitions whose log was found here and has not been opened yet.
     unopened: Mutex<BTreeSet<String>>,
-    /// How many partitions live here.
+    /// The number of partitions in this directory.
     partitions: AtomicU64,
-    /// What each checkpoint on the disk may name, by its file: a log that is made under such a name
-    /// is not the one it tells of.
+    /// The partitions that each checkpoint file may list. A new log with one of these names must
+    /// not inherit the checkpointed offsets.
     told: Mutex<ToldBy>,
     _lock: Option<D::Lock>,
 }
 
-/// The partitions that a checkpoint says something of.
+/// The partitions for which a checkpoint has a non-zero offset.
 type Told = BTreeSet<(String, PartitionIndex)>;
-/// The same of each checkpoint, by its file.
+/// The partitions listed in each checkpoint, by file name.
 type ToldBy = BTreeMap<&'static str, Told>;
 
 fn told_of(name: &str, lines: &[OffsetLine]) -> Told {
-    // Nothing is believed for the cleaner's sake: a name in its checkpoint may be that of an
-    // earlier topic.
+    // Skip the cleaner checkpoint: a name in it may belong to an earlier topic, so it is not relied
+    // on.
     let says_something = lines
         .iter()
         .filter(|(_, _, offset)| offset.0 > 0 && name != CLEANED);
@@ -211,10 +213,10 @@ fn told_of(name: &str, lines: &[OffsetLine]) -> Told {
         .collect()
 }
 
-/// What reading one directory gives: what lies in it, or why nobody may use it.
+/// The result of reading one log directory: its contents, or the reason that it is rejected.
 type Read<D> = Result<(Directory<D>, Vec<FoundLog<D>>), LogDirsError>;
 
-/// A log that lost its name and waits to be removed.
+/// A log that was renamed for deletion and is waiting to be removed.
 #[derive(Debug)]
 #[must_use = "its files are still there"]
 pub struct PutAside {
@@ -223,8 +225,8 @@ pub struct PutAside {
 }
 
 impl<D: Dir> LogDirs<D> {
-    /// Opens, locks and reads `dirs`. A directory that is not formatted, foreign or locked refuses
-    /// everything; one whose disk fails is offline, and at least one must work.
+    /// Opens, locks and reads `dirs`. Any unformatted, foreign or locked directory fails the whole
+    /// call. A directory with an I/O error is left offline, but at least one must be usable.
     ///
     /// # Errors
     /// `Locked`, `Unformatted`, `Foreign`, `Damaged`, `Doubled`; `Storage` if no directory works.
@@ -263,10 +265,9 @@ impl<D: Dir> LogDirs<D> {
         })
     }
 
-    /// The controllers know which of the logs found are not what they promised to be: from here on
-    /// what is kept for the next start may speak of the logs as they are now. Before that no
-    /// checkpoint may be written, or a log that lost something would count as whole after another
-    /// restart.
+    /// Records that the controller knows which logs were found damaged, so that checkpoints may now
+    /// describe the logs' current state. No checkpoint may be written earlier, or a log that lost
+    /// data would appear intact after another restart.
     pub fn settle(&self) {
         if self.settled.swap(true, Ordering::AcqRel) {
             return;
@@ -275,13 +276,13 @@ impl<D: Dir> LogDirs<D> {
             if directory.health.check().is_ok()
                 && let Err(cause) = keep_boot_id(&directory.dir)
             {
-                // Offline from here on, as whoever uses it next is told.
+                // The directory goes offline, and its next user gets the error.
                 directory.fail("note the boot", cause);
             }
         }
     }
 
-    /// The quorum that the directories recorded when they were opened.
+    /// Returns the quorum id that the directories recorded when they were opened.
     pub fn quorum_id(&self) -> Option<QuorumId> {
         let mut directories = self.directories.iter();
         directories.find_map(|directory| directory.quorum_id)
@@ -298,7 +299,7 @@ impl<D: Dir> LogDirs<D> {
         }
     }
 
-    /// Lists the strays that hold records, in the directories that work.
+    /// Lists the stray logs that hold records, in the online directories.
     ///
     /// # Errors
     /// If a directory cannot be read.
@@ -316,19 +317,19 @@ impl<D: Dir> LogDirs<D> {
         Ok(strays)
     }
 
-    /// The directories that have not failed and whose disk answers.
+    /// Returns the directories that are neither failed nor hung.
     fn responsive(&self) -> impl Iterator<Item = &Directory<D>> {
         let directories = self.directories.iter();
         directories.filter(|directory| directory.health.check().is_ok() && !directory.dir.hangs())
     }
 
-    /// Whether [`Self::settle`] was called.
+    /// Returns whether [`Self::settle`] was called.
     pub fn is_settled(&self) -> bool {
         self.settled.load(Ordering::Acquire)
     }
 
-    /// Gives `dir`, which is made if need be, an identity. One that it has already stays, if it is
-    /// this node's.
+    /// Creates `dir` if necessary and writes its `meta.properties`. An existing file is kept if it
+    /// matches this cluster and node.
     ///
     /// # Errors
     /// `Foreign` if it has another identity; `Storage`.
@@ -352,12 +353,12 @@ impl<D: Dir> LogDirs<D> {
         Ok(dir.sync_parent().map_err(io)?)
     }
 
-    /// Every partition found, whether its log has been opened or not.
+    /// Returns every partition found at startup, whether or not its log has been opened.
     pub fn found(&self) -> &[FoundLog<D>] {
         &self.found
     }
 
-    /// The ids of the directories that could be read, and whether each still works.
+    /// Returns the id of each directory that could be read, and whether it is still online.
     pub fn directories(&self) -> Vec<(DirectoryId, bool)> {
         self.directories
             .iter()
@@ -365,16 +366,15 @@ impl<D: Dir> LogDirs<D> {
             .collect()
     }
 
-    /// The directories themselves.
+    /// Returns each directory with its id.
     pub fn roots(&self) -> impl Iterator<Item = (DirectoryId, &D)> {
         self.directories
             .iter()
             .map(|directory| (directory.id, &directory.dir))
     }
 
-    /// Whether a log that was told to lie in this directory may be whole although it is not open:
-    /// the directory has failed, or it may be the one that could not be read when the others were
-    /// opened.
+    /// Returns whether a log assigned to `directory` may be intact although it is not open: the
+    /// directory has failed, or it may be one that could not be read at startup.
     pub fn may_be_offline(&self, directory: DirectoryId) -> bool {
         let mut known = self.directories().into_iter();
         match known.find(|(known, _)| *known == directory) {
@@ -383,20 +383,20 @@ impl<D: Dir> LogDirs<D> {
         }
     }
 
-    /// Whether every directory that was named works.
+    /// Returns whether every configured directory is online.
     pub fn all_work(&self) -> bool {
         !self.some_unread && self.directories().iter().all(|(_, works)| *works)
     }
 
-    /// The directories that have failed since they were opened, and how.
+    /// Returns the directories that have failed since startup, with their errors.
     pub fn failed(&self) -> Vec<(DirectoryId, StorageFailure)> {
         let failed =
             |directory: &Directory<D>| Some((directory.id, directory.health.check().err()?));
         self.directories.iter().filter_map(failed).collect()
     }
 
-    /// The directory at this path, and whether it still works; `None` if it could not be read when
-    /// the others were opened.
+    /// Returns the id of the directory at `path` and whether it is online, or `None` if it could
+    /// not be read at startup.
     pub fn directory_at(&self, path: &str) -> Option<(DirectoryId, bool)> {
         let found = self
             .directories
@@ -405,8 +405,8 @@ impl<D: Dir> LogDirs<D> {
         Some((found.id, found.health.check().is_ok()))
     }
 
-    /// Where each working directory keeps what was set aside before a cut (see [`crate::salvage`]),
-    /// whether it exists yet or not.
+    /// Returns the salvage directory (see [`crate::salvage`]) of each online log directory, whether
+    /// or not it exists yet.
     pub fn salvage_dirs(&self) -> Vec<(DirectoryId, D)> {
         self.directories
             .iter()
@@ -415,18 +415,18 @@ impl<D: Dir> LogDirs<D> {
             .collect()
     }
 
-    /// Why a directory is offline; `None` if it works or is not known.
+    /// Returns why a directory is offline, or `None` if it is online or unknown.
     pub fn failure(&self, directory: DirectoryId) -> Option<StorageFailure> {
         self.directory(directory).ok()?.health.check().err()
     }
 
-    /// Whether every directory was closed in an orderly way.
+    /// Returns whether every directory was shut down cleanly.
     pub fn was_clean(&self) -> bool {
         self.directories.iter().all(|directory| directory.was_clean)
     }
 
-    /// Whether the page cache can have lost nothing: every directory was closed in an orderly way,
-    /// or the kernel has not booted since it was last used.
+    /// Returns whether the page cache cannot have lost data: each directory was either shut down
+    /// cleanly or last used since the machine booted.
     pub fn same_boot(&self) -> bool {
         self.directories.iter().all(|directory| directory.same_boot)
     }
@@ -451,8 +451,8 @@ impl<D: Dir> LogDirs<D> {
         Ok(opened)
     }
 
-    /// Says in which directory the log of a partition is to be made when it is. Kept in memory;
-    /// whether it could be.
+    /// Sets the directory in which a partition's log will be created. The preference is kept in
+    /// memory only. Returns `false` if too many are stored.
     pub fn prefer(&self, topic: &str, partition: PartitionIndex, directory: DirectoryId) -> bool {
         let mut preferred = self.preferred.lock();
         let key = (topic.to_owned(), partition);
@@ -463,9 +463,9 @@ impl<D: Dir> LogDirs<D> {
         has_room
     }
 
-    /// Makes the directory of a new partition and opens its empty log: where it was said to be
-    /// ([`Self::prefer`]), or else in the working directory with the fewest. Both become durable
-    /// with the log's first flush ([`Log::is_named`]).
+    /// Creates a new partition's directory and opens its empty log. Uses the preferred log
+    /// directory ([`Self::prefer`]), or else the online one with the fewest partitions, avoiding
+    /// hung disks. The log becomes durable with its first flush ([`Log::is_named`]).
     ///
     /// # Errors
     /// `Storage`, also when no directory works.
@@ -502,7 +502,7 @@ impl<D: Dir> LogDirs<D> {
         };
         let made = self.make_partition(directory, &name, topic_id, is_told_of);
         let dir = made.map_err(|cause| match cause.kind() {
-            // The caller's mistake, not the disk's.
+            // This is the caller's mistake, so the directory stays online.
             io::ErrorKind::AlreadyExists => {
                 StorageFailure::new(directory.dir.path(), "create a log", cause)
             }
@@ -528,7 +528,8 @@ impl<D: Dir> LogDirs<D> {
         }
         dir.create()?;
         if is_told_of {
-            // A checkpoint tells of another log under this name, until the next one is written.
+            // Override the checkpoints, which describe an earlier log of this name until they are
+            // rewritten.
             FLOOR.write(&dir, Offset::ZERO)?;
             START.write(&dir, Offset::ZERO)?;
         }
@@ -538,9 +539,9 @@ impl<D: Dir> LogDirs<D> {
         Ok(dir)
     }
 
-    /// A directory of that name is there already. It becomes a stray, because nothing here says
-    /// that its topic was deleted. The same topic's own log should have been opened, not made
-    /// again.
+    /// Renames an existing directory called `name` to a stray, since nothing here shows that its
+    /// topic was deleted. Fails if it has the same topic id, because that log should have been
+    /// opened rather than created.
     fn clear_the_way(
         &self,
         directory: &Directory<D>,
@@ -565,10 +566,12 @@ impl<D: Dir> LogDirs<D> {
         }
     }
 
-    /// The quick half of a deletion: takes the log's name away, so that a new log may have it.
-    /// `None` if there is no such log, as when a later topic of that name has taken it meanwhile.
-    /// Whoever still has the log open can go on reading it, but must not write. Whatever is not
-    /// removed after that goes at the next start.
+    /// The fast half of a deletion: renames the log's directory, so that a new log can use the
+    /// name. Returns `None` if there is no such log, for example because a recreated topic has
+    /// taken the name.
+    ///
+    /// A caller that still has the log open may read it but must not write. The next startup
+    /// removes any files that remain.
     ///
     /// # Errors
     /// `Storage`; the directory is then offline.
@@ -583,9 +586,9 @@ impl<D: Dir> LogDirs<D> {
         Ok(renamed.map(|name| PutAside { directory, name }))
     }
 
-    /// Takes a log's name away and keeps its files: nobody may have what is in them. Returns what
-    /// the directory is called from now on, `None` if there is no such log. Nothing of ours ever
-    /// deletes it.
+    /// Renames a log to a stray and keeps its files, which may hold the only copy of their records.
+    /// Returns the new directory name, or `None` if there is no such log. Kuorum never deletes a
+    /// stray.
     ///
     /// # Errors
     /// `Storage`; the directory is then offline.
@@ -624,7 +627,7 @@ impl<D: Dir> LogDirs<D> {
         Ok(renamed)
     }
 
-    /// The slow half of a deletion.
+    /// The slow half of a deletion: removes the renamed log's files.
     ///
     /// # Errors
     /// `Storage`; the directory is then offline.
@@ -637,7 +640,8 @@ impl<D: Dir> LogDirs<D> {
         Ok(removed.map_err(|cause| directory.fail("delete a log", cause))?)
     }
 
-    /// Gone in one step, however long the removal takes.
+    /// Renames a log's directory if it belongs to `topic_id`, so that the log disappears atomically
+    /// however long its removal takes.
     fn rename_log(
         &self,
         directory: &Directory<D>,
@@ -698,8 +702,8 @@ impl<D: Dir> LogDirs<D> {
         self.checkpoint(directory, LOG_STARTS, starts)
     }
 
-    /// Writes `replication-offset-checkpoint` of one directory. A mark above the log's flushed end
-    /// would call a torn end damage: pass the lower of the two.
+    /// Writes `replication-offset-checkpoint` of one directory. Cap each high watermark at the
+    /// log's flushed end, or recovery would mistake a torn tail for corruption.
     ///
     /// # Errors
     /// `Storage`; the directory is then offline.
@@ -737,16 +741,18 @@ impl<D: Dir> LogDirs<D> {
         let told = told.entry(name).or_default();
         match &written {
             Ok(()) => *told = names,
-            // The old one or the new one.
+            // The file on disk may be either the old or the new one.
             Err(_) => told.extend(names),
         }
         Ok(written.map_err(|cause| directory.fail("write a checkpoint", cause))?)
     }
 
-    /// Marks the directories as closed in an orderly way; every log must have been closed and every
-    /// checkpoint written. A directory that failed gets no mark. One that was marked before keeps
-    /// its mark; another gets none if its logs were not all opened (KAFKA-15375), or if the
-    /// controllers never heard what was found in them.
+    /// Writes the clean shutdown markers. Every log must have been closed and every checkpoint
+    /// written.
+    ///
+    /// A failed directory gets no marker. One that was clean at startup gets it again. Any other
+    /// gets it only if all its logs were opened (KAFKA-15375) and the controller was informed of
+    /// their state.
     ///
     /// # Errors
     /// `Storage`.
@@ -782,7 +788,7 @@ impl<D: Dir> Directory<D> {
     }
 }
 
-/// What a directory's meta.properties says, if it is of this node of this cluster.
+/// Parses a directory's `meta.properties` and checks that it belongs to this cluster and node.
 fn identity(
     path: String,
     bytes: &[u8],
@@ -817,7 +823,7 @@ fn read_directory<D: Dir>(dir: &D, cluster_id: &str, node_id: i32) -> io::Result
     let was_clean = dir.read_file(CLEAN_SHUTDOWN)?.is_some();
     let same_boot = was_clean || dir.read_file(BOOT_ID)? == Some(boot_id(dir)?);
     if was_clean {
-        // All of it is on the disk, whichever kernel wrote it.
+        // After a clean shutdown everything is on disk, so the current boot id is safe to record.
         keep_boot_id(dir)?;
         take_clean_mark(dir)?;
     }
@@ -842,18 +848,20 @@ fn read_directory<D: Dir>(dir: &D, cluster_id: &str, node_id: i32) -> io::Result
     Ok(Ok((directory, found)))
 }
 
-/// A crash from here on must not be taken for an orderly shutdown.
+/// Durably removes the clean shutdown marker, so that a later crash is not mistaken for a clean
+/// shutdown.
 fn take_clean_mark<D: Dir>(dir: &D) -> io::Result<()> {
     dir.remove(CLEAN_SHUTDOWN)?;
     dir.sync()
 }
 
-/// What the boot's file says of a directory that was last used under this boot of the kernel.
+/// Returns the contents of the boot id file for the current boot.
 fn boot_id<D: Dir>(dir: &D) -> io::Result<Vec<u8>> {
     Ok(format!("{BOOT_ID_HEAD}\n{}\n", dir.boot_id()?).into_bytes())
 }
 
-/// A damaged file counts as none: the broker then recognises its quorum by its topics.
+/// Reads the quorum id. A damaged file counts as absent, and the broker then recognises its quorum
+/// by its topics.
 fn read_quorum_id<D: Dir>(dir: &D) -> io::Result<Option<QuorumId>> {
     let Some(bytes) = dir.read_file(QUORUM_ID)? else {
         return Ok(None);
@@ -881,7 +889,7 @@ fn check_one_quorum<D: Dir>(directories: &[Directory<D>]) -> Result<(), LogDirsE
     }
 }
 
-/// Notes the kernel's boot, if it is another one.
+/// Records the current boot id if it has changed.
 fn keep_boot_id<D: Dir>(dir: &D) -> io::Result<()> {
     let now = boot_id(dir)?;
     match dir.read_file(BOOT_ID)? {
@@ -949,7 +957,8 @@ fn find_logs<D: Dir>(
     Ok((found, told))
 }
 
-/// A checkpoint that cannot be read says nothing: more is read at the start, and nothing is lost.
+/// Reads a checkpoint. A damaged one counts as empty, which makes recovery read more but loses
+/// nothing.
 fn read_offsets<D: Dir>(dir: &D, name: &str) -> io::Result<Vec<OffsetLine>> {
     let Some(bytes) = dir.read_file(name)? else {
         return Ok(Vec::new());
@@ -961,9 +970,11 @@ fn read_offsets<D: Dir>(dir: &D, name: &str) -> io::Result<Vec<OffsetLine>> {
     Ok(lines.unwrap_or_default())
 }
 
-/// Which of two logs of a partition is current nobody can say here, and a stale one must not lead:
-/// both are refused. One without records, left behind by a disk that failed as it was made, is
-/// ignored; and one whose topic nobody knows, as a power cut leaves it, is nobody's.
+/// Resolves duplicate logs of a partition. If both have records, fails: the current one cannot be
+/// identified here, and a stale one must not lead.
+///
+/// A duplicate without records, left by a disk that failed during its creation, is ignored. So is
+/// one without a topic id, as a power loss can leave.
 fn without_doubles<D: Dir>(found: Vec<FoundLog<D>>) -> Result<Vec<FoundLog<D>>, LogDirsError> {
     let mut kept: Vec<FoundLog<D>> = Vec::with_capacity(found.len());
     let mut places = BTreeMap::new();
@@ -990,7 +1001,7 @@ fn without_doubles<D: Dir>(found: Vec<FoundLog<D>>) -> Result<Vec<FoundLog<D>>, 
     Ok(kept)
 }
 
-/// Whether a log has records, as far as anybody can tell.
+/// Returns whether a log has records. Assumes that it does if it cannot be read.
 fn has_records<D: Dir>(dir: &D) -> bool {
     let is_written = |entry: &Entry| {
         let segment = entry.name.ends_with(".log");
@@ -1014,7 +1025,7 @@ fn parse_directory_name(name: &str) -> Option<(&str, PartitionIndex)> {
     (!topic.is_empty()).then_some((topic, partition))
 }
 
-/// The topic id that a partition's directory says it holds.
+/// Reads the topic id from a partition's `partition.metadata`.
 fn topic_id_of<D: Dir>(dir: &D) -> io::Result<Option<TopicId>> {
     let Some(bytes) = dir.read_file(PARTITION_METADATA)? else {
         return Ok(None);

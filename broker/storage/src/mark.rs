@@ -1,7 +1,8 @@
-//! Single offsets that a log keeps beside its segments: where it begins, and what no longer counts
-//! as flushed.
-//! Law: a mark is whole or it is damaged, which its CRC tells, whatever version wrote it; what a
-//! damaged one means is for its reader to say.
+//! Marks: small files beside the segments that each hold one offset, namely the log start and the
+//! truncation floor.
+//!
+//! Invariant: a CRC detects a damaged mark, whichever version wrote it. The caller decides how to
+//! handle one.
 
 use std::io;
 
@@ -13,35 +14,35 @@ use crate::dir::{Dir, DirFile};
 
 const VERSION: u16 = 1;
 
-/// One kind of mark: its file and what that begins with.
+/// One kind of mark, with its file name and magic bytes.
 #[derive(Debug)]
 pub(crate) struct Mark {
     pub(crate) name: &'static str,
     magic: &'static [u8; 4],
 }
 
-/// Takes back what a recovery-point checkpoint may still say: nothing at or above its offset counts
-/// as flushed, because the log was cut there after the checkpoint was written.
+/// The truncation floor, which overrides a stale recovery-point checkpoint. The log was truncated
+/// to this offset after the checkpoint was written, so nothing at or above it counts as flushed.
 pub(crate) const FLOOR: Mark = Mark {
     name: "truncation-floor",
     magic: b"KUTF",
 };
 
-/// Where the log begins. It is raised before the segments below it are deleted, so a log whose
-/// first segment begins above it has lost one.
+/// The log start offset. It is raised before segments below it are deleted, so a first segment that
+/// starts above it means that a segment was lost.
 pub(crate) const START: Mark = Mark {
     name: "log-start",
     magic: b"KULS",
 };
 
-/// What a mark's file holds.
+/// The result of reading a mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Marked {
     /// There is no such file.
     Absent,
-    /// It is not what was written.
+    /// The file is corrupt.
     Damaged,
-    /// A newer program wrote it.
+    /// A newer version of Kuorum wrote the file.
     Newer {
         version: u16,
         known: u16,
@@ -58,13 +59,13 @@ impl Mark {
         bytes
     }
 
-    /// Replaces the mark; durable when it returns.
+    /// Atomically and durably replaces the mark.
     pub(crate) fn write<D: Dir>(&self, dir: &D, offset: Offset) -> io::Result<()> {
         write_atomically(dir, self.name, &self.bytes(offset))
     }
 
-    /// Makes a mark where no sound one is: durable once the file and the directory are synced,
-    /// damaged or absent before.
+    /// Creates a mark where no valid one exists. A crash may leave it damaged or absent until both
+    /// the file and the directory are synced.
     pub(crate) fn create<D: Dir>(&self, dir: &D, offset: Offset) -> io::Result<()> {
         dir.create_file(self.name)?.write_at(&self.bytes(offset), 0)
     }
@@ -101,18 +102,18 @@ impl Mark {
     }
 }
 
-/// Where a log begins. The mark says so durably before anything below is deleted.
+/// The log start offset. It is persisted in the mark before anything below it is deleted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Start {
     /// The first offset that may be read.
     pub(crate) at: Offset,
-    /// What the mark says: the same, or less if the start was only raised since.
+    /// The offset in the mark. Below `at` if the start has since been raised in memory only.
     pub(crate) marked: Offset,
 }
 
 impl Start {
-    /// The log begins at `to`: durable when it returns. A mark that may not outlast a power cut is
-    /// written again.
+    /// Durably sets the log start to `to`. Rewrites an unchanged mark if `outlasts` is false,
+    /// meaning that it may not survive a power loss.
     pub(crate) fn settle<D: Dir>(&mut self, dir: &D, to: Offset, outlasts: bool) -> io::Result<()> {
         if self.marked != to || !outlasts {
             START.write(dir, to)?;

@@ -1,5 +1,5 @@
-//! `meta.properties`: whose directory this is, in Kafka's format; and the text form of ids in it.
-//! Law: pure. A file of a newer version, or with a line missing, is refused.
+//! Kafka's `meta.properties` file, which identifies a log directory, and the text form of its ids.
+//! A file with an unknown version or a missing line is rejected.
 
 use kuorum_protocol::DirectoryId;
 use uuid::Uuid;
@@ -12,14 +12,14 @@ pub const META_PROPERTIES: &str = "meta.properties";
 pub struct MetaProperties {
     /// The cluster's id.
     pub cluster_id: String,
-    /// The node's number.
+    /// The node's id.
     pub node_id: i32,
     /// The directory's own id.
     pub directory_id: DirectoryId,
 }
 
 impl MetaProperties {
-    /// The text of the file.
+    /// Formats the file's contents.
     pub fn to_text(&self) -> String {
         format!(
             "version=1\ncluster.id={}\nnode.id={}\ndirectory.id={}\n",
@@ -29,10 +29,10 @@ impl MetaProperties {
         )
     }
 
-    /// Reads the text of the file.
+    /// Parses the file's contents.
     ///
     /// # Errors
-    /// A sentence that says which line is wrong.
+    /// A message that names the missing or invalid line.
     pub fn from_text(text: &str) -> Result<Self, String> {
         let value = |key: &str| {
             text.lines()
@@ -61,10 +61,10 @@ impl MetaProperties {
         })
     }
 
-    /// Whether it is the directory of this node of this cluster.
+    /// Checks that the directory belongs to this cluster and node.
     ///
     /// # Errors
-    /// A sentence that says whose it is instead.
+    /// A message that names the cluster or node that it belongs to.
     pub fn verify(&self, cluster_id: &str, node_id: i32) -> Result<(), String> {
         if self.cluster_id != cluster_id {
             return Err(format!(
@@ -84,7 +84,7 @@ impl MetaProperties {
 
 const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-/// An id as Kafka writes it: 22 digits of URL-safe base64.
+/// Formats an id as Kafka does: 22 digits of URL-safe base64.
 pub fn id_to_text(id: Uuid) -> String {
     // 128 bits and four zeros make 22 digits of six bits.
     let bits = id.as_u128();
@@ -97,7 +97,7 @@ pub fn id_to_text(id: Uuid) -> String {
         .collect()
 }
 
-/// Reads an id as Kafka writes it, or in the usual form with hyphens.
+/// Parses an id in Kafka's format or as a hyphenated UUID.
 pub fn id_from_text(text: &str) -> Option<Uuid> {
     if text.len() != 22 {
         return Uuid::parse_str(text).ok();

@@ -1,7 +1,8 @@
-//! Where in a segment a batch lies: Kafka's `.index`, entries of (last offset of the batch − base,
-//! position), 4 bytes each.
-//! Law: a hint, see [`crate::entry_file`]. Position 0 never has an entry, so a zeroed file shows
-//! itself.
+//! Kafka's `.index` file, which maps offsets to positions in a segment. An entry is a batch's last
+//! offset relative to the base, and its position, 4 bytes each.
+//!
+//! The index is only a hint, see [`crate::entry_file`]. Position 0 never has an entry, so a zeroed
+//! file is detectable.
 
 use std::io;
 use std::sync::Arc;
@@ -39,17 +40,17 @@ fn place(base: Offset, entry: &[u8; 8]) -> Place {
     }
 }
 
-/// What an index says of one offset, as far as it says so from memory.
+/// The part of an index lookup that can be done from memory.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Hint {
-    /// The last entry whose batch ends at or before it.
+    /// The last entry whose batch ends at or before the offset.
     Known(Place),
-    /// It is among the first so many entries of the file, if there is one.
+    /// The entry, if there is one, is among this many entries at the start of the file.
     Among(u64),
 }
 
 impl Hint {
-    /// Looks into the index's `file` if need be.
+    /// Completes the lookup, reading the index `file` if necessary.
     pub(crate) fn look<F: DirFile>(
         self,
         file: &F,
@@ -75,8 +76,8 @@ impl<F: DirFile> OffsetIndex<F> {
         })
     }
 
-    /// Whether the entries can be those of a log file of `log_size` bytes. `deep` looks at every
-    /// one.
+    /// Returns whether the entries are plausible for a log file of `log_size` bytes. With `deep`,
+    /// checks every entry.
     pub(crate) fn is_plausible(&self, log_size: u64, deep: bool) -> io::Result<bool> {
         let Some(last) = self.entries.last() else {
             return Ok(true);
@@ -90,7 +91,7 @@ impl<F: DirFile> OffsetIndex<F> {
         Ok(ends && (!deep || self.entries.all_rise(rises)?))
     }
 
-    /// Where to look for the last entry whose batch ends at or before `offset`. Reads nothing.
+    /// Starts a lookup of the last entry whose batch ends at or before `offset`. Does no I/O.
     pub(crate) fn hint(&self, offset: Offset) -> io::Result<Hint> {
         let ends = |entry: &[u8; 8]| place(self.base, entry).last <= offset;
         if !self.entries.first_pending().is_some_and(ends) {
@@ -100,7 +101,7 @@ impl<F: DirFile> OffsetIndex<F> {
         Ok(Hint::Known(place(self.base, &self.entries.get(after - 1)?)))
     }
 
-    /// The last entry whose batch ends at or before `offset`.
+    /// Returns the last entry whose batch ends at or before `offset`.
     pub(crate) fn lookup(&self, offset: Offset) -> io::Result<Option<Place>> {
         self.hint(offset)?
             .look(&**self.entries.file(), self.base, offset)
@@ -110,7 +111,7 @@ impl<F: DirFile> OffsetIndex<F> {
         self.entries.last().map(|entry| place(self.base, &entry))
     }
 
-    /// Adds an entry. The caller rolls segments before an offset or a position does not fit.
+    /// Adds an entry. The caller must roll the segment before an offset or position would overflow.
     pub(crate) fn push(&mut self, place: Place) -> io::Result<()> {
         if self.last().is_some_and(|last| last.last >= place.last) {
             return Ok(());

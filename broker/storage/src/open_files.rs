@@ -1,8 +1,8 @@
-//! Which files of the disk are open: a bounded cache of descriptors that every log of the process
-//! shares.
-//! Law: a file keeps its descriptor for as long as it holds bytes that no sync has covered, or is
-//! synced before it gives it back: an error of the disk must reach whoever wrote. Using an open
-//! file takes no lock but its own.
+//! A bounded cache of file descriptors, shared by all logs in the process. Using an open file takes
+//! only that file's lock.
+//!
+//! Invariant: a descriptor is never closed while the file has unsynced writes, so that a disk error
+//! always reaches the writer.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -20,30 +20,28 @@ use rustix::process::{Resource, getrlimit};
 use crate::error::{Removed, is_removed, is_shortage};
 use crate::reclaim;
 
-/// The part of the process's descriptors that log files may take. Connections have half of them.
+/// Log files may use a quarter of the process's descriptor limit. Connections get half of it.
 const SHARE: u64 = 4;
-/// [`OpenFiles::close_unused`] closes what was not used for so many of its rounds.
+/// [`OpenFiles::close_unused`] closes files that have been idle for this many sweeps.
 const UNUSED_ROUNDS: u8 = 12;
-/// So many files are synced in one round at most, to be closed: each may take as long as the disk
-/// likes.
+/// The most files that one sweep syncs in order to close them, since each sync can be slow.
 const SYNCS_PER_ROUND: usize = 256;
-/// So many are closed at once when the system has no descriptor left.
+/// The number of files to close when the system runs out of descriptors.
 const MADE_ROOM: usize = 16;
-/// How long to wait until somebody returns a descriptor, and how often, when there is nothing to
-/// close here.
+/// The delay between attempts to get a descriptor when the cache has nothing to close. `PAUSES`
+/// limits the attempts.
 const PAUSE: Duration = Duration::from_millis(10);
 const PAUSES: usize = 100;
 
-/// The cache. Files that are open because they wait for a sync, or are in use this moment, may
-/// exceed its bound.
+/// The descriptor cache. It can exceed its limit while files are unsynced or in use.
 #[derive(Debug)]
 pub struct OpenFiles {
     limit: usize,
     ring: Mutex<Ring>,
 }
 
-/// The open files, and a hand that goes round them: whoever was not used since it came by last is
-/// closed.
+/// The open files, evicted by the clock algorithm: the hand closes files not used since its last
+/// pass.
 #[derive(Debug, Default)]
 struct Ring {
     places: Vec<Option<Arc<Shared>>>,
@@ -51,20 +49,20 @@ struct Ring {
     hand: usize,
 }
 
-/// What a handle and the cache both know of a file.
+/// The state of a file that its handle shares with the cache.
 #[derive(Debug)]
 struct Shared {
     path: PathBuf,
     state: RwLock<State>,
-    /// How often the hand has come by since the last use.
+    /// The number of times the clock hand has passed since the last use.
     idle: AtomicU8,
-    /// Changes made so far, and how many of them a sync has covered.
+    /// The number of changes made so far. `synced` counts those covered by a sync.
     written: AtomicU64,
     synced: AtomicU64,
-    /// The error of a sync that failed, 0 if none has: the kernel says it once, and what it could
-    /// not write stays lost.
+    /// The errno of a failed sync, or 0. It is kept because the kernel reports it only once, while
+    /// the unwritten data stays lost.
     lost: AtomicI32,
-    /// Its device, once it is being deleted and is large.
+    /// The file's device, set when a large file is about to be deleted.
     retired: OnceLock<u64>,
 }
 
@@ -74,12 +72,12 @@ enum State {
     Closed(Option<Identity>),
 }
 
-/// Tells a file from a later one of the same name.
+/// The inode number and creation time, which distinguish a file from a later one of the same name.
 type Identity = (u64, Option<SystemTime>);
 
 fn identity(file: &File) -> io::Result<Identity> {
     let metadata = file.metadata()?;
-    // Numbers of removed files are given to new ones.
+    // Inode numbers are reused, so include the creation time.
     Ok((metadata.ino(), metadata.created().ok()))
 }
 
@@ -91,7 +89,7 @@ pub(crate) struct CachedFile {
 }
 
 impl OpenFiles {
-    /// A cache that keeps about `limit` files open.
+    /// Creates a cache that keeps about `limit` files open.
     pub(crate) fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
             limit: limit.max(1),
@@ -99,8 +97,7 @@ impl OpenFiles {
         })
     }
 
-    /// The cache of this process, as large as its limit on open files allows when the first log is
-    /// opened.
+    /// Returns the process-wide cache, sized from `RLIMIT_NOFILE` on first use.
     pub fn of_process() -> &'static Arc<Self> {
         static OURS: OnceLock<Arc<OpenFiles>> = OnceLock::new();
         OURS.get_or_init(|| {
@@ -109,18 +106,18 @@ impl OpenFiles {
         })
     }
 
-    /// How many files are open.
+    /// Returns the number of open files.
     pub fn len(&self) -> usize {
         self.ring.lock().len()
     }
 
-    /// Whether none is.
+    /// Returns whether no file is open.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Closes what nobody has used for a while. To be called every few seconds, by a thread that
-    /// may wait for the disk.
+    /// Closes files that have been idle for a while. Call it every few seconds from a thread that
+    /// may block on the disk.
     pub fn close_unused(&self) {
         let unsynced = {
             let mut ring = self.ring.lock();
@@ -132,7 +129,7 @@ impl OpenFiles {
         }
     }
 
-    /// Opens a file, after making room for it.
+    /// Opens a file, first evicting another if the cache is full.
     pub(crate) fn open(
         self: &Arc<Self>,
         path: PathBuf,
@@ -164,7 +161,7 @@ impl OpenFiles {
             if excess == 0 {
                 return;
             }
-            // Twice round: the first time it may only see that everybody was used.
+            // Sweep twice, because the first pass may find every file recently used.
             let steps = 2 * ring.places.len();
             ring.go_round(steps, excess, 1)
         };
@@ -180,15 +177,15 @@ impl OpenFiles {
             State::Open { file: open, .. } => file.sync(open),
             State::Closed(_) => return,
         };
-        // An error waits for whoever writes or syncs next, and the file stays open.
+        // On error the file stays open, and the next write or sync reports the error.
         if synced.is_ok() {
             let closed = self.ring.lock().close(file);
             drop(closed);
         }
     }
 
-    /// Does something that takes a descriptor. If the system has none left it closes files that are
-    /// not in use, and tries again: a process that is short of something says nothing about a disk.
+    /// Runs an operation that needs a descriptor. On a resource shortage, which is not a disk
+    /// fault, closes idle files and retries.
     pub(crate) fn patiently<R>(&self, mut take: impl FnMut() -> io::Result<R>) -> io::Result<R> {
         for _ in 0..PAUSES {
             match take() {
@@ -209,12 +206,12 @@ impl OpenFiles {
     }
 }
 
-/// What the hand found on its way.
+/// The result of a sweep of the clock hand.
 #[derive(Default)]
 struct Found {
-    /// Closed as soon as this is dropped, which must not be under the lock.
+    /// Evicted descriptors. Dropping them closes them, which must not happen under the lock.
     closed: Vec<File>,
-    /// Unused for as long, and not synced.
+    /// Files that are idle long enough to close, but must be synced first.
     unsynced: Vec<Arc<Shared>>,
 }
 
@@ -237,8 +234,8 @@ impl Ring {
         self.free.push(place);
     }
 
-    /// Goes so many steps, and closes up to `most` files that were not used the last `rounds` times
-    /// it came by.
+    /// Advances the hand by `steps`, closing up to `most` files that were idle for the last
+    /// `rounds` passes.
     fn go_round(&mut self, steps: usize, most: usize, rounds: u8) -> Found {
         let mut found = Found::default();
         for _ in 0..steps {
@@ -263,7 +260,7 @@ impl Ring {
         found
     }
 
-    /// Takes the descriptor of a file that is not in use and has nothing left to sync.
+    /// Takes a file's descriptor, unless the file is in use or has unsynced changes.
     fn close(&mut self, file: &Shared) -> Option<File> {
         let mut state = file.state.try_write()?;
         let State::Open { file: open, place } = &*state else {
@@ -286,8 +283,8 @@ impl Shared {
         self.synced.load(Ordering::Acquire) == self.written.load(Ordering::Acquire)
     }
 
-    /// What a failed sync could not write is lost: whoever comes next must not be told that all is
-    /// well.
+    /// Fails if an earlier sync failed. That data is lost, so later operations must not report
+    /// success.
     fn check(&self) -> io::Result<()> {
         match self.lost.load(Ordering::Relaxed) {
             0 => Ok(()),
@@ -300,7 +297,7 @@ impl Shared {
 
     fn sync(&self, open: &File) -> io::Result<()> {
         self.check()?;
-        // What is written while the sync runs may not be covered.
+        // Read the counter first, since writes made during the sync may not be covered.
         let covered = self.written.load(Ordering::Acquire);
         match open.sync_data() {
             Ok(()) => {
@@ -311,7 +308,7 @@ impl Shared {
                 let code = error.raw_os_error().unwrap_or(Errno::IO.raw_os_error());
                 self.lost.store(code, Ordering::Relaxed);
                 match is_shortage(&error) {
-                    // Not of the kind that passes: nobody knows what was written.
+                    // Do not report this as transient, since it is unknown what was written.
                     true => self.check(),
                     false => Err(error),
                 }
@@ -321,7 +318,7 @@ impl Shared {
 }
 
 impl CachedFile {
-    /// Uses the file, which is opened if need be.
+    /// Runs `act` on the file, reopening it if necessary.
     pub(crate) fn with<R>(&self, act: impl FnOnce(&File) -> io::Result<R>) -> io::Result<R> {
         let mut state = self.shared.state.read();
         if matches!(*state, State::Closed(_)) {
@@ -337,8 +334,8 @@ impl CachedFile {
         }
     }
 
-    /// Uses the file if it is open; to open it may have to wait for the disk, and then this fails
-    /// with `WouldBlock`.
+    /// Runs `act` if the file is open. Otherwise fails with `WouldBlock`, since opening it may
+    /// block on the disk.
     pub(crate) fn with_open<R>(&self, act: impl FnOnce(&File) -> io::Result<R>) -> io::Result<R> {
         match self.shared.state.try_read().as_deref() {
             Some(State::Open { file, .. }) => {
@@ -349,17 +346,17 @@ impl CachedFile {
         }
     }
 
-    /// Changes the file: it keeps its descriptor until the change is synced.
+    /// Runs `act` to modify the file, which then keeps its descriptor until the change is synced.
     pub(crate) fn change<R>(&self, act: impl FnOnce(&File) -> io::Result<R>) -> io::Result<R> {
         self.shared.check()?;
         let changed = self.with(|file| {
             let changed = act(file);
-            // Not before: a sync that began meanwhile may have missed it.
+            // Count the change only afterwards, because a concurrent sync may have missed it.
             self.shared.written.fetch_add(1, Ordering::Release);
             changed
         });
         changed.map_err(|error| match is_removed(&error) {
-            // Nobody writes to what was removed on purpose.
+            // Deliberately removed files are never written to, so this error is not transient.
             true => {
                 let path = self.shared.path.display();
                 io::Error::new(io::ErrorKind::NotFound, format!("{path} is gone"))
@@ -368,16 +365,17 @@ impl CachedFile {
         })
     }
 
-    /// Makes every change durable that was made so far.
+    /// Makes all changes so far durable.
     pub(crate) fn sync(&self) -> io::Result<()> {
         match self.with(|file| self.shared.sync(file)) {
-            // It was closed, so all of it had been synced before it was removed.
+            // The descriptor had been closed, so the file was fully synced before it was removed.
             Err(error) if is_removed(&error) => Ok(()),
             synced => synced,
         }
     }
 
-    /// The file is about to be deleted. Opening it keeps its space until [`reclaim`] frees it.
+    /// Prepares for the file's deletion. Holding it open keeps its space allocated until
+    /// [`reclaim`] frees it.
     pub(crate) fn retire(&self) {
         if let Ok(metadata) = self.with(File::metadata)
             && metadata.nlink() == 1
@@ -422,10 +420,11 @@ impl Drop for CachedFile {
     }
 }
 
-/// Each read after a write would update the access time, and wait for the file system's journal.
+/// Opens a file with `O_NOATIME`. Otherwise each read after a write would update the access time
+/// and wait for the file system's journal.
 fn open_without_atime(path: &Path, options: &OpenOptions) -> io::Result<File> {
     let file = options.open(path)?;
-    // Only the file's owner may; for others it works as it is.
+    // Only the file's owner may set this flag. The file works without it too.
     let _ = fcntl_setfl(&file, OFlags::NOATIME);
     Ok(file)
 }

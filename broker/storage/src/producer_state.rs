@@ -1,9 +1,10 @@
-//! Idempotent producers (KIP-98): what each wrote last, so that a retry is recognised and a gap
-//! refused.
-//! Law: pure, and part of the log: followers, recovery and truncation arrive at the same state by
-//! replaying the same batches. A batch is applied only after it was appended; after a truncation
-//! the state is loaded again, never patched. What a producer wrote is forgotten by when it was
-//! appended here, never by what its records say of their time.
+//! Idempotent producer state (KIP-98): each producer's latest batches, used to detect retries and
+//! reject sequence gaps. Does no I/O.
+//!
+//! Invariant: the state is derived from the log, so followers, recovery and truncation reach the
+//! same state by replaying the same batches. A batch is applied only after it is appended, and
+//! truncation reloads the state rather than patching it. Producers expire by local append time,
+//! never by record timestamps.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,15 +15,16 @@ use kuorum_protocol::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 use crate::error::AppendError;
 use crate::transactions::{EndedTransaction, Transactions};
 
-/// Batches that are remembered of each producer: as many as it may have in flight.
+/// The number of batches kept per producer, which matches how many it may have in flight.
 pub const REMEMBERED_BATCHES: usize = 5;
 
 const MAGIC: &[u8; 4] = b"KUPS";
-/// Older ones are still read: 4, without the names of indexes, 3, without what coordinators have
-/// said, 2, whose checksum does not cover the version, and 1, without times of append.
+/// The snapshot format version. Older versions are still read: 4 lacks the index list, 3 also lacks
+/// coordinator epochs and ended transactions, 2 does not checksum the version, and 1 lacks append
+/// times.
 const VERSION: u16 = 5;
 
-/// No coordinator has ended a transaction of a producer yet.
+/// The coordinator epoch of a producer that has no transaction marker yet.
 const NO_COORDINATOR: i32 = -1;
 
 /// One batch of a producer.
@@ -40,28 +42,27 @@ pub struct ProducedBatch {
     pub timestamp: Timestamp,
 }
 
-/// What is known of one producer.
+/// The state of one producer.
 #[derive(Clone, Debug)]
 pub struct Producer {
-    /// Its incarnation.
+    /// The producer's current epoch.
     pub epoch: ProducerEpoch,
-    /// A transaction of this epoch was ended by a marker.
+    /// Whether a transaction marker has been written in this epoch.
     pub marked: bool,
-    /// Which leader of its coordinator's partition wrote the last marker; −1 if there is none.
+    /// The coordinator epoch of the last marker, or −1 if there is none.
     pub coordinator_epoch: i32,
     /// Timestamp of its last batch or marker.
     pub last_timestamp: Timestamp,
-    /// When its last batch or marker was appended, by the clock of this replica: not before it was,
-    /// but later if that was learnt from the log again. The time it is forgotten is counted from
-    /// here.
+    /// The local time at which its last batch or marker was appended, from which expiration counts.
+    /// Later than the true time if the state was rebuilt from the log, but never earlier.
     pub last_append: Timestamp,
-    /// Where its open transaction began in this partition.
+    /// The first offset of its open transaction in this partition.
     pub open_transaction: Option<Offset>,
     /// Its last batches, oldest first.
     pub batches: VecDeque<ProducedBatch>,
 }
 
-/// Replicas know the same of a producer, whenever each of them heard of it.
+/// Ignores `last_append`, which differs between replicas.
 impl PartialEq for Producer {
     fn eq(&self, other: &Self) -> bool {
         let Self {
@@ -97,23 +98,23 @@ impl Producer {
         }
     }
 
-    /// The sequence of its last record in this epoch.
+    /// Returns the sequence of the producer's last record in this epoch.
     pub fn last_sequence(&self) -> Option<Sequence> {
         self.batches.back().map(|batch| batch.last_sequence)
     }
 }
 
-/// What a check allows.
+/// The result of checking a valid batch against the producer state.
 #[must_use]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Append it.
+    /// The batch is new and should be appended.
     New,
-    /// It is here already, as this batch.
+    /// The batch is a retry of this earlier batch.
     Duplicate(ProducedBatch),
 }
 
-/// Every idempotent producer of one log.
+/// The state of all idempotent producers of one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProducerStates {
     producers: BTreeMap<ProducerId, Producer>,
@@ -121,56 +122,56 @@ pub struct ProducerStates {
 }
 
 impl ProducerStates {
-    /// Nobody yet.
+    /// Creates an empty state.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// What is known of one producer.
+    /// Returns the state of one producer.
     pub fn get(&self, id: ProducerId) -> Option<&Producer> {
         self.producers.get(&id)
     }
 
-    /// Every producer, by id.
+    /// Iterates over the producers in id order.
     pub fn iter(&self) -> impl Iterator<Item = (ProducerId, &Producer)> {
         self.producers.iter().map(|(id, producer)| (*id, producer))
     }
 
-    /// How many there are.
+    /// Returns the number of producers.
     pub fn len(&self) -> usize {
         self.producers.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no producers.
     pub fn is_empty(&self) -> bool {
         self.producers.is_empty()
     }
 
-    /// Where each open transaction begins, in that order, and whose it is.
+    /// Returns the first offset and producer of each open transaction, in offset order.
     pub fn open_transactions(&self) -> impl Iterator<Item = (Offset, ProducerId, &Producer)> {
         let open = self.transactions.open();
         open.filter_map(|(first, id)| Some((first, id, self.producers.get(&id)?)))
     }
 
-    /// Where the first transaction begins that is open, or whose marker is not below
-    /// `high_watermark`: a replica may not have it.
+    /// Returns the lowest first offset among transactions that are open, or whose marker is not
+    /// below `high_watermark` and so may be missing from a replica.
     pub fn first_unstable(&self, high_watermark: Offset) -> Option<Offset> {
         self.transactions.first_unstable(high_watermark)
     }
 
-    /// Every replica has what lies below `offset`, and this one has it for good.
+    /// Drops ended transactions with markers below `offset`. Those markers must be both replicated
+    /// and flushed.
     pub(crate) fn settle(&mut self, offset: Offset) {
         self.transactions.settle(offset);
     }
 
-    /// The transactions that have ended since, and those that ended so shortly before that it may
-    /// not be known for good.
+    /// Returns the ended transactions that are not settled yet, in marker order.
     pub(crate) fn ended(&self) -> impl ExactSizeIterator<Item = &EndedTransaction> {
         self.transactions.ended()
     }
 
-    /// Judges a batch that a client or a coordinator of groups sent, before it has an offset. The
-    /// latter's have no sequence.
+    /// Validates a batch from a client or a group coordinator before it is assigned offsets. Group
+    /// coordinator batches have no sequence.
     ///
     /// # Errors
     /// `OutOfOrderSequence`, `InvalidProducerEpoch`, `InvalidTransactionState`.
@@ -200,8 +201,8 @@ impl ProducerStates {
                 }
                 Some(last.plus(1))
             }
-            // A marker may be all that is known: its transaction's batches may be gone, so any
-            // sequence is as good.
+            // Only a marker is known, and its transaction's batches may have been deleted, so
+            // accept any sequence.
             None if producer.marked => None,
             None => Some(Sequence(0)),
         };
@@ -217,9 +218,9 @@ impl ProducerStates {
         Ok(Verdict::New)
     }
 
-    /// Judges how a coordinator wants to end a transaction: `false` if its marker is here already.
-    /// It may come again when the answer to the first time was lost, and even after the next
-    /// transaction has begun, which it must not end.
+    /// Validates a coordinator's request to end a transaction. Returns `false` if the marker is
+    /// already in the log. The coordinator retries after a lost response, possibly after the next
+    /// transaction has begun, and the retry must not end that one.
     ///
     /// # Errors
     /// `InvalidProducerEpoch`, `CoordinatorFenced`.
@@ -227,8 +228,8 @@ impl ProducerStates {
         let Some(producer) = self.producers.get(&end.producer_id) else {
             return Ok(true);
         };
-        // Until then records and marker have the same epoch, and nothing tells one transaction's
-        // marker from the next one's.
+        // Before transaction version 2, records and markers share an epoch, so the markers of
+        // consecutive transactions are indistinguishable.
         let has_own_epoch = end.transaction_version >= 2;
         let is_same_epoch = end.producer_epoch == producer.epoch;
         let is_open = producer.open_transaction.is_some();
@@ -257,7 +258,7 @@ impl ProducerStates {
         self.producers.get(&batch.producer_id())
     }
 
-    /// The transaction that a batch ends, if it is a marker.
+    /// Returns the transaction that `batch` ends, if it is a marker.
     pub(crate) fn ended_by(&self, batch: &BatchView<'_>) -> Option<EndedTransaction> {
         let marker = EndMarker::of(batch)?;
         let producer = self.known(batch)?;
@@ -266,9 +267,9 @@ impl ProducerStates {
         Some(self.transactions.ending(transaction, ending.0, ending.1))
     }
 
-    /// Takes note of a batch that is in the log, whatever it says: followers and recovery never
-    /// refuse (KAFKA-6003). Of a control batch all of it is needed, of others the header.
-    /// `appended` is what the clock says, or said when it was appended.
+    /// Applies a batch that is in the log, without validation: followers and recovery never reject
+    /// one (KAFKA-6003). Needs all of a control batch, but only the header of others. `appended` is
+    /// the wall-clock time of the append, or the current time.
     pub fn apply(&mut self, batch: &BatchView<'_>, appended: Timestamp) {
         let id = batch.producer_id();
         let marker = EndMarker::of(batch);
@@ -312,8 +313,8 @@ impl ProducerStates {
         });
     }
 
-    /// Forgets producers of which nothing was appended for `expiration_ms`, except those with an
-    /// open transaction.
+    /// Removes producers that have appended nothing for `expiration_ms`, unless they have an open
+    /// transaction.
     pub fn expire(&mut self, wall: Timestamp, expiration_ms: i64) {
         self.producers.retain(|_, producer| {
             producer.open_transaction.is_some()
@@ -321,8 +322,8 @@ impl ProducerStates {
         });
     }
 
-    /// The bytes of a `.snapshot` file. It also tells which `indexes` of aborted transactions there
-    /// are, so that a missing one is noticed.
+    /// Encodes a `.snapshot` file. It also lists the existing aborted transaction `indexes`, so
+    /// that recovery notices a missing one.
     pub fn to_snapshot(&self, indexes: &[Offset]) -> Vec<u8> {
         let mut body = Vec::new();
         body.extend_from_slice(&(self.producers.len() as u32).to_be_bytes());
@@ -363,8 +364,8 @@ impl ProducerStates {
         bytes
     }
 
-    /// Reads a `.snapshot` file, and which indexes there were. What an older version of it does not
-    /// say of the time of an append counts as `now`.
+    /// Decodes a `.snapshot` file into the state and its list of indexes. Versions without append
+    /// times use `now`.
     ///
     /// # Errors
     /// If a newer version wrote it, or it is damaged.
@@ -439,7 +440,8 @@ impl ProducerStates {
     }
 }
 
-/// Of the version and what follows it, so that a damaged version is not taken for a newer one.
+/// Computes a snapshot's checksum. From version 3 on it covers the version, so that a corrupt
+/// version is not mistaken for a newer one.
 fn checksum(version: u16, body: &[u8]) -> u32 {
     match version {
         0..=2 => crc32c(body),
@@ -447,16 +449,16 @@ fn checksum(version: u16, body: &[u8]) -> u32 {
     }
 }
 
-/// Why a `.snapshot` file is of no use.
+/// Why a `.snapshot` file cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BadSnapshot {
-    /// It is not what was written.
+    /// The file is corrupt.
     Damaged,
-    /// A newer program wrote it.
+    /// A newer version of Kuorum wrote the file.
     Newer {
-        /// Its version.
+        /// The file's format version.
         version: u16,
-        /// The newest known here.
+        /// The newest supported version.
         known: u16,
     },
 }

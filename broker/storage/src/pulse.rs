@@ -1,19 +1,20 @@
-//! Which operations of a disk are under way, for whoever watches that they end.
-//! Law: no clock. An operation has a number, and is old when the same number is seen again and
-//! again.
+//! Tracks a disk's in-flight operations, so that a watchdog can detect a hung disk.
+//!
+//! No clock is read. Each operation has a number, and the watchdog considers it stuck if it keeps
+//! seeing that number.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// So many operations at a time are seen; a disk that hangs is known by the first.
+/// The most operations tracked at once. The earliest ones are enough to detect a hung disk.
 const PLACES: usize = 64;
 
-/// The operations of one log directory.
+/// The in-flight operations of one log directory.
 pub struct Pulse {
-    /// The number of each operation under way; 0 where there is none.
+    /// The number of each in-flight operation, or 0 for a free slot.
     places: [AtomicU64; PLACES],
     begun: AtomicU64,
-    /// How many have ended that only the disk can have answered.
+    /// The number of completed syncs, which the page cache alone cannot serve.
     answered: AtomicU64,
     hangs: AtomicBool,
 }
@@ -37,7 +38,7 @@ impl fmt::Debug for Pulse {
     }
 }
 
-/// Empties its place when the operation has ended, however it ends.
+/// A guard that frees an operation's slot when it ends, even by a panic.
 struct Place<'a>(&'a AtomicU64);
 
 impl Drop for Place<'_> {
@@ -47,7 +48,7 @@ impl Drop for Place<'_> {
 }
 
 impl Pulse {
-    /// Runs an operation that the kernel's memory may answer, as it does most writes.
+    /// Runs and tracks an operation that the page cache may serve, as it does most writes.
     pub(crate) fn during<R>(&self, operation: impl FnOnce() -> R) -> R {
         let number = self.begun.fetch_add(1, Ordering::Relaxed) + 1;
         let first = number as usize % PLACES;
@@ -60,25 +61,25 @@ impl Pulse {
         operation()
     }
 
-    /// Runs an operation that only the disk can answer: a sync.
+    /// Runs and tracks a sync. Its completion shows that the disk itself responds.
     pub(crate) fn during_sync<R>(&self, sync: impl FnOnce() -> R) -> R {
         let result = self.during(sync);
         self.answered.fetch_add(1, Ordering::Relaxed);
         result
     }
 
-    /// Whether the disk has stopped answering, by the judgement of whoever watches it.
+    /// Returns whether the watchdog considers the disk hung.
     #[must_use]
     pub fn hangs(&self) -> bool {
         self.hangs.load(Ordering::Relaxed)
     }
 
-    /// That judgement.
+    /// Records whether the watchdog considers the disk hung.
     pub fn judge(&self, hangs: bool) {
         self.hangs.store(hangs, Ordering::Relaxed);
     }
 
-    /// The numbers of the operations that are under way.
+    /// Returns the numbers of the in-flight operations.
     #[must_use]
     pub fn under_way(&self) -> Vec<u64> {
         let numbers = self
@@ -88,7 +89,7 @@ impl Pulse {
         numbers.filter(|number| *number > 0).collect()
     }
 
-    /// How often the disk itself has answered.
+    /// Returns the number of completed syncs.
     #[must_use]
     pub fn answered(&self) -> u64 {
         self.answered.load(Ordering::Relaxed)

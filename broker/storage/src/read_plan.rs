@@ -1,7 +1,7 @@
-//! A read in three steps: under the log's lock it is decided, from memory alone, what is to be
-//! read; without the lock it is read; and under the lock again the log says whether that is still
-//! what it has ([`Log::finish_read`]).
-//! Law: carrying out a plan touches the log's files and nothing else of it.
+//! Reads that do their I/O without the log's lock. A read is planned from memory under the lock,
+//! executed without it, and then validated under the lock again ([`Log::finish_read`]).
+//!
+//! Invariant: executing a plan accesses only the log's files, not its in-memory state.
 //!
 //! [`Log::finish_read`]: crate::Log::finish_read
 
@@ -20,15 +20,16 @@ use crate::scan::BatchHeader;
 use crate::segment::{Extent, Segment, SegmentError};
 use crate::transactions::EndedTransaction;
 
-/// Whole batches from the one that contains `from`, none that reaches beyond `until`, about
-/// `max_bytes` of them; with `at_least_one` the first even if it alone is larger.
+/// The parameters of a read: about `max_bytes` of whole batches, starting with the one that
+/// contains `from` and excluding any that extends past `until`. With `at_least_one`, the first
+/// batch is returned even if it exceeds `max_bytes`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted {
     pub(crate) from: Offset,
     pub(crate) until: Offset,
     pub(crate) max_bytes: usize,
     pub(crate) at_least_one: bool,
-    /// Batches without records are left out, as consumers need it.
+    /// Whether to omit batches without records, as consumers require.
     pub(crate) omits_empty: bool,
 }
 
@@ -41,7 +42,7 @@ pub(crate) struct PlannedSegment<D: Dir> {
 }
 
 impl<D: Dir> PlannedSegment<D> {
-    /// For a read from `from` on.
+    /// Captures `segment` for a read that starts at `from`.
     pub(crate) fn new(segment: &Segment<D>, from: Offset) -> io::Result<Self> {
         Ok(Self {
             extent: segment.extent(from.max(segment.base))?,
@@ -51,60 +52,61 @@ impl<D: Dir> PlannedSegment<D> {
     }
 }
 
-/// What is to be read, and where it is.
+/// A planned read: the requested range and the files that hold it.
 #[derive(Debug)]
 pub struct ReadPlan<D: Dir> {
     pub(crate) wanted: Wanted,
-    /// The one that contains `wanted.from`, then those into which a gap may extend. Records come
-    /// from only one of them.
+    /// The segment that contains `wanted.from`, followed by those into which a compaction gap may
+    /// extend. Records come from only one of them.
     pub(crate) segments: Vec<PlannedSegment<D>>,
-    /// For batches that this process has not written; none otherwise.
+    /// The leader epochs, for correcting batches that this process did not write. Empty if there
+    /// are no such batches.
     pub(crate) epochs: LeaderEpochs,
-    /// Which history of the log it is of: a truncation begins another.
+    /// The log's `history` counter when the read was planned. A truncation changes it.
     pub(crate) history: u64,
-    /// Where it is told which transactions were given up, for one who asks for that.
+    /// The aborted transaction indexes to consult. Empty unless the read is `read_committed`.
     pub(crate) aborted: Vec<IndexExtent<D::File>>,
-    /// The reader takes a [`FileRange`] too.
+    /// Whether the caller accepts a [`FileRange`] instead of bytes.
     pub(crate) may_stay_unread: bool,
 }
 
-/// What a read has found.
+/// The result of a read.
 #[derive(Clone, Debug, Default)]
 pub struct FoundRecords {
     /// Whole batches.
     pub batches: Bytes,
-    /// Instead of `batches`, if they were left [unread](ReadPlan::unread).
+    /// Set instead of `batches` if they were left [unread](ReadPlan::unread).
     pub range: Option<FileRange>,
-    /// The transactions among them that were given up, if that was asked for.
+    /// The aborted transactions among the batches, for a `read_committed` read.
     pub aborted: Vec<EndedTransaction>,
 }
 
-/// What has been read: nobody may have it before the log has said that it is still so.
+/// A read result that cannot be used until `Log::finish_read` has validated it.
 #[derive(Debug)]
 pub struct Unconfirmed(pub(crate) Result<FoundRecords, SegmentError>);
 
 impl<D: Dir> ReadPlan<D> {
-    /// No more comes than this, or than the first batch has.
+    /// Returns an upper bound on the result's size. Only an oversized first batch can exceed it.
     #[must_use]
     pub fn most_bytes(&self) -> usize {
         let largest = self.segments.iter().map(|it| it.extent.size).max();
         self.wanted.max_bytes.min(largest.unwrap_or(0) as usize)
     }
 
-    /// Lets [`Self::read_at_once`] find a [`FileRange`] instead of reading the batches.
+    /// Allows [`Self::read_at_once`] to return a [`FileRange`] instead of reading the batches.
     #[must_use]
     pub fn unread(mut self) -> Self {
         self.may_stay_unread = true;
         self
     }
 
-    /// Reads it. May wait for the disk.
+    /// Executes the read. May block on the disk.
     #[must_use]
     pub fn read(&self) -> Unconfirmed {
         Unconfirmed(self.read_through(Arc::clone, false))
     }
 
-    /// Reads it if all of that is in memory.
+    /// Executes the read without blocking. Returns `None` unless all the data is in the page cache.
     #[must_use]
     pub fn read_at_once(&self) -> Option<Unconfirmed> {
         let in_memory = |file: &Arc<D::File>| Arc::new(InMemory(Arc::clone(file)));
@@ -168,8 +170,9 @@ impl<D: Dir> ReadPlan<D> {
         })
     }
 
-    /// An empty batch that moves a consumer's position to the end of a gap that no record follows.
-    /// `last` is the gap's last batch; its epoch is what the consumer validates that position with.
+    /// Builds an empty batch that moves a consumer's position to the end of a gap that no record
+    /// follows. It carries the epoch of `last`, the gap's last batch, which the consumer uses to
+    /// validate that position.
     fn end_of_gap(&self, last: &BatchHeader) -> Bytes {
         let last = last.view();
         let epoch = self.epochs.epoch_of(&last).unwrap_or(last.leader_epoch());
@@ -178,7 +181,7 @@ impl<D: Dir> ReadPlan<D> {
     }
 }
 
-/// A file of which only that is read which is in memory.
+/// A file wrapper whose reads fail with `WouldBlock` unless the data is in the page cache.
 #[derive(Debug)]
 struct InMemory<F>(Arc<F>);
 

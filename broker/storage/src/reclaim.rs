@@ -1,7 +1,8 @@
-//! Gives the space of deleted segments back a little at a time. Freeing a gigabyte at once holds up
-//! every sync on that disk, and the thread that closes the file.
-//! Law: a file is shortened only after its last name is durably gone and this process is done with
-//! it. Another process that has it open sees it shrink.
+//! Frees the space of deleted segments gradually. Freeing a gigabyte at once stalls every sync on
+//! that disk, as well as the thread that closes the file.
+//!
+//! Invariant: a file is only shrunk once its last link is durably removed and this process has
+//! finished with it. Another process that has it open sees it shrink.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -14,29 +15,30 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// Files shrink to multiples of this. Such a cut drops whole huge pages and zeroes none that a
-/// socket may still hold.
+/// Files shrink to multiples of this size. Truncating there drops whole huge pages, and never
+/// zeroes part of one that a socket may still reference.
 pub(crate) const STEP: u64 = 4 * 1024 * 1024;
 const REST: Duration = Duration::from_millis(5);
-/// When so many files wait, the next is freed at once.
+/// The queue capacity. When the queue is full, further files are freed at once.
 const WAITING_MOST: usize = 64;
 
 type Queue = SyncSender<(File, PathBuf)>;
 
-/// Takes over the last descriptor of a file that was deleted from `directory`, on `device`.
+/// Queues a file deleted from `directory` on `device` for gradual freeing. `file` must be its last
+/// descriptor.
 pub(crate) fn later(file: File, directory: PathBuf, device: u64) {
-    // One for each device: a disk that hangs must not keep the others full.
+    // One queue per device, so that a hung disk does not delay freeing space on the others.
     static QUEUES: Mutex<BTreeMap<u64, Queue>> = Mutex::new(BTreeMap::new());
     let start = || {
         let (sender, files) = sync_channel(WAITING_MOST);
-        // Without the thread the queue is closed.
+        // If the thread cannot be spawned, the queue is closed and sends fail.
         let _ = thread::Builder::new()
             .name("reclaim".to_owned())
             .spawn(|| work(files));
         sender
     };
     let queue = QUEUES.lock().entry(device).or_insert_with(start).clone();
-    // A file that finds no place is closed, which frees it too.
+    // If the send fails, the file is closed, which also frees it.
     let _ = queue.try_send((file, directory));
 }
 

@@ -1,9 +1,12 @@
-//! What a restart finds in a log's directory, and what it makes of it.
-//! Law: what was known flushed is not read again, and is never cut away silently. Above it the log
-//! ends where sound batches end. Zeros are the end of a file, not damage. Offsets follow each other
-//! exactly and epochs never go back, because no CRC covers them. Bytes that are cut although sound
-//! ones may lie among them are set aside first. Where a log begins is what was noted before
-//! anything below was deleted, and never what is left of it.
+//! Log recovery: rebuilds a log's state from its directory after a restart.
+//!
+//! Data known to be flushed is not read again and is never truncated silently. Above it, the log
+//! ends at the last valid batch. Trailing zeros are preallocated space, not damage. Offsets must be
+//! contiguous and epochs must not decrease, which is checked because the CRC covers neither.
+//!
+//! Invariant: bytes that may include valid batches are set aside before they are truncated. The log
+//! start is the offset recorded before segments were deleted, and is not inferred from the segments
+//! that remain.
 
 use std::io;
 
@@ -34,36 +37,36 @@ mod walk;
 use claims::Claims;
 pub(crate) use epochs::write_epoch;
 
-/// Endings of files that an unfinished operation left; Kafka's among them.
+/// Suffixes of files left by interrupted operations, including Kafka's.
 const LEFTOVERS: [&str; 4] = [TEMPORARY, ".deleted", CLEANED, SWAP];
 
-/// Bytes that are not what was written, or are missing.
+/// Corrupt or missing data in a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// The first offset that is lost; the log now ends there.
+    /// The first lost offset, which is now the log end.
     pub at: Offset,
-    /// What is wrong.
+    /// A description of the problem.
     pub reason: String,
 }
 
-/// What opening a log found.
+/// The outcome of recovering a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
     /// Bytes of log files that were read.
     pub scanned_bytes: u64,
-    /// Bytes that were cut away, not counting zeros at the end.
+    /// Bytes that were truncated, not counting trailing zeros.
     pub truncated_bytes: u64,
-    /// Set if the unflushed end was torn: nothing that was claimed is lost.
+    /// Set if the unflushed tail was torn. No data known to be flushed is lost.
     pub torn: Option<Damage>,
-    /// Set if data that had been claimed is damaged or missing: the replica is not intact.
+    /// Set if data that should have survived is damaged or missing. The replica is then not intact.
     pub corruption: Option<Damage>,
-    /// The log was cut back to here after its checkpoints were written: what they claim beyond is
-    /// of a history that is no more, and says nothing of what lies there now.
+    /// Set if the log was truncated to this offset after its checkpoints were written. Checkpointed
+    /// offsets above it refer to removed records and must be ignored.
     pub cut_back_to: Option<Offset>,
 }
 
 impl Recovery {
-    /// What is left of a checkpointed high watermark.
+    /// Returns the checkpointed high watermark, capped at any later truncation.
     #[must_use]
     pub fn high_watermark(&self, checkpointed: Offset) -> Offset {
         self.cut_back_to
@@ -71,7 +74,7 @@ impl Recovery {
     }
 }
 
-/// What `Log::open` makes a log of.
+/// The recovered state from which `Log::open` builds a log.
 #[derive(Debug)]
 pub(crate) struct Opened<D: Dir> {
     pub(crate) segments: Segments<D>,
@@ -84,7 +87,7 @@ pub(crate) struct Opened<D: Dir> {
     pub(crate) recovery: Recovery,
 }
 
-/// Opens what is there.
+/// Recovers the log in `dir`.
 pub(crate) fn recover<D: Dir>(
     dir: &D,
     config: &LogConfig,
@@ -103,14 +106,14 @@ struct Recoverer<'a, D: Dir> {
     known: &'a Known,
     now: Timestamp,
     claims: Claims,
-    /// Where the log's own mark says that it begins, if there is a sound one.
+    /// The start offset in the log's own `log-start` file, if there is one.
     marked_start: Option<Offset>,
     epochs: LeaderEpochs,
-    /// The same as their file tells them, which knows every batch below the recovery point. None if
-    /// it tells nothing that fits.
+    /// The leader epochs as stored in their file, which covers every batch below the recovery
+    /// point. Empty if the file is unusable.
     epochs_on_file: LeaderEpochs,
     epochs_lost: bool,
-    /// Whether a flipped bit has been looked for already.
+    /// Whether recovery has already searched for a flipped bit in an epoch.
     doubted: bool,
     names_dirty: bool,
     recovery: Recovery,
@@ -127,14 +130,14 @@ impl<D: Dir> Recoverer<'_, D> {
                 None
             }
             Marked::At(floor) => Some(floor),
-            // Then everything is read again.
+            // An unreadable floor forces a scan of the whole log.
             _ => Some(Offset::ZERO),
         };
         let marked_start = match read_mark(dir, &START)? {
             Marked::At(start) => Some(start),
             Marked::Damaged => {
-                // There was one. The checkpoint is as old or older: at worst a log that is whole is
-                // copied anew.
+                // Fall back to the checkpoint, which is no newer than the damaged mark. At worst an
+                // intact log is fetched again.
                 START.write(dir, known.log_start)?;
                 Some(known.log_start)
             }
@@ -178,7 +181,7 @@ impl<D: Dir> Recoverer<'_, D> {
         let segments = Segments::new(list);
         let end = segments.active().next;
         self.epochs.truncate_from_end(end);
-        // Their removal must be durable before the log grows past them again.
+        // Removing these snapshots must be durable before the log grows past them again.
         self.names_dirty |= remove_snapshots(self.dir, |at| at > end)?;
         self.make_durable(&segments)?;
         let (mut producers, read_bytes) = Producers::load(self.dir, &segments, end, self.now)?;
@@ -186,13 +189,14 @@ impl<D: Dir> Recoverer<'_, D> {
         let opened = aborted::open(self.dir, entries, &segments, &mut producers, self.now)?;
         let (aborted, read_bytes) = opened;
         self.recovery.scanned_bytes += read_bytes;
-        // Without a mark (a log of an older version) what is left is all that is known.
+        // A log from an older version has no start mark, so its first segment must bound the start.
         let start = self.claims.start.max(segments.first().base).min(end);
         if self.marked_start.is_none() {
-            // It is durable with the first flush: until then nothing is deleted.
+            // The mark becomes durable with the first flush, and nothing is deleted before then.
             START.create(self.dir, start)?;
         }
-        // Whether an earlier process got as far as syncing them is not known.
+        // Unless it shut down cleanly, the previous process may not have synced the directory
+        // entries.
         let names = match self.known.clean && !is_anew && self.marked_start.is_some() {
             true => Names::None,
             false => Names::Directory,
@@ -217,8 +221,8 @@ impl<D: Dir> Recoverer<'_, D> {
         })
     }
 
-    /// Nothing that may be read is left, or nothing was there: the log begins at its start, with
-    /// the producers that are known.
+    /// Creates an empty segment at the log start when no readable records remain, preserving the
+    /// known producer state.
     fn begin_anew(&mut self, left: Vec<Segment<D>>) -> io::Result<Segment<D>> {
         let start = self.claims.start;
         if let Some(end) = left.last().map(|segment| segment.next) {
@@ -238,8 +242,8 @@ impl<D: Dir> Recoverer<'_, D> {
         Segment::create(self.dir, start, self.now)
     }
 
-    /// What was found may only be in the page cache: the log claims it from now on, so it is
-    /// flushed first.
+    /// Flushes the recovered data, which may exist only in the page cache but is reported as
+    /// durable from now on.
     fn make_durable(&mut self, segments: &Segments<D>) -> io::Result<()> {
         let end = segments.active().next;
         if end <= self.claims.recovery_point {
@@ -263,11 +267,12 @@ impl<D: Dir> Recoverer<'_, D> {
         self.dir.sync_parent()
     }
 
-    /// Opens the segments in order, until one does not follow the one before.
+    /// Opens the segments in order, stopping at the first that is not contiguous with its
+    /// predecessor.
     fn open_segments(&mut self, entries: &[Entry]) -> io::Result<Vec<Segment<D>>> {
         let log_start = self.claims.start;
-        // What lies between a mark and a start that was only raised since still has to tell of its
-        // producers.
+        // Keep segments between the start mark and a higher checkpointed start, since their
+        // producer state is still needed.
         let deleted_below = self.marked_start.unwrap_or(log_start);
         let mut bases = self.drop_below_start(&bases(entries), deleted_below)?;
         if self.marked_start.is_some()
@@ -303,7 +308,8 @@ impl<D: Dir> Recoverer<'_, D> {
         Ok(list.expect("there is no file any more that batches could differ from"))
     }
 
-    /// Segments that lie below `start` altogether were deleted once already.
+    /// Removes the segments entirely below `start`, left over from an earlier deletion. Returns the
+    /// remaining base offsets.
     fn drop_below_start(&mut self, bases: &[Offset], start: Offset) -> io::Result<Vec<Offset>> {
         let below = bases.windows(2).take_while(|pair| pair[1] <= start).count();
         for base in &bases[..below] {
@@ -321,7 +327,8 @@ fn read_mark<D: Dir>(dir: &D, mark: &Mark) -> io::Result<Marked> {
     }
 }
 
-/// A file of ours that a newer program wrote: whoever opens the log is told of it, not of a disk.
+/// Builds the error for a file written by a newer version, which the caller of `Log::open` sees as
+/// `NewerVersion` rather than a disk failure.
 pub(crate) fn newer<D: Dir>(dir: &D, file: &str, version: u16, known: u16) -> io::Error {
     let file = format!("{}/{file}", dir.path());
     io::Error::other(LogError::NewerVersion {
@@ -331,7 +338,7 @@ pub(crate) fn newer<D: Dir>(dir: &D, file: &str, version: u16, known: u16) -> io
     })
 }
 
-/// Removes what unfinished operations left, and indexes without a log.
+/// Removes files left by interrupted operations, and indexes without a log file.
 fn tidy<D: Dir>(dir: &D) -> io::Result<Vec<Entry>> {
     finish_swaps(dir)?;
     let entries = dir.list()?;
@@ -348,8 +355,8 @@ fn tidy<D: Dir>(dir: &D) -> io::Result<Vec<Entry>> {
     Ok(kept)
 }
 
-/// A compacted segment was whole before it got its ending: it takes the place of the segments that
-/// it was made of.
+/// Completes interrupted compaction swaps. A segment only gets the swap suffix once it is complete,
+/// so it can replace its source segments.
 fn finish_swaps<D: Dir>(dir: &D) -> io::Result<()> {
     let entries = dir.list()?;
     for entry in &entries {
@@ -374,7 +381,7 @@ fn finish_swaps<D: Dir>(dir: &D) -> io::Result<()> {
     Ok(())
 }
 
-/// The base offsets of the segments there are, rising.
+/// Returns the base offsets of the existing segments in ascending order.
 fn bases(entries: &[Entry]) -> Vec<Offset> {
     let base = |entry: &Entry| match parse_name(&entry.name) {
         Some((base, LOG)) if !entry.is_dir => Some(base),

@@ -1,19 +1,20 @@
-//! Which of the oldest segments retention no longer keeps, and why.
-//! Law: pure. The active segment stays, and so does every segment that reaches above the high
-//! watermark.
+//! Decides which of the oldest segments retention deletes, and why. Does no I/O.
+//!
+//! Invariant: the active segment and segments that extend above the high watermark are never
+//! deleted.
 
 use kuorum_protocol::{Offset, Timestamp};
 
 use crate::config::LogConfig;
 
-/// What retention needs to know of a segment.
+/// The properties of a segment that retention needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Candidate {
     pub(crate) base: Offset,
     pub(crate) end: Offset,
     pub(crate) size: u64,
-    /// The time that its age counts from: that of its newest record, or of its writing if records
-    /// have no time. `None` if it is empty.
+    /// The time that the segment's age counts from: its highest timestamp, using the write time for
+    /// records without one. `None` if it is empty.
     pub(crate) newest: Option<Timestamp>,
     /// The highest timestamp of its records, if any has one.
     pub(crate) max_timestamp: Option<Timestamp>,
@@ -22,22 +23,22 @@ pub(crate) struct Candidate {
 /// What retention deleted in one round, and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deletion {
-    /// The first offset that is gone.
+    /// The first deleted offset.
     pub first: Offset,
-    /// The offset after the last one that is gone.
+    /// The offset after the last deleted one.
     pub end: Offset,
-    /// Bytes of the segments that are gone.
+    /// The total size of the deleted segments.
     pub bytes: u64,
-    /// Why; of several reasons the last one in the order of [`DeletionReason`].
+    /// The reason. If several apply, the last in the order of [`DeletionReason`].
     pub reason: DeletionReason,
-    /// The newest time of a record that is gone, if any had one.
+    /// The highest timestamp among the deleted records, if any had one.
     pub newest: Option<Timestamp>,
 }
 
 /// Why retention deletes a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DeletionReason {
-    /// The log begins above it: DeleteRecords, or the leader, has moved the start.
+    /// The segment is below the log start offset, which `DeleteRecords` or the leader moved.
     StartMoved,
     /// `retention.bytes`.
     Size,
@@ -45,8 +46,8 @@ pub enum DeletionReason {
     Time,
 }
 
-/// How many segments go, of all `segments`, oldest first, and what that means; `None` if none
-/// does. The last one is the active one.
+/// Returns how many of the oldest `segments` to delete, with a summary, or `None` if there are
+/// none. The last segment is the active one.
 pub(crate) fn expired(
     segments: &[Candidate],
     config: &LogConfig,
@@ -139,7 +140,7 @@ mod tests {
             DeletionReason::Size,
             DeletionReason::Time,
         );
-        // What is kept; the high watermark, the start and the clock; how many go, and why.
+        // Columns: config, high watermark, log start, time, then the expected count and reason.
         let rows = [
             (
                 "nothing is old",

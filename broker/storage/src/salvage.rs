@@ -1,14 +1,16 @@
-//! What an unclean election makes a replica cut off, kept aside until somebody has decided about
-//! it.
-//! Law: an item is there as a whole or not at all, and before the cut. It is made by names where
-//! that can be (a cut must not wait for a disk to copy gigabytes) and by a bounded copy where it
-//! cannot. Only whole batches, byte for byte, without a gap; what we have to say about them stands
-//! in a file of its own.
+//! Salvage: keeps the records that a replica truncates after an unclean election, until an operator
+//! decides what to do with them.
+//!
+//! Segments are hard-linked where possible, because truncation must not wait for gigabytes to be
+//! copied. The rest is copied within size and time bounds.
+//!
+//! Invariant: an item is created atomically, before the truncation. It holds contiguous, whole,
+//! unmodified batches, and its metadata is in a separate file.
 //!
 //! ```text
-//! <log directory>/salvage/<id>/item                      what it is: magic, version, JSON, CRC
-//!                             /00000000000000150000.log  the batches, as segments that any tool for logs can read
-//!                        <id>.<n>-unreadable              one whose description cannot be read, and whose name was needed
+//! <log directory>/salvage/<id>/item                      metadata: magic, version, JSON, CRC
+//!                             /00000000000000150000.log  the batches, as ordinary log segments
+//!                        <id>.<n>-unreadable              an unreadable item, renamed to free its name
 //! ```
 
 mod contents;
@@ -31,15 +33,15 @@ use crate::segment::{LOG, Segment, SegmentError, file_name};
 
 pub use contents::{Contents, Mark, Skipped, Summary, Visit};
 
-/// The directory of the items, inside a log directory.
+/// The subdirectory of a log directory that holds the items.
 pub const SALVAGE: &str = "salvage";
-/// The file that says what an item is.
+/// The name of an item's metadata file.
 const ITEM: &str = "item";
 const MAGIC: &str = "kuorum salvage";
 const VERSION: u16 = 1;
-/// The ending of an item that could not be read when its name was needed.
+/// The suffix given to an unreadable item when a new item needs its name.
 const UNREADABLE: &str = "-unreadable";
-/// Bytes that are copied between two looks at the clock, and flushed together.
+/// The number of bytes copied and synced between deadline checks.
 const CHUNK: usize = 4 * 1024 * 1024;
 
 /// An item's name: `{topic_id}-{partition}-{unclean_epoch}-{first_offset}`.
@@ -51,7 +53,7 @@ pub struct ItemId {
     pub partition: PartitionIndex,
     /// The leader epoch of the unclean election.
     pub unclean_epoch: LeaderEpoch,
-    /// The first offset in it.
+    /// The item's first offset.
     pub first_offset: Offset,
 }
 
@@ -82,57 +84,57 @@ impl std::str::FromStr for ItemId {
                 first_offset,
             })
         };
-        // One name for each: it is also the name of a directory.
+        // Accept only the canonical form, since the id is also a directory name.
         let id = parse().filter(|id| id.to_string() == text);
         id.ok_or(NotAnId)
     }
 }
 
-/// A text that is no item's name.
+/// The error for a string that is not a valid item id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("not the id of a salvaged item: TOPIC_ID-PARTITION-EPOCH-OFFSET")]
 pub struct NotAnId;
 
-/// What was set aside, as far as it is known without reading it.
+/// The metadata of a salvaged range of records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
-    /// The topic's name at that time.
+    /// The topic's name when the records were salvaged.
     pub topic: String,
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
-    /// The leader epoch of the unclean election that made these records another history.
+    /// The leader epoch of the unclean election that made these records diverge.
     pub unclean_epoch: LeaderEpoch,
-    /// Records below are not part of it, even if its first batch has some.
+    /// The item's first offset. Earlier records in its first batch are not part of it.
     pub first_offset: Offset,
-    /// Exclusive.
+    /// The offset after the item's last record.
     pub end_offset: Offset,
-    /// Bytes of its batches.
+    /// The total size of the item's batches.
     pub bytes: u64,
-    /// Everything that was cut from `first_offset` on is here. Otherwise a bound was reached, and
-    /// what was copied by then is here; what came later and needed no copying is in an item of its
-    /// own.
+    /// Whether the item holds everything truncated from `first_offset` on. If not, a bound was
+    /// reached and it holds what had been copied by then. Later segments that needed no copying are
+    /// in a separate item.
     pub complete: bool,
-    /// The epochs its records were written in, and where each begins.
+    /// The leader epochs of the records, with their start offsets.
     pub epochs: LeaderEpochs,
-    /// Why it was cut, for people.
+    /// A human-readable reason for the truncation.
     pub cause: String,
-    /// When.
+    /// When the item was created.
     pub created_at: Timestamp,
-    /// Its files, in the order of their offsets.
+    /// The item's files, in offset order.
     pub parts: Vec<Part>,
 }
 
 /// One file of an item.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
-    /// Its name, which is its first batch's offset.
+    /// The file name, which is the base offset of its first batch.
     pub name: String,
-    /// Bytes from its beginning that belong to the item.
+    /// The length of the file's prefix that belongs to the item.
     pub bytes: u64,
 }
 
 impl Item {
-    /// Its name.
+    /// Returns the item's id.
     pub fn id(&self) -> ItemId {
         ItemId {
             topic_id: self.topic_id,
@@ -142,8 +144,8 @@ impl Item {
         }
     }
 
-    /// The end of the records from `first` on that it already holds: an offset and its epoch name
-    /// one record only.
+    /// Returns the end of the records from `first` on that this item already holds. An offset and
+    /// its leader epoch identify a record uniquely.
     fn holds_until(&self, first: Offset, end: Offset, epochs: &LeaderEpochs) -> Offset {
         let until = self.end_offset.min(end);
         if !self.complete || self.first_offset > first || until <= first {
@@ -158,7 +160,7 @@ impl Item {
         parted.unwrap_or(until)
     }
 
-    /// Whether `other`, of the same name, has all that this one has, and perhaps more.
+    /// Returns whether this item is a prefix of `other`, which has the same id.
     fn is_beginning_of(&self, other: &Self) -> bool {
         let (first, end) = (self.first_offset, self.end_offset);
         other.end_offset >= end
@@ -193,21 +195,21 @@ impl Item {
     }
 }
 
-/// Why an item cannot be shown.
+/// Why an item's metadata cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BadItem {
-    /// Its description is not what was written.
+    /// The metadata file is corrupt.
     #[error("its description is damaged")]
     Damaged,
-    /// A newer program wrote it.
+    /// A newer version of Kuorum wrote the item.
     #[error("its description has version {version}, this program knows versions up to {VERSION}")]
     Newer {
-        /// The version it has.
+        /// The item's format version.
         version: u16,
     },
 }
 
-/// Why something is set aside.
+/// The partition and election for which records are salvaged.
 #[derive(Clone, Copy, Debug)]
 pub struct Cause<'a> {
     pub topic: &'a str,
@@ -215,17 +217,18 @@ pub struct Cause<'a> {
     pub partition: PartitionIndex,
     /// The leader epoch of the unclean election.
     pub unclean_epoch: LeaderEpoch,
-    /// The same in words.
+    /// A human-readable reason.
     pub words: &'a str,
     pub now: Timestamp,
 }
 
-/// What setting aside may cost.
+/// Limits on the size and duration of a salvage.
 #[derive(Clone, Copy)]
 pub struct Bounds<'a> {
-    /// The largest item, in bytes.
+    /// The maximum item size in bytes.
     pub item_bytes: u64,
-    /// Whether copying may go on. Asked after each chunk; naming files is not copying.
+    /// Returns whether there is time to keep copying. Called after each chunk, and does not limit
+    /// hard links.
     pub in_time: &'a dyn Fn() -> bool,
 }
 
@@ -237,32 +240,32 @@ impl std::fmt::Debug for Bounds<'_> {
     }
 }
 
-/// What became of it.
+/// The outcome of salvaging one item.
 #[derive(Debug)]
 pub enum Aside {
-    /// It is set aside now.
+    /// The records were saved as a new item.
     Kept(Item),
-    /// It had been already: by a process that ended before it could cut.
+    /// The records were already saved, by a process that exited before it could truncate.
     KeptBefore(Item),
     /// Nothing could be kept within the bounds.
     OutOfBounds,
-    /// The disk did not take it. The cut goes on.
+    /// Saving failed with an I/O error. The truncation proceeds anyway.
     Failed(io::Error),
 }
 
-/// The part of a log that will be cut.
+/// The part of a log that is about to be truncated.
 pub(crate) struct Source<'a, D: Dir> {
     pub(crate) dir: &'a D,
     pub(crate) segments: &'a [Segment<D>],
     pub(crate) epochs: &'a LeaderEpochs,
     pub(crate) first: Offset,
     pub(crate) end: Offset,
-    /// Otherwise only whole segments are kept, under a second name.
+    /// If false, only whole segments are kept, as hard links.
     pub(crate) may_copy: bool,
 }
 
-/// Makes an item of `source` in `into`, without the beginning that other items hold already. Where
-/// a bound leaves a gap, whole segments behind it become items of their own.
+/// Saves `source` as an item in `into`, skipping any prefix that existing items already hold. If a
+/// bound leaves a gap, the whole segments after it become separate items.
 pub(crate) fn set_aside<D: Dir>(
     source: &Source<'_, D>,
     cause: &Cause<'_>,
@@ -287,7 +290,7 @@ pub(crate) fn set_aside<D: Dir>(
     all
 }
 
-/// `next` is where another item may begin, if there is a gap.
+/// Saves one item. If a bound leaves a gap, sets `next` to where another item can start.
 fn try_set_aside<D: Dir>(
     source: &Source<'_, D>,
     cause: &Cause<'_>,
@@ -341,7 +344,7 @@ fn try_set_aside<D: Dir>(
         Ok(())
     });
     if kept.is_err() || item.parts.is_empty() {
-        // What is left of it is removed at the next start at the latest.
+        // If this fails, the next startup removes the leftovers.
         let _ = into.remove_all(&unfinished);
         return kept.map(|()| Aside::OutOfBounds);
     }
@@ -350,8 +353,8 @@ fn try_set_aside<D: Dir>(
     Ok(Aside::Kept(item))
 }
 
-/// Gives a finished item its name, durably. Of another one that has it, only a beginning of the
-/// same records gives way.
+/// Durably renames a finished item to its final name. Replaces an existing item of that name only
+/// if it is a prefix of the new one.
 fn put_in_place<D: Dir>(
     into: &D,
     unfinished: &str,
@@ -376,8 +379,7 @@ fn put_in_place<D: Dir>(
     into.sync()
 }
 
-/// Gives an item that cannot be read another name, which nothing of ours ever removes: its own is
-/// needed.
+/// Renames an unreadable item to free its name. Kuorum never removes the renamed directory.
 fn keep_unreadable<D: Dir>(dir: &D, name: &str) -> io::Result<()> {
     let mut number = 0;
     let kept = loop {
@@ -397,8 +399,8 @@ fn keep_unreadable<D: Dir>(dir: &D, name: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Puts the batches into `dir`, oldest first, until one cannot be kept. Answers with the segment
-/// behind it, if that can be.
+/// Links or copies the batches into `dir`, oldest first, until one cannot be kept. Returns the base
+/// offset of the following segment if that still fits the size bound.
 fn fill<D: Dir>(
     source: &Source<'_, D>,
     dir: &D,
@@ -435,7 +437,7 @@ fn fill<D: Dir>(
     Ok(None)
 }
 
-/// Gives a whole segment a second name; `None` if the file system cannot.
+/// Hard-links a whole segment into `dir`. Returns `None` if the file system cannot.
 fn link<D: Dir>(from: &D, segment: &Segment<D>, dir: &D) -> io::Result<Option<Part>> {
     let name = file_name(segment.base, LOG);
     match from.link(&name, dir, &name) {
@@ -451,8 +453,8 @@ fn link<D: Dir>(from: &D, segment: &Segment<D>, dir: &D) -> io::Result<Option<Pa
     }
 }
 
-/// Copies whole batches from the one that holds `first` on; answers with where they end. `None` if
-/// not one fits.
+/// Copies whole batches, starting with the one that contains `first`. Returns the new file and its
+/// end offset, or `None` if no batch fits.
 fn copy<D: Dir>(
     segment: &Segment<D>,
     first: Offset,
@@ -497,8 +499,7 @@ fn copy<D: Dir>(
     Ok((bytes > 0).then_some((Part { name, bytes }, until)))
 }
 
-/// Every item in `dir`, in the order of the ids; those that cannot be read are told of and left
-/// alone.
+/// Lists the items in `dir`, ordered by id. Unreadable items are logged and skipped.
 ///
 /// # Errors
 /// If the directory cannot be read.
@@ -525,7 +526,7 @@ fn find<D: Dir>(dir: &D, wanted: impl Fn(&ItemId) -> bool) -> io::Result<Vec<Ite
         let Some(id) = entry.name.parse().ok().filter(&wanted) else {
             continue;
         };
-        // Without its description it is being deleted.
+        // An item without a metadata file is being deleted.
         let Some(bytes) = dir.subdirectory(&entry.name).read_file(ITEM)? else {
             continue;
         };
@@ -541,8 +542,7 @@ fn find<D: Dir>(dir: &D, wanted: impl Fn(&ItemId) -> bool) -> io::Result<Vec<Ite
     Ok(found)
 }
 
-/// Removes what a process that ended too early has left: items that are not finished, and not
-/// wholly deleted ones. Called before any log is open.
+/// Removes unfinished and partly deleted items left by a crash. Called before any log is opened.
 ///
 /// # Errors
 /// If the disk fails.
@@ -561,17 +561,18 @@ pub fn tidy<D: Dir>(dir: &D) -> io::Result<()> {
     Ok(())
 }
 
-/// Deletes an item; `false` if there is none of that name.
+/// Deletes an item. Returns `false` if it does not exist.
 ///
 /// # Errors
-/// If the disk fails; what is left of it is removed at the next start.
+/// If the disk fails. The next startup removes any leftovers.
 pub fn remove<D: Dir>(dir: &D, id: &ItemId) -> io::Result<bool> {
     let name = id.to_string();
     let inside = dir.subdirectory(&name);
     if !inside.exists()? {
         return Ok(false);
     }
-    // Without its description it is no item any more.
+    // Remove the metadata file first, so that a partly deleted directory no longer counts as an
+    // item.
     match inside.remove(ITEM) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => inside.sync()?,
@@ -581,9 +582,9 @@ pub fn remove<D: Dir>(dir: &D, id: &ItemId) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Forgets the items of which nothing has been cut: their process ended between the two, and all of
-/// it still stands in `log`. It is set aside again when it is cut. Called when the log has been
-/// opened.
+/// Deletes and returns the items whose records are all still in `log`, because the process exited
+/// between salvaging and truncating. They are salvaged again when the truncation happens. Called
+/// after the log is opened.
 ///
 /// # Errors
 /// If the disk fails.

@@ -1,5 +1,6 @@
-//! Walking through the batches of a log file, by their headers or as a whole.
-//! Law: reads only, in chunks, never more memory than one batch or one chunk.
+//! Sequential scanning of a log file, by batch header or by whole batch.
+//!
+//! Invariant: a scan only reads, and buffers at most one batch or one chunk.
 
 use std::io;
 
@@ -9,14 +10,14 @@ use kuorum_protocol::record::{BatchView, HEADER_SIZE, LENGTH_OFFSET, LOG_OVERHEA
 
 use crate::dir::DirFile;
 
-/// Bytes read at once when only headers matter.
+/// The read size when only headers are needed.
 const HEADER_CHUNK: usize = 8 * 1024;
-/// Bytes read at once when every byte matters.
+/// The read size when whole batches are needed.
 const BATCH_CHUNK: usize = 256 * 1024;
-/// The same past the page cache, where only large reads keep a disk busy.
+/// The read size when bypassing the page cache, where only large reads keep a disk busy.
 const UNCACHED_CHUNK: usize = 2 * 1024 * 1024;
 
-/// The header of a batch somewhere in a file.
+/// A batch header with the batch's position and size in its file.
 #[derive(Clone, Debug)]
 pub(crate) struct BatchHeader {
     /// The header with the length of an empty batch, so that it can be viewed on its own.
@@ -26,13 +27,14 @@ pub(crate) struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// Everything the header says; the view's size, payload and CRC are not the batch's.
+    /// Returns a view of the header fields. The view's size, payload and CRC check do not reflect
+    /// the real batch.
     pub(crate) fn view(&self) -> BatchView<'_> {
         BatchView::parse(&self.bytes).expect("a header with its own length is a batch")
     }
 }
 
-/// A walk from one position of a file to another.
+/// A cursor over the batches between two positions of a file.
 #[derive(Debug)]
 pub(crate) struct Scan<'a, F> {
     file: &'a F,
@@ -41,16 +43,17 @@ pub(crate) struct Scan<'a, F> {
     buffer: Vec<u8>,
     buffer_at: u64,
     read_bytes: u64,
-    /// How much is read for the next header: a whole chunk pays only among small batches.
+    /// The read size for the next header. Reading a whole chunk only pays off when batches are
+    /// small.
     header_chunk: usize,
     is_uncached: bool,
 }
 
-/// One step of a walk.
+/// The result of one step of a scan.
 #[derive(Debug)]
 pub(crate) enum Step<T> {
     Batch(T),
-    /// What stands here is no batch, or not a whole one.
+    /// The bytes at this position are not a complete, valid batch.
     Bad(&'static str),
     End,
 }
@@ -69,7 +72,8 @@ impl<'a, F: DirFile> Scan<'a, F> {
         }
     }
 
-    /// A walk over the first `size` bytes of a file that nobody is about to read again.
+    /// Scans the first `size` bytes of a file without caching them, for data that will not be read
+    /// again soon.
     pub(crate) fn uncached(file: &'a F, size: u64) -> Self {
         Self {
             is_uncached: true,
@@ -77,7 +81,7 @@ impl<'a, F: DirFile> Scan<'a, F> {
         }
     }
 
-    /// Where the next batch begins.
+    /// Returns the position of the next batch.
     pub(crate) fn position(&self) -> u64 {
         self.position
     }
@@ -87,14 +91,14 @@ impl<'a, F: DirFile> Scan<'a, F> {
         self.read_bytes
     }
 
-    /// The bytes from `at`, at least `wanted` of them unless the walk ends before.
+    /// Returns the buffered bytes from `at` on: at least `wanted`, unless the scan ends sooner.
     fn bytes(&mut self, at: u64, wanted: usize, chunk: usize) -> io::Result<&[u8]> {
         let left = (self.end - at).min(usize::MAX as u64) as usize;
         let wanted = wanted.min(left);
         let buffered =
             self.buffer_at <= at && at + wanted as u64 <= self.buffer_at + self.buffer.len() as u64;
         if !buffered {
-            // What is here already is not read again: it may have left the page cache.
+            // Keep the bytes already buffered, since they may no longer be in the page cache.
             let before = at.checked_sub(self.buffer_at).unwrap_or(u64::MAX);
             let kept = (self.buffer.len() as u64).saturating_sub(before) as usize;
             let stale = self.buffer.len() - kept;
@@ -133,7 +137,7 @@ impl<'a, F: DirFile> Scan<'a, F> {
         })
     }
 
-    /// The next batch's header.
+    /// Reads the next batch's header.
     pub(crate) fn next_header(&mut self) -> io::Result<Step<BatchHeader>> {
         let size = match self.size_here()? {
             Step::Batch(size) => size,
@@ -153,8 +157,8 @@ impl<'a, F: DirFile> Scan<'a, F> {
         }))
     }
 
-    /// All of the batch whose header was the last step, if it is a marker and sound: its header
-    /// does not say how a transaction ended.
+    /// Returns the whole batch for the `header` just read, if it is a valid transaction marker. The
+    /// header alone does not distinguish commit from abort.
     pub(crate) fn marker(&mut self, header: &BatchHeader) -> io::Result<Option<BatchView<'_>>> {
         let size = header.size as usize;
         if !header.view().is_control() || size > HEADER_CHUNK {
@@ -165,7 +169,7 @@ impl<'a, F: DirFile> Scan<'a, F> {
         Ok(batch.filter(BatchView::crc_is_valid))
     }
 
-    /// The next batch as a whole, its CRC checked.
+    /// Reads the next whole batch and checks its CRC.
     pub(crate) fn next_batch(&mut self) -> io::Result<Step<BatchView<'_>>> {
         let size = match self.size_here()? {
             Step::Batch(size) => size,
@@ -189,23 +193,23 @@ impl<'a, F: DirFile> Scan<'a, F> {
         ))
     }
 
-    /// Goes back to the batch that began at `position`.
+    /// Rewinds to the batch at `position`.
     pub(crate) fn step_back(&mut self, position: u64) {
         self.position = position;
     }
 }
 
-/// What lies behind the last good batch of a file.
+/// A summary of the bytes after a file's last valid batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Remainder {
-    /// Bytes up to the last one that is not zero.
+    /// The length up to and including the last non-zero byte.
     pub(crate) used: u64,
-    /// A whole, valid batch lies further on.
+    /// Whether these bytes contain a complete, valid batch.
     pub(crate) valid_batch: bool,
 }
 
-/// Looks at everything from `position` to `end`. A batch counts if its offset is at least
-/// `expected`.
+/// Examines the bytes from `position` to `end`. Only batches with a base offset of at least
+/// `expected` count as valid.
 pub(crate) fn remainder<F: DirFile>(
     file: &F,
     position: u64,
@@ -230,7 +234,7 @@ pub(crate) fn remainder<F: DirFile>(
     Ok(Remainder { used, valid_batch })
 }
 
-/// Whether a valid batch begins anywhere in the range.
+/// Returns whether a valid batch starts anywhere in the range.
 fn find_batch<F: DirFile>(file: &F, from: u64, end: u64, expected: Offset) -> io::Result<bool> {
     let mut chunk = vec![0; BATCH_CHUNK];
     let mut at = from;

@@ -1,7 +1,8 @@
-//! One segment: a log file, its two indexes, and where it ends.
-//! Law: the log file holds batches and then zeros, nothing of ours. Bytes this process did not
-//! write are checked each time they are handed out; an index entry is believed only after a look at
-//! where it lands.
+//! A log segment: one log file with its offset index and time index.
+//!
+//! Invariant: the log file holds only batches followed by zeros, with no Kuorum-specific data.
+//! Batches that this process did not write are CRC-checked on every read. An index entry is only
+//! used after checking the batch it points to.
 
 mod extent;
 
@@ -20,11 +21,11 @@ use crate::time_index::TimeIndex;
 pub(crate) use extent::Extent;
 use extent::header_at;
 
-/// So much is copied at once.
+/// The buffer size for copying a segment.
 const COPY_CHUNK: usize = 1024 * 1024;
-/// A copy is synced after so many bytes.
+/// A copy is synced each time this many bytes have been written.
 const COPY_SYNC: u64 = 8 * COPY_CHUNK as u64;
-/// The first step of preallocation; each next one is twice as big.
+/// The first preallocation step. Each later step doubles.
 const FIRST_STEP: u64 = 64 * 1024;
 /// The largest step of preallocation.
 const LARGEST_STEP: u64 = 16 * 1024 * 1024;
@@ -35,12 +36,12 @@ pub(crate) const TIME_INDEX: &str = "timeindex";
 pub(crate) const SNAPSHOT: &str = "snapshot";
 pub(crate) const DAMAGED: &str = "damaged";
 
-/// `00000000000000000042.log`
+/// Returns a file name such as `00000000000000000042.log`.
 pub(crate) fn file_name(offset: Offset, extension: &str) -> String {
     format!("{:020}.{extension}", offset.0)
 }
 
-/// The offset and extension of such a name.
+/// Parses a segment file name into its offset and extension.
 pub(crate) fn parse_name(name: &str) -> Option<(Offset, &str)> {
     let (digits, extension) = name.split_once('.')?;
     let is_ours = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -50,10 +51,10 @@ pub(crate) fn parse_name(name: &str) -> Option<(Offset, &str)> {
         .map(|offset| (Offset(offset), extension))
 }
 
-/// Why a segment cannot give what was asked for.
+/// An error from reading a segment.
 #[derive(Debug)]
 pub(crate) enum SegmentError {
-    /// Its bytes are not what was written, from this offset on.
+    /// The data is corrupt from this offset on.
     Corrupt(Offset),
     Io(io::Error),
 }
@@ -74,38 +75,40 @@ pub(crate) struct Segment<D: Dir> {
     pub(crate) next: Offset,
     /// Bytes of the log file that hold batches.
     pub(crate) size: u64,
-    /// The highest timestamp in it, and the last offset of the batch that has it. `None` if no
-    /// record has a time.
+    /// The highest timestamp in the segment, and the last offset of the batch that has it. `None`
+    /// if no record has a timestamp.
     pub(crate) max_timestamp: Option<(Timestamp, Offset)>,
     /// The timestamp of its first batch, if that has one.
     first_timestamp: Option<Timestamp>,
-    /// What the clock said when its first batch was written, or later if an earlier process did it.
+    /// The wall-clock time of the first append. May be later than the true time if an earlier
+    /// process wrote the segment.
     begun: Timestamp,
-    /// What the clock said when it was last written to.
+    /// The wall-clock time of the last write.
     written: Timestamp,
-    /// The same of its last batch without a time.
+    /// The wall-clock time at which the last batch without a timestamp was written.
     timeless: Option<Timestamp>,
-    /// When the first of its tombstones may be removed.
+    /// The earliest time at which one of the segment's tombstones may be removed.
     pub(crate) horizon: Horizon,
-    /// A restart has skipped some batches, which `horizon` does not cover yet.
+    /// Whether recovery skipped batches that `horizon` therefore does not cover yet.
     pub(crate) needs_horizon_scan: bool,
     /// Length of the log file.
     pub(crate) allocated: u64,
     step: u64,
     /// Bytes before this position were not written by this process.
     pub(crate) trusted_from: u64,
-    /// Sockets may share the pages before this position, and no cut may change them.
+    /// Sockets may still reference the pages before this position, so truncation must not modify
+    /// them.
     pub(crate) protected: u64,
     bytes_since_entry: u64,
 }
 
 impl<D: Dir> Segment<D> {
-    /// A new, empty segment. Its names are durable after the directory is synced.
+    /// Creates an empty segment. Its directory entries are durable once the directory is synced.
     pub(crate) fn create(dir: &D, base: Offset, now: Timestamp) -> io::Result<Self> {
         Self::create_as(dir, base, "", now)
     }
 
-    /// The same, with names that end in `ending`.
+    /// Creates an empty segment whose file names have the suffix `ending`.
     pub(crate) fn create_as(
         dir: &D,
         base: Offset,
@@ -118,7 +121,7 @@ impl<D: Dir> Segment<D> {
         Self::new(base, files, now)
     }
 
-    /// The files of a segment that is there, its indexes created if they are missing.
+    /// Opens an existing segment, creating its indexes if they are missing.
     pub(crate) fn open(dir: &D, base: Offset, now: Timestamp) -> io::Result<Self> {
         let log = dir.open(&file_name(base, LOG))?;
         let written = log.modified()?.unwrap_or(now);
@@ -132,8 +135,8 @@ impl<D: Dir> Segment<D> {
         Self::new(base, files, written)
     }
 
-    /// Nothing is known of its content yet: `size` is 0, `next` is the base, until batches are
-    /// noted.
+    /// Wraps the files without reading any batches. `size` is 0 and `next` is the base offset until
+    /// `note` is called.
     fn new(base: Offset, files: [D::File; 3], written: Timestamp) -> io::Result<Self> {
         let [log, offsets, times] = files.map(Arc::new);
         let allocated = log.len()?;
@@ -159,7 +162,7 @@ impl<D: Dir> Segment<D> {
         })
     }
 
-    /// The same segment, whose files have got their usual names.
+    /// Reopens the segment's files after they were renamed to their final names.
     pub(crate) fn renamed(self, dir: &D) -> io::Result<Self> {
         let open = |extension| dir.open(&file_name(self.base, extension)).map(Arc::new);
         Ok(Self {
@@ -170,22 +173,22 @@ impl<D: Dir> Segment<D> {
         })
     }
 
-    /// When it was last written to.
+    /// Returns the wall-clock time of the last write.
     pub(crate) fn written(&self) -> Timestamp {
         self.written
     }
 
-    /// The time that `max.compaction.lag.ms` counts from: that of its first batch, or of its writing
-    /// if that is earlier or the batch has none. `None` if it is empty.
+    /// Returns the time that `max.compaction.lag.ms` counts from: the first batch's timestamp, or
+    /// its write time if that is earlier or it has no timestamp. `None` if the segment is empty.
     pub(crate) fn first_time(&self) -> Option<Timestamp> {
         let highest = self.max_timestamp.map(|(highest, _)| highest);
-        // Some producers send 0 for no time.
+        // Some producers send 0 to mean no timestamp.
         let first = self.first_timestamp.or(highest).filter(|time| time.0 > 0);
         (self.size > 0).then(|| first.map_or(self.begun, |first| first.min(self.begun)))
     }
 
-    /// Takes note of a batch that stands at the end of what is known, and indexes it if it is time
-    /// to.
+    /// Accounts for the next batch in the file, and adds index entries if the index interval has
+    /// passed.
     pub(crate) fn note(
         &mut self,
         batch: &BatchView<'_>,
@@ -227,7 +230,7 @@ impl<D: Dir> Segment<D> {
         }
     }
 
-    /// What the time index says of the batches before the place where a walk begins.
+    /// Initializes the timestamps from the time index, which covers the batches that a scan skips.
     fn learn_indexed_times(&mut self) {
         let last = self.times.last();
         self.max_timestamp = last.filter(|(time, _)| time.known().is_some());
@@ -237,13 +240,13 @@ impl<D: Dir> Segment<D> {
         };
     }
 
-    /// The time that its age counts from: that of its newest record, and for records without a
-    /// time that of their writing. `None` if it holds nothing.
+    /// Returns the time that the segment's age counts from: its highest timestamp, using the write
+    /// time for records without one. `None` if it has no records.
     pub(crate) fn newest(&self) -> Option<Timestamp> {
         self.max_timestamp.map(|(time, _)| time).max(self.timeless)
     }
 
-    /// Writes batches at the end. They are not noted yet.
+    /// Writes batches at the end of the file. The caller must then call `note` for each.
     pub(crate) fn write(
         &mut self,
         bytes: &[u8],
@@ -261,10 +264,9 @@ impl<D: Dir> Segment<D> {
         self.log.write_at(bytes, self.size)
     }
 
-    /// Reserves space ahead of what is written. A file system that cannot, or has no room for it,
-    /// does without.
+    /// Preallocates space past `end`. Failure, such as no support or no space, is ignored.
     fn preallocate(&mut self, end: u64, config: &LogConfig) {
-        // A segment rolls up to one batch before its limit. Giving that space back would make the
+        // A segment rolls up to one batch before its limit. Releasing that space would make the
         // append wait for the disk, so it is not reserved.
         let margin = (config.max_message_bytes as u64).min(config.segment_bytes / 2);
         let ahead = (end + self.step).min(config.segment_bytes - margin);
@@ -274,8 +276,8 @@ impl<D: Dir> Segment<D> {
         self.step = (self.step * 2).min(LARGEST_STEP);
     }
 
-    /// Forgets what is known from `position` on, where `next` is the next offset: a walk will note
-    /// it anew.
+    /// Rewinds the segment's state to `position`, where offset `next` starts, so that recovery can
+    /// scan from there.
     pub(crate) fn begin_at(&mut self, position: u64, next: Offset) -> io::Result<()> {
         self.size = position;
         self.next = next;
@@ -283,19 +285,20 @@ impl<D: Dir> Segment<D> {
         self.offsets.truncate_to_size(position)?;
         self.times.truncate(next)?;
         self.learn_indexed_times();
-        // The batch at `position` had an entry of its own.
+        // Recreate the index entry that the batch at `position` had.
         self.bytes_since_entry = if position > 0 { u64::MAX / 2 } else { 0 };
         Ok(())
     }
 
-    /// The walk is over; what it could not see of the segment's first batch is looked up.
+    /// Finishes a recovery scan by reading the first batch's timestamp, which the scan may have
+    /// skipped.
     pub(crate) fn finish_walk(&mut self) -> io::Result<()> {
         let first = self.header_at(0)?;
         self.first_timestamp = first.and_then(|first| first.view().max_timestamp().known());
         Ok(())
     }
 
-    /// Whether `batch` needs a new segment.
+    /// Returns whether `batch` needs a new segment.
     pub(crate) fn is_full(
         &self,
         batch: &BatchView<'_>,
@@ -305,7 +308,7 @@ impl<D: Dir> Segment<D> {
         if self.size == 0 {
             return false;
         }
-        // Two times of records can be compared, or two of the clock, but not one with the other.
+        // Compare two record timestamps or two wall-clock times, never one of each.
         let age = match (self.first_timestamp, batch.max_timestamp().known()) {
             (Some(first), Some(this)) => this.millis_since(first),
             _ => now.millis_since(self.begun),
@@ -316,8 +319,7 @@ impl<D: Dir> Segment<D> {
             || age > config.segment_ms
     }
 
-    /// Nothing more will be appended: the file ends where its batches do, and the indexes are
-    /// complete.
+    /// Finishes a segment that takes no more appends: trims the file and writes out the indexes.
     pub(crate) fn seal(&mut self) -> io::Result<()> {
         if let Some((timestamp, offset)) = self.max_timestamp {
             self.times.push(timestamp, offset)?;
@@ -326,19 +328,19 @@ impl<D: Dir> Segment<D> {
         self.write_hints()
     }
 
-    /// Writes what the indexes have in memory.
+    /// Writes the buffered index entries.
     pub(crate) fn write_hints(&mut self) -> io::Result<()> {
         self.offsets.entries.write_pending()?;
         self.times.entries.write_pending()
     }
 
-    /// Its files, for whoever syncs them later.
+    /// Returns the segment's files, so that the caller can sync them later.
     pub(crate) fn files(&self) -> [Arc<D::File>; 3] {
         let (offsets, times) = (self.offsets.entries.file(), self.times.entries.file());
         [&self.log, offsets, times].map(Arc::clone)
     }
 
-    /// Cuts the file to its batches.
+    /// Trims preallocated space from the log file.
     pub(crate) fn trim(&mut self) -> io::Result<()> {
         if self.allocated != self.size {
             self.log.set_len(self.size)?;
@@ -347,7 +349,7 @@ impl<D: Dir> Segment<D> {
         Ok(())
     }
 
-    /// Seals it and makes all of it durable.
+    /// Seals the segment and syncs all its files.
     pub(crate) fn close(&mut self) -> io::Result<()> {
         self.seal()?;
         self.log.sync_data()?;
@@ -355,7 +357,7 @@ impl<D: Dir> Segment<D> {
         self.times.entries.close()
     }
 
-    /// Cuts away everything from the batch that reaches `end`; durable when it returns.
+    /// Durably removes the batch that contains `end` and all later ones.
     pub(crate) fn truncate(&mut self, dir: &D, end: Offset) -> Result<(), SegmentError> {
         let Some(first_cut) = self.find(end)? else {
             return Ok(());
@@ -376,10 +378,11 @@ impl<D: Dir> Segment<D> {
         Ok(())
     }
 
-    /// Goes on in a copy of its log file. The old one stays unchanged for the sockets that send it.
+    /// Switches to a copy of the log file, leaving the original unchanged for sockets that are
+    /// still sending from it.
     fn replace_by_copy(&mut self, dir: &D) -> io::Result<()> {
         let name = file_name(self.base, LOG);
-        // A start removes what has this ending.
+        // Recovery removes leftover files with this suffix.
         let temporary = format!("{name}.cut{CLEANED}");
         let copied = dir.create_file(&temporary).and_then(|copy| {
             for at in (0..self.size).step_by(COPY_CHUNK) {
@@ -410,8 +413,7 @@ impl<D: Dir> Segment<D> {
         Ok(())
     }
 
-    /// Finds the highest timestamp again: from the time index, and the batches after its last
-    /// entry.
+    /// Recomputes the highest timestamp from the time index and the batches after its last entry.
     fn learn_timestamps(&mut self) -> Result<(), SegmentError> {
         self.learn_indexed_times();
         self.bytes_since_entry = self.size - self.offsets.last().map_or(0, |last| last.position);
@@ -430,19 +432,18 @@ impl<D: Dir> Segment<D> {
         Ok(())
     }
 
-    /// The header of the batch at `position`.
+    /// Reads the header of the batch at `position`.
     pub(crate) fn header_at(&self, position: u64) -> io::Result<Option<BatchHeader>> {
         header_at(&*self.log, position, self.size)
     }
 
-    /// The first batch that reaches `offset`, if the segment has one.
+    /// Finds the first batch whose last offset is at least `offset`.
     pub(crate) fn find(&self, offset: Offset) -> Result<Option<BatchHeader>, SegmentError> {
         self.extent(offset)?
             .find(&*self.log, &**self.offsets.entries.file(), offset)
     }
 
-    /// The segment as one sees it who looks for `offset` later, without the log's lock. Reads
-    /// nothing.
+    /// Captures what a later lookup of `offset` needs to run without the log's lock. Does no I/O.
     pub(crate) fn extent(&self, offset: Offset) -> io::Result<Extent> {
         Ok(Extent {
             base: self.base,
@@ -453,7 +454,7 @@ impl<D: Dir> Segment<D> {
         })
     }
 
-    /// The first record at or after `from` and below `until` whose timestamp is at least `wanted`.
+    /// Finds the first record in `from..until` whose timestamp is at least `wanted`.
     pub(crate) fn first_at_or_after(
         &self,
         wanted: Timestamp,
@@ -498,8 +499,7 @@ impl<D: Dir> Segment<D> {
         }
     }
 
-    /// The first record with the highest timestamp of the batches at or after `from` and below
-    /// `until`.
+    /// Finds the first record with the highest timestamp among the batches in `from..until`.
     pub(crate) fn highest(
         &self,
         from: Offset,

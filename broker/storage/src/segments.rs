@@ -1,6 +1,7 @@
-//! The segments of one log, oldest first: which one holds an offset, and which ones go.
-//! Law: there is always at least one, the last is the active one, and each begins at or after the
-//! end of the one before.
+//! The list of a log's segments, oldest first, with lookup by offset and removal.
+//!
+//! Invariant: there is at least one segment, the last is the active one, and segments do not
+//! overlap.
 
 use std::io;
 
@@ -22,7 +23,7 @@ impl<D: Dir> Segments<D> {
         Self { list }
     }
 
-    /// The active segment; none in a log that failed while it was being emptied.
+    /// Returns the active segment, or `None` if the log failed while being emptied.
     pub(crate) fn last(&self) -> Option<&Segment<D>> {
         self.list.last()
     }
@@ -55,7 +56,7 @@ impl<D: Dir> Segments<D> {
         self.list.iter().map(|segment| segment.size).sum()
     }
 
-    /// The segments that may hold `offset` or what comes after it.
+    /// Returns the segments that may hold `offset` or later offsets.
     pub(crate) fn from(&self, offset: Offset) -> &[Segment<D>] {
         let after = self.list.partition_point(|segment| segment.base <= offset);
         &self.list[after.saturating_sub(1)..]
@@ -71,9 +72,8 @@ impl<D: Dir> Segments<D> {
         self.list.push(segment);
     }
 
-    /// Removes the files of the segments that begin at or after `base`, newest first, so that
-    /// whatever of it survives a power cut leaves a log without a hole. Removes all of them if
-    /// `base` is that low.
+    /// Removes the segments that start at or after `base`, possibly all of them. Works newest
+    /// first, so that a power loss midway leaves no hole in the log.
     pub(crate) fn remove_from(&mut self, dir: &D, base: Offset) -> io::Result<usize> {
         let mut removed = 0;
         while self.list.last().is_some_and(|segment| segment.base >= base) {
@@ -84,8 +84,8 @@ impl<D: Dir> Segments<D> {
         Ok(removed)
     }
 
-    /// Where the segments stand that begin at `bases`, one after the other, if all of them are
-    /// here.
+    /// Returns the index of the run of consecutive inactive segments that start at `bases`, if all
+    /// of them still exist.
     pub(crate) fn position_of(&self, bases: &[Offset]) -> Option<usize> {
         let at = self.list.iter().position(|it| it.base == bases[0])?;
         let here = self.list[at..].iter().map(|it| it.base);
@@ -93,7 +93,7 @@ impl<D: Dir> Segments<D> {
         are_here.then_some(at)
     }
 
-    /// Puts `segment` into the place of `count` others.
+    /// Replaces `count` segments starting at index `at` with `segment`.
     pub(crate) fn replace(&mut self, at: usize, count: usize, segment: Segment<D>) {
         self.list.splice(at..at + count, [segment]);
     }
@@ -118,8 +118,8 @@ impl<D: Dir> Segments<D> {
     }
 }
 
-/// Removes a segment's three files, the log last: an index without a log is an orphan that opening
-/// removes.
+/// Removes a segment's three files, the log file last. Recovery removes any index left without a
+/// log file.
 pub(crate) fn remove_files<D: Dir>(dir: &D, base: Offset) -> io::Result<()> {
     for extension in [INDEX, TIME_INDEX, LOG] {
         match dir.remove(&file_name(base, extension)) {

@@ -1,8 +1,11 @@
-//! The lossy twin of the disk, by seed: what was not synced may be gone after [`SimDir::crash`], or
-//! half there.
-//! Law: the same seed and the same calls give the same losses. File bytes survive a power cut by
-//! sectors, names by the order they were made in; only what `sync_data` (bytes and length) or
-//! `sync` (names) covered is certain.
+//! A simulated in-memory disk. After [`SimDir::crash`], unsynced data may be lost or partly
+//! written.
+//!
+//! File contents survive a power loss sector by sector, and directory changes survive as a prefix
+//! of their order. Only what `sync_data` (contents and length) or `sync` (directory entries)
+//! covered is guaranteed.
+//!
+//! Invariant: the same seed and the same calls produce the same losses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -29,7 +32,7 @@ impl std::fmt::Debug for SimDir {
     }
 }
 
-/// An open file of a simulated disk. It is of no use after a crash.
+/// An open file of a simulated disk. A crash invalidates it.
 #[derive(Clone)]
 pub struct SimFile {
     disk: Arc<Mutex<Disk>>,
@@ -67,9 +70,9 @@ impl Drop for SimLock {
 
 struct Disk {
     random: SplitMix,
-    /// Raised by every crash; handles of an older one are dead.
+    /// Incremented by every crash or kill, which invalidates older handles.
     generation: u64,
-    /// Raised by every power cut.
+    /// Incremented by every power loss.
     boot: u64,
     nodes: BTreeMap<u64, Node>,
     next_node: u64,
@@ -77,7 +80,7 @@ struct Disk {
     failing_syncs: u32,
     failing_writes: u32,
     full: bool,
-    /// Changes left until the power goes.
+    /// The number of changes left before the power fails.
     fuse: Option<u64>,
     syncs: u64,
 }
@@ -160,7 +163,7 @@ fn write_into(bytes: &mut Vec<u8>, at: usize, data: &[u8]) {
 }
 
 impl FileNode {
-    /// What is left of the file when the power goes.
+    /// Returns the file's contents after a power loss.
     fn after_power_cut(&self, random: &mut SplitMix) -> Vec<u8> {
         let mut bytes = self.durable.clone();
         let style = random.below(4);
@@ -215,7 +218,7 @@ fn input_output_error() -> io::Error {
 }
 
 impl Disk {
-    /// Every change passes here first.
+    /// Counts one change toward the scheduled power loss, and fails if the power is off.
     fn change(&mut self) -> io::Result<()> {
         match &mut self.fuse {
             Some(0) => Err(power_is_off()),
@@ -308,7 +311,7 @@ impl Disk {
 }
 
 impl SimDir {
-    /// The root directory of a new, empty disk.
+    /// Creates an empty disk and returns its root directory.
     pub fn new(seed: u64) -> Self {
         let disk = Disk {
             random: SplitMix(seed),
@@ -329,8 +332,8 @@ impl SimDir {
         }
     }
 
-    /// The power goes and comes back: what was not synced is lost, kept or torn, by the seed. Open
-    /// files are dead.
+    /// Simulates a power loss and reboot. The seed decides whether unsynced data is lost, kept or
+    /// torn. Open files become invalid.
     pub fn crash(&self) {
         let mut disk = self.disk.lock();
         let disk = &mut *disk;
@@ -356,8 +359,8 @@ impl SimDir {
         disk.forget_unreachable();
     }
 
-    /// The process is killed: open files are dead and locks released, but the page cache keeps
-    /// every byte and name.
+    /// Simulates killing the process. Open files become invalid and locks are released, but the
+    /// page cache keeps all data.
     pub fn kill(&self) {
         let mut disk = self.disk.lock();
         disk.generation += 1;
@@ -365,17 +368,17 @@ impl SimDir {
         disk.fuse = None;
     }
 
-    /// The next sync fails, and what it should have made durable stays uncertain for ever.
+    /// Makes the next sync fail, so that the data it should have covered is not guaranteed.
     pub fn fail_next_sync(&self) {
         self.disk.lock().failing_syncs += 1;
     }
 
-    /// The next write fails.
+    /// Makes the next write fail.
     pub fn fail_next_write(&self) {
         self.disk.lock().failing_writes += 1;
     }
 
-    /// No failure is pending any more.
+    /// Clears injected sync and write failures and the disk-full state.
     pub fn mend(&self) {
         let mut disk = self.disk.lock();
         disk.failing_syncs = 0;
@@ -383,23 +386,23 @@ impl SimDir {
         disk.full = false;
     }
 
-    /// While full, no file grows.
+    /// Sets whether the disk is full. While it is, writes cannot grow a file.
     pub fn set_full(&self, full: bool) {
         self.disk.lock().full = full;
     }
 
-    /// After this many more changes (writes, syncs, names) every call fails, until `crash` or
-    /// `kill`.
+    /// Schedules a power loss after this many more writes, syncs or directory changes. Reads and
+    /// changes then fail until `crash` or `kill`.
     pub fn cut_power_after(&self, changes: u64) {
         self.disk.lock().fuse = Some(changes);
     }
 
-    /// Whether the power has gone since it was ordered to.
+    /// Returns whether the scheduled power loss has happened.
     pub fn is_without_power(&self) -> bool {
         self.disk.lock().fuse == Some(0)
     }
 
-    /// How many syncs there have been, for tests of group commit.
+    /// Returns the number of syncs so far, for tests of group commit.
     pub fn sync_count(&self) -> u64 {
         self.disk.lock().syncs
     }

@@ -1,4 +1,4 @@
-//! What a read_committed consumer makes of a log. For tests.
+//! A test helper that reads a log like a `read_committed` consumer.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use kuorum_protocol::record::{BatchView, EndMarker, batches};
 use crate::dir::Dir;
 use crate::log::Log;
 
-/// The batches whose records count for one who reads about `max_bytes` at a time, up to the last
+/// Returns the batches visible to a consumer that reads about `max_bytes` at a time, up to the last
 /// stable offset.
 pub(crate) fn committed<D: Dir>(
     log: &Log<D>,

@@ -1,7 +1,8 @@
-//! How far a segment's timestamps had risen by which offset: Kafka's `.timeindex`, entries of
-//! (timestamp, 8 bytes; offset − base, 4 bytes). Every record before an entry's offset has a
-//! timestamp that is not above the entry's.
-//! Law: a hint, see [`crate::entry_file`].
+//! Kafka's `.timeindex` file, which maps timestamps to offsets in a segment. An entry is a
+//! timestamp (8 bytes) and an offset relative to the base (4 bytes). No record before an entry's
+//! offset has a higher timestamp than the entry.
+//!
+//! The index is only a hint, see [`crate::entry_file`].
 
 use std::io;
 use std::sync::Arc;
@@ -44,7 +45,7 @@ impl<F: DirFile> TimeIndex<F> {
         )
     }
 
-    /// Whether the entries can be those of a segment. `deep` looks at every one.
+    /// Returns whether the entries are plausible. With `deep`, checks every entry.
     pub(crate) fn is_plausible(&self, deep: bool) -> io::Result<bool> {
         let Some(last) = self.entries.last() else {
             return Ok(true);
@@ -57,8 +58,8 @@ impl<F: DirFile> TimeIndex<F> {
         Ok(ends && (!deep || self.entries.all_rise(rises)?))
     }
 
-    /// The last entry whose timestamp is below `timestamp`: no record up to its offset can be the
-    /// one looked for.
+    /// Returns the last entry whose timestamp is below `wanted`. A search can skip all records up
+    /// to its offset.
     pub(crate) fn last_before(&self, wanted: Timestamp) -> io::Result<Option<(Timestamp, Offset)>> {
         let after = self
             .entries

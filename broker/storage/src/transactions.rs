@@ -1,36 +1,37 @@
-//! The transactions of one log: those that are open, and those that have ended so late that not
-//! every replica may know it.
-//! Law: pure, and what a replay of the log's batches makes of them. How many have been settled is
-//! each replica's own affair.
+//! Tracks a log's open transactions, and ended ones whose markers may not be fully replicated yet.
+//! Does no I/O.
+//!
+//! Invariant: the state is determined by replaying the log's batches, except that each replica
+//! settles ended transactions at its own pace.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use kuorum_protocol::{Offset, ProducerId};
 
-/// A transaction that has its marker.
+/// A transaction whose marker is in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndedTransaction {
     pub producer_id: ProducerId,
-    /// Where it began.
+    /// The transaction's first offset.
     pub first: Offset,
-    /// Where its marker is.
+    /// The offset of its marker.
     pub marker: Offset,
-    /// No transaction that ends later begins before this.
+    /// A lower bound on the first offset of every transaction that ends later.
     pub stable: Offset,
-    /// Whether what it wrote counts.
+    /// Whether the transaction committed rather than aborted.
     pub committed: bool,
 }
 
-/// See the module.
+/// The open and the unsettled ended transactions of one log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Transactions {
-    /// By where they began.
+    /// Open transactions, keyed by first offset.
     open: BTreeMap<Offset, ProducerId>,
-    /// By their markers, which rise.
+    /// Ended transactions that are not settled yet, in marker order.
     ended: VecDeque<EndedTransaction>,
 }
 
-/// Replicas have the same ones open, however far each of them has heard of the others.
+/// Compares only the open transactions, since replicas settle ended ones at different times.
 impl PartialEq for Transactions {
     fn eq(&self, other: &Self) -> bool {
         self.open == other.open
@@ -40,12 +41,12 @@ impl PartialEq for Transactions {
 impl Eq for Transactions {}
 
 impl Transactions {
-    /// A producer writes for the first time in a transaction.
+    /// Records a producer's first write in a transaction.
     pub(crate) fn begin(&mut self, producer_id: ProducerId, first: Offset) {
         self.open.insert(first, producer_id);
     }
 
-    /// What the transaction that began at `first` will be when it has its `marker`.
+    /// Returns the entry that the transaction starting at `first` will have once `marker` ends it.
     pub(crate) fn ending(
         &self,
         (producer_id, first): (ProducerId, Offset),
@@ -62,33 +63,33 @@ impl Transactions {
         }
     }
 
-    /// It has its marker.
+    /// Moves a transaction from open to ended.
     pub(crate) fn end(&mut self, ended: EndedTransaction) {
         self.open.remove(&ended.first);
         self.ended.push_back(ended);
     }
 
-    /// Where each open transaction begins, and whose it is.
+    /// Returns the first offset and producer of each open transaction.
     pub(crate) fn open(&self) -> impl Iterator<Item = (Offset, ProducerId)> {
         self.open.iter().map(|(first, id)| (*first, *id))
     }
 
-    /// Where the first transaction begins that is open, or whose marker is not below
-    /// `high_watermark`.
+    /// Returns the lowest first offset among transactions that are open or whose marker is not
+    /// below `high_watermark`.
     pub(crate) fn first_unstable(&self, high_watermark: Offset) -> Option<Offset> {
         let known = self.ended.partition_point(|it| it.marker < high_watermark);
         let unsettled = self.ended.range(known..).map(|ended| ended.first);
         unsettled.chain(self.open.keys().next().copied()).min()
     }
 
-    /// Every replica knows of the markers below `offset`, and whoever reads this log again finds
-    /// them.
+    /// Drops ended transactions with markers below `offset`. Those markers must be both replicated
+    /// and flushed.
     pub(crate) fn settle(&mut self, offset: Offset) {
         let settled = self.ended.partition_point(|it| it.marker < offset);
         self.ended.drain(..settled);
     }
 
-    /// Those that have ended and are not settled, by their markers.
+    /// Returns the ended transactions that are not settled yet, in marker order.
     pub(crate) fn ended(&self) -> impl ExactSizeIterator<Item = &EndedTransaction> {
         self.ended.iter()
     }

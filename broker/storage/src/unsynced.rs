@@ -1,5 +1,7 @@
-//! What a power cut may still take of a log, besides the records in its active segment.
-//! Law: whatever a flush has taken may be lost until that flush has come back.
+//! Tracks the files and directory entries of a log that a power loss could still destroy, apart
+//! from the active segment's records.
+//!
+//! Invariant: anything handed to a flush counts as unsynced until that flush completes.
 
 use std::io;
 use std::sync::Arc;
@@ -8,18 +10,18 @@ use crate::dir::{Dir, DirFile};
 use crate::log_dirs::PARTITION_METADATA;
 use crate::mark::START;
 
-/// The names that may be lost.
+/// Which directory entries are not yet durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Names {
     None,
-    /// Those of files in the log's directory.
+    /// The entries of files in the log's directory.
     Files,
-    /// The directory's own too, and what the files say that tell whose log it is and where it
-    /// begins.
+    /// Also the directory's own entry, and the contents of the partition metadata and log start
+    /// files.
     Directory,
 }
 
-/// What one flush makes durable.
+/// The files and directory entries that one flush syncs.
 #[derive(Debug)]
 pub(crate) struct Dirty<D: Dir> {
     files: Vec<Arc<D::File>>,
@@ -36,7 +38,7 @@ impl<D: Dir> Default for Dirty<D> {
 }
 
 impl<D: Dir> Dirty<D> {
-    /// Makes it durable: bytes first, then the names that lead to them.
+    /// Syncs the file contents first, then the directory entries.
     pub(crate) fn sync(&self, dir: &D) -> io::Result<()> {
         for file in &self.files {
             file.sync_data()?;
@@ -45,7 +47,7 @@ impl<D: Dir> Dirty<D> {
             for name in [PARTITION_METADATA, START.name] {
                 match dir.open(name) {
                     Ok(file) => file.sync_data()?,
-                    // The controllers' log is of no topic.
+                    // The metadata log belongs to no topic, so it has no partition metadata file.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     Err(error) => return Err(error),
                 }
@@ -63,9 +65,9 @@ impl<D: Dir> Dirty<D> {
 
 #[derive(Debug)]
 pub(crate) struct Unsynced<D: Dir> {
-    /// For the next flush.
+    /// The state for the next flush to sync.
     next: Dirty<D>,
-    /// What the flush under way has taken.
+    /// The state that the flush in progress is syncing.
     taken: Option<Dirty<D>>,
     /// Bytes appended since the last flush began.
     pub(crate) bytes: u64,
@@ -81,13 +83,13 @@ impl<D: Dir> Unsynced<D> {
         }
     }
 
-    /// Files besides the active segment's, in whose directory others come with them.
+    /// Adds files other than the active segment's to the next flush, along with a directory sync.
     pub(crate) fn add_files(&mut self, files: impl IntoIterator<Item = Arc<D::File>>) {
         self.next.files.extend(files);
         self.add_names();
     }
 
-    /// A file that may have been added since the last flush.
+    /// Adds a file to the next flush unless it is already included.
     pub(crate) fn add_again(&mut self, file: Arc<D::File>) {
         let files = &mut self.next.files;
         if !files.iter().any(|known| Arc::ptr_eq(known, &file)) {
@@ -95,12 +97,12 @@ impl<D: Dir> Unsynced<D> {
         }
     }
 
-    /// A file was made or renamed.
+    /// Records that a file was created or renamed, so that the next flush syncs the directory.
     pub(crate) fn add_names(&mut self) {
         self.next.names = self.next.names.max(Names::Files);
     }
 
-    /// The files are removed.
+    /// Drops all tracked files, after they have been deleted.
     pub(crate) fn forget_files(&mut self) {
         self.put_back();
         self.next.files.clear();
@@ -111,23 +113,23 @@ impl<D: Dir> Unsynced<D> {
         &self.next.files
     }
 
-    /// Whether a flush has to make it durable that there is a log.
+    /// Returns whether the next flush must make the log's existence durable.
     pub(crate) fn is_log_new(&self) -> bool {
         self.next.names == Names::Directory
     }
 
-    /// Whether it is durable that there is a log.
+    /// Returns whether the log's existence is durable.
     pub(crate) fn is_named(&self) -> bool {
         let taken = self.taken.as_ref();
         !self.is_log_new() && taken.is_none_or(|taken| taken.names != Names::Directory)
     }
 
-    /// Whether a flush is under way.
+    /// Returns whether a flush is in progress.
     pub(crate) fn is_taken(&self) -> bool {
         self.taken.is_some()
     }
 
-    /// For a flush, which covers the active segment's file too.
+    /// Takes the dirty state for a flush, adding the active segment's file.
     pub(crate) fn take(&mut self, active: Arc<D::File>) -> Dirty<D> {
         self.bytes = 0;
         let taken = self.taken.insert(std::mem::take(&mut self.next));
@@ -136,12 +138,13 @@ impl<D: Dir> Unsynced<D> {
         Dirty { files, ..*taken }
     }
 
-    /// The flush has ended. What it did not do was put back.
+    /// Ends the flush in progress. If it failed, the caller must call `put_back` first.
     pub(crate) fn finish(&mut self) {
         self.taken = None;
     }
 
-    /// Makes all of it durable now, also what a flush under way has taken: that may never end.
+    /// Syncs everything now, including the state taken by a flush in progress, which may never
+    /// finish.
     pub(crate) fn sync(&mut self, dir: &D) -> io::Result<()> {
         self.put_back();
         self.next.sync(dir)?;
@@ -149,7 +152,7 @@ impl<D: Dir> Unsynced<D> {
         Ok(())
     }
 
-    /// The next flush covers what the one under way has taken.
+    /// Adds the state taken by the flush in progress back to the next flush.
     pub(crate) fn put_back(&mut self) {
         if let Some(taken) = &mut self.taken {
             let taken = std::mem::take(taken);

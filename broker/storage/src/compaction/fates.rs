@@ -1,7 +1,8 @@
-//! What became of the transactions that a compaction comes by.
-//! Law: the records of those that were given up go. A marker stays for as long as anything of its
-//! transaction does, or nothing else tells of its producer's epoch; then it goes as late as a
-//! tombstone.
+//! Transaction outcomes and producer state, as compaction needs them.
+//!
+//! Records of aborted transactions are removed. A marker is kept while any record of its
+//! transaction remains, or while it is the only evidence of its producer's epoch. After that it
+//! expires like a tombstone.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,15 +12,16 @@ use kuorum_protocol::{Offset, ProducerEpoch, ProducerId};
 use crate::producer_state::ProducerStates;
 use crate::transactions::EndedTransaction;
 
-/// What the log's state knows of a producer: its epoch, and the last record it wrote in that.
+/// A producer's current epoch, and the last offset that it wrote in that epoch.
 type Known = (ProducerEpoch, Option<Offset>);
 
 #[derive(Debug)]
 pub(crate) struct Fates {
     producers: HashMap<ProducerId, Known>,
-    /// From where to where the transactions reach that were given up, rising.
+    /// The first offset and marker offset of each producer's aborted transactions, in ascending
+    /// order.
     aborted: HashMap<ProducerId, Vec<(Offset, Offset)>>,
-    /// Whose open transaction has left something so far.
+    /// The producers whose current transaction has had a batch retained in this round.
     leaving: HashSet<ProducerId>,
 }
 
@@ -36,7 +38,7 @@ impl Fates {
         }
     }
 
-    /// These were given up. They come in the order of their markers.
+    /// Records aborted transactions, which must be in marker order.
     pub(super) fn learn(&mut self, aborted: &[EndedTransaction]) {
         for one in aborted {
             let those = self.aborted.entry(one.producer_id).or_default();
@@ -44,7 +46,7 @@ impl Fates {
         }
     }
 
-    /// Whether it was written in a transaction that was given up.
+    /// Returns whether `batch` belongs to an aborted transaction.
     pub(super) fn is_aborted(&self, batch: &BatchView<'_>) -> bool {
         let those = self.aborted.get(&batch.producer_id());
         let Some(those) = those.filter(|_| batch.is_transactional() && !batch.is_control()) else {
@@ -55,20 +57,22 @@ impl Fates {
         next.is_some_and(|(first, _)| *first <= batch.base_offset())
     }
 
-    /// Whether nothing else tells what its producer wrote last.
+    /// Returns whether `batch` is its producer's last, and therefore needed to rebuild the producer
+    /// state.
     pub(super) fn is_last_of_its_producer(&self, batch: &BatchView<'_>) -> bool {
         let known = self.producers.get(&batch.producer_id());
         known.is_some_and(|(_, last)| *last == Some(batch.last_offset()))
     }
 
-    /// Something of a batch stays.
+    /// Records that some of `batch` is retained.
     pub(super) fn stays(&mut self, batch: &BatchView<'_>) {
         if batch.is_transactional() && !batch.is_control() {
             self.leaving.insert(batch.producer_id());
         }
     }
 
-    /// Whether a marker is still needed. The next batch of its producer is of another transaction.
+    /// Returns whether a marker is still needed, and resets its producer's tracking for the next
+    /// transaction.
     pub(super) fn is_needed(&mut self, marker: &BatchView<'_>) -> bool {
         let id = marker.producer_id();
         let tells_epoch = self.producers.get(&id) == Some(&(marker.producer_epoch(), None));

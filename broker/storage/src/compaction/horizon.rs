@@ -1,6 +1,7 @@
-//! When the tombstones of a segment may be removed.
-//! Law: the deadlines are stored in the batches only. A segment learns them from every batch it
-//! notes, and the batches that a restart did not read are scanned in the background.
+//! Tracks when a segment's tombstones may be removed.
+//!
+//! Delete horizons are stored only in the batches. A segment collects them from every batch that it
+//! appends or recovers, and a background scan covers the batches that recovery skipped.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use crate::scan::{Scan, Step};
 pub struct Horizon(Option<Timestamp>);
 
 impl Horizon {
-    /// Includes a whole batch. Markers do not count, because they may be needed beyond their horizon.
+    /// Includes a whole batch's horizon. Markers are ignored, because they may be needed beyond
+    /// their horizon.
     pub(crate) fn note(&mut self, batch: &BatchView<'_>) {
         let horizon = batch.base_timestamp();
         if !batch.has_delete_horizon() || batch.is_control() || self.has_passed(horizon) {
@@ -40,7 +42,7 @@ impl Horizon {
     }
 }
 
-/// A search for the horizon of one segment, from
+/// A scan for one segment's delete horizon, from
 /// [`Log::plan_horizon_scan`](crate::Log::plan_horizon_scan).
 #[derive(Debug)]
 pub struct HorizonScan<D: Dir> {
@@ -51,8 +53,8 @@ pub struct HorizonScan<D: Dir> {
 }
 
 impl<D: Dir> HorizonScan<D> {
-    /// Reads the segment, without the log's lock. `pace` is told of the bytes that are read, and may
-    /// end the scan.
+    /// Reads the segment without the log's lock. `pace` is called with the number of bytes read,
+    /// and can abort by returning an error.
     ///
     /// # Errors
     /// If the segment cannot be read.

@@ -1,6 +1,7 @@
-//! Where the last record of each key is, for as many keys as fit.
-//! Law: two hashes with keys of their own, 128 bits together, stand for a key: no two keys of a log
-//! share them.
+//! Compaction's offset map, from each key to its latest offset, for as many keys as fit in memory.
+//!
+//! A key is represented by two independently seeded hashes, 128 bits in all. Collisions are assumed
+//! not to occur.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
@@ -8,9 +9,9 @@ use std::ops::Range;
 
 use kuorum_protocol::Offset;
 
-/// Bounds the memory of [`Survivors`], at a bit each.
+/// The most offset ranges in [`Survivors`], which uses one bit for each.
 const STRETCHES_MOST: i64 = 1 << 25;
-/// What an entry takes, with its place in the table.
+/// The size of one entry, including the hash table's control byte.
 const ENTRY_BYTES: usize = size_of::<(Hashed, Offset)>() + 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +23,7 @@ impl Hash for Hashed {
     }
 }
 
-/// Takes a hash for what it is.
+/// An identity hasher for values that are already hashes.
 #[derive(Debug, Default)]
 struct Ready(u64);
 
@@ -48,9 +49,9 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Room for `wanted` keys, or as many as fit into `bytes`.
+    /// Creates a map with capacity for `wanted` keys, or as many as fit into `bytes`.
     pub(super) fn new(bytes: usize, wanted: usize) -> Self {
-        // The table has a power of two of places, and fills seven of eight.
+        // The table has a power-of-two bucket count and a load factor of 7/8.
         let places = (bytes / ENTRY_BYTES).max(16);
         let most = (1 << places.ilog2()) / 8 * 7;
         Self {
@@ -68,7 +69,8 @@ impl Keys {
         Hashed(one.hash_one(key), other.hash_one(key))
     }
 
-    /// Takes note of a later record of `key`; `false` if that is one key too many.
+    /// Records `offset` as the latest for `key`. Returns `false` if the key is new and the map is
+    /// full.
     pub(super) fn note(&mut self, key: Hashed, offset: Offset) -> bool {
         if self.last.len() >= self.most && !self.last.contains_key(&key) {
             return false;
@@ -77,12 +79,13 @@ impl Keys {
         true
     }
 
-    /// Where the last record of `key` is, of those that were noted.
+    /// Returns the latest recorded offset of `key`.
     pub(super) fn last(&self, key: &[u8]) -> Option<Offset> {
         self.last.get(&self.hashed(key)).copied()
     }
 
-    /// Where the last records are within `noted`, every keyed record of which was noted.
+    /// Builds the bitmap of latest offsets within `noted`. Every keyed record in that range must
+    /// have been recorded.
     pub(super) fn survivors(&self, noted: Range<Offset>) -> Survivors {
         let offsets = noted.end.0 - noted.start.0;
         let width = offsets / STRETCHES_MOST + 1;
@@ -99,25 +102,25 @@ impl Keys {
     }
 }
 
-/// Which stretches of `width` offsets hold the last record of any key.
+/// A bitmap of the ranges of `width` offsets that contain the latest record of some key.
 #[derive(Debug)]
 pub(super) struct Survivors {
     noted: Range<Offset>,
     width: i64,
-    /// A bit for each.
+    /// One bit per range.
     stretches: Vec<u64>,
 }
 
 impl Survivors {
-    /// Whether it is certain that no key has its last record from `first` to `last`.
+    /// Returns whether it is certain that no key has its latest record in `first..=last`.
     pub(super) fn none_within(&self, first: Offset, last: Offset) -> bool {
         let stretch = |offset: Offset| (offset.0 - self.noted.start.0) / self.width;
         let is_noted = self.noted.start <= first && first <= last && last < self.noted.end;
         is_noted && !(stretch(first)..=stretch(last)).any(|stretch| self.holds(stretch))
     }
 
-    /// Whether the record at `offset` is the last of its key, if that is known without the key. It
-    /// saves a look into the table, which is too large for the processor's caches.
+    /// Returns whether the record at `offset` is the latest of its key, if the bitmap alone can
+    /// tell. This avoids a lookup in the map, which is too large for the CPU caches.
     pub(super) fn is_last(&self, offset: Offset) -> Option<bool> {
         let is_known = self.width == 1 && self.noted.contains(&offset);
         is_known.then(|| self.holds(offset.0 - self.noted.start.0))

@@ -1,7 +1,10 @@
-//! Compaction: of the records with the same key the last one stays.
-//! Law: reading and writing happen without the log's lock, into files of their own; under the lock
-//! one segment takes the place of those that it was made of, if the log still has them. A compacted
-//! log has no gaps: where whole batches are gone stands one without records.
+//! Log compaction, which keeps the latest record of each key.
+//!
+//! Segments are read and rewritten into separate files without the log's lock. Under the lock, each
+//! new segment replaces its sources if the log still has them.
+//!
+//! Invariant: a compacted log has no offset gaps, because an empty batch stands in for removed
+//! batches.
 
 pub(crate) mod fates;
 mod horizon;
@@ -30,28 +33,28 @@ pub use horizon::{Horizon, HorizonScan};
 use keys::{Keys, Survivors};
 pub use plan::Dirt;
 
-/// The ending of files that are being written.
+/// The suffix of files that compaction is still writing.
 pub(crate) const CLEANED: &str = ".cleaned";
-/// The ending of a whole segment that is to take the place of those it was made of.
+/// The suffix of a complete segment that is about to replace its sources.
 pub(crate) const SWAP: &str = ".swap";
 
-/// So much is written at once.
+/// The number of bytes buffered before each write.
 const RUN_BYTES: usize = 1024 * 1024;
 
-/// Why a log is not compacted. It stays as it is.
+/// Why compaction failed. The log is left as it was.
 #[derive(Debug, Error)]
 pub enum CompactionError {
-    /// Its bytes are not what was written.
+    /// The log is corrupt at this offset.
     #[error("the log cannot be read at offset {0}")]
     Damaged(Offset),
-    /// One segment alone has more keys than fit into memory.
+    /// The keys of the first dirty batch do not fit into the dedupe buffer.
     #[error("the keys of {0} bytes of records do not fit into log.cleaner.dedupe.buffer.size")]
     TooManyKeys(u64),
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-/// A segment that is read.
+/// A segment that compaction reads from.
 #[derive(Debug)]
 pub(crate) struct Source<D: Dir> {
     pub(crate) base: Offset,
@@ -69,60 +72,61 @@ pub struct Compaction<D: Dir> {
     pub(crate) history: u64,
     pub(crate) epochs: LeaderEpochs,
     pub(crate) fates: Fates,
-    /// Where it is told which transactions were given up.
+    /// The aborted transaction indexes that cover the sources.
     pub(crate) aborted: Vec<IndexExtent<D::File>>,
     pub(crate) sources: VecDeque<Source<D>>,
     pub(crate) cleaned: Offset,
     pub(crate) now: Timestamp,
     pub(crate) dirty: f64,
-    /// Whether the dirty ratio or `max.compaction.lag.ms` asks for it.
+    /// Whether the dirty ratio or `max.compaction.lag.ms` calls for compaction.
     pub(crate) is_due: bool,
     /// Whether a source has expired tombstones.
     pub(crate) has_expired: bool,
-    /// The sources are just the compacted segments with expired tombstones, not all the oldest.
+    /// Whether the sources are only the compacted segments with expired tombstones, rather than a
+    /// prefix of the log.
     pub(crate) is_expiry_only: bool,
     pub(crate) tombstones_may_go: bool,
 }
 
-/// The same when it is known which records stay.
+/// A compaction round whose key map is built, ready to rewrite segments.
 #[derive(Debug)]
 pub struct Rewriting<D: Dir> {
     round: Compaction<D>,
     keys: Keys,
     survivors: Survivors,
-    /// By the base of their source: the gap that is left if none of its records stays. Only for
-    /// sources of one epoch, without a marker or a producer's last batch.
+    /// The gap that a source leaves if none of its records survive, keyed by its base offset. Only
+    /// holds sources with a single epoch, no marker and no producer's last batch.
     plain: HashMap<Offset, Gap>,
-    /// Of what lies from here on nothing goes.
+    /// Nothing at or above this offset is removed.
     until: Offset,
 }
 
-/// One segment in the place of others, on the disk.
+/// A compacted segment on disk, ready to replace its sources.
 #[derive(Debug)]
 pub struct Compacted<D: Dir> {
     pub(crate) segment: Segment<D>,
-    /// Where those begin.
+    /// The base offsets of the sources.
     pub(crate) bases: Vec<Offset>,
-    /// Markers of transactions that are not in it any more.
+    /// The offsets of the transaction markers that were removed.
     pub(crate) gone_markers: Vec<Offset>,
     pub(crate) history: u64,
 }
 
 impl<D: Dir> Compaction<D> {
-    /// The part of the log that was never compacted.
+    /// Returns the log's dirty ratio.
     #[must_use]
     pub fn dirty(&self) -> f64 {
         self.dirty
     }
 
-    /// Whether the topic's settings ask for it now.
+    /// Returns whether the topic's settings call for compaction now.
     #[must_use]
     pub fn is_due(&self) -> bool {
         self.is_due || (self.has_expired && self.tombstones_may_go)
     }
 
-    /// Keeps every tombstone, however old: a replica that is away may still have what they delete,
-    /// and would bring it back.
+    /// Keeps all tombstones, however old. An offline replica may still have the records that they
+    /// delete, and would bring those back.
     #[must_use]
     pub fn with_all_tombstones(self) -> Self {
         Self {
@@ -131,11 +135,11 @@ impl<D: Dir> Compaction<D> {
         }
     }
 
-    /// Reads what is new and learns where each key's last record is, in `memory` bytes. `pace` is
-    /// told of the bytes that are read, and may end it.
+    /// Reads the dirty records and maps each key to its latest offset, using at most `memory`
+    /// bytes. `pace` is called with the number of bytes read, and can abort by returning an error.
     ///
     /// # Errors
-    /// If the log cannot be read, or not even one segment's keys fit.
+    /// If the log cannot be read, or not even the first dirty batch's keys fit.
     pub fn learn_keys(
         mut self,
         memory: usize,
@@ -165,7 +169,7 @@ impl<D: Dir> Compaction<D> {
                     });
                     looked.map_err(|error| damage(&batch, error))?;
                 }
-                // In a loop of their own, the table's cache misses overlap.
+                // Inserting in a separate loop lets the table's cache misses overlap.
                 if !found.drain(..).all(|(key, offset)| keys.note(key, offset)) {
                     break 'all;
                 }
@@ -190,7 +194,7 @@ impl<D: Dir> Compaction<D> {
         })
     }
 
-    /// The offsets of a batch, and its epoch.
+    /// Returns the gap that removing `batch` would leave.
     fn gap_of(&self, batch: &BatchView<'_>) -> Gap {
         Gap {
             base: batch.base_offset(),
@@ -199,7 +203,7 @@ impl<D: Dir> Compaction<D> {
         }
     }
 
-    /// Whether nothing of a batch is needed once all its records are overwritten.
+    /// Returns whether a batch can be dropped entirely once all its records are superseded.
     fn may_go_unread(&self, header: &BatchView<'_>) -> bool {
         !header.is_control() && !self.fates.is_last_of_its_producer(header)
     }
@@ -224,22 +228,22 @@ fn damage(batch: &BatchView<'_>, _: RecordError) -> CompactionError {
 }
 
 impl<D: Dir> Rewriting<D> {
-    /// The log is compacted up to here when all of it is done.
+    /// Returns the offset up to which the log is compacted once the round completes.
     #[must_use]
     pub fn until(&self) -> Offset {
         self.until
     }
 
-    /// That of the log that its segments are for.
+    /// Returns the `history` value that the log must have for this round to be valid.
     pub(crate) fn history(&self) -> u64 {
         self.round.history
     }
 
-    /// Writes the next segment, out of as many as fit into one; `None` when all is done. The one
-    /// before must have been installed.
+    /// Writes the next compacted segment, merging as many sources as fit. Returns `None` when the
+    /// round is complete. The previous segment must have been installed.
     ///
     /// # Errors
-    /// If the log cannot be read, or the disk takes no more. What was written is removed.
+    /// If the log cannot be read or the write fails. Partial output is removed.
     pub fn next(
         &mut self,
         mut pace: impl FnMut(u64) -> io::Result<()>,
@@ -255,7 +259,8 @@ impl<D: Dir> Rewriting<D> {
         compacted.map(Some)
     }
 
-    /// The next source, if it may go into the same segment, whose sources end at the given offset.
+    /// Takes the next source. With `into`, an output segment and the end of its sources so far,
+    /// only takes a source that is adjacent and fits.
     fn next_source(&mut self, into: Option<(&Output<D>, Offset)>) -> Option<Source<D>> {
         let source = self.round.sources.front()?;
         let fits = into.is_none_or(|(output, end)| {
@@ -296,7 +301,7 @@ impl<D: Dir> Rewriting<D> {
         }
         output.finish()?;
         let history = self.round.history;
-        // Installing it begins another history.
+        // Installing the segment increments the log's `history`.
         self.round.history += 1;
         Ok(Compacted {
             segment: output.segment,
@@ -312,7 +317,8 @@ impl<D: Dir> Rewriting<D> {
         output: &mut Output<D>,
         pace: &mut impl FnMut(u64) -> io::Result<()>,
     ) -> Result<(), CompactionError> {
-        // Of a log with many updates most segments and batches go whole, and are not read again.
+        // In a frequently updated log, most segments and batches are dropped whole, without being
+        // read again.
         let is_overwritten = |gap: &Gap| self.survivors.none_within(gap.base, gap.next.plus(-1));
         if let Some(gap) = self.plain.remove(&source.base).filter(is_overwritten) {
             output.skip(gap);
@@ -361,13 +367,14 @@ impl<D: Dir> Rewriting<D> {
         }
     }
 
-    /// Whether its header is enough to tell that nothing of a batch stays.
+    /// Returns whether the header alone shows that the whole batch can be dropped.
     fn is_overwritten(&self, header: &BatchView<'_>) -> bool {
         let (first, last) = (header.base_offset(), header.last_offset());
         self.survivors.none_within(first, last) && self.round.may_go_unread(header)
     }
 
-    /// A marker goes like a tombstone when nothing of its transaction is left.
+    /// Decides whether to keep a marker. Once none of its transaction's records remain, it expires
+    /// like a tombstone.
     fn what_stays_of_marker(&mut self, batch: &BatchView<'_>) -> Result<Retained, CompactionError> {
         let is_needed = self.round.fates.is_needed(batch) || batch.base_offset() >= self.until;
         // Records of its transaction may lie in a segment that an expiry round does not read.
@@ -380,13 +387,13 @@ impl<D: Dir> Rewriting<D> {
         retain(batch, self.horizon(), |_, _| true).map_err(|error| damage(batch, error))
     }
 
-    /// Until when tombstones stay that are new.
+    /// Returns the delete horizon for tombstones first seen in this round.
     fn horizon(&self) -> Timestamp {
         let keep = self.round.config.delete_retention_ms;
         Timestamp(self.round.now.0.saturating_add(keep))
     }
 
-    /// Whether the tombstones of a batch have stayed for long enough.
+    /// Returns whether a batch's delete horizon has passed and its tombstones may be removed.
     fn is_over(&self, batch: &BatchView<'_>) -> bool {
         let has_horizon = self.round.tombstones_may_go && batch.has_delete_horizon();
         has_horizon && self.round.now >= batch.base_timestamp()
@@ -403,7 +410,7 @@ impl<D: Dir> Rewriting<D> {
         }
         let is_over = self.is_over(batch);
         let stays = |offset: Offset, record: &RawRecord<'_>| {
-            // Kafka drops what has no key, too: nothing could ever replace it.
+            // Like Kafka, drop records without a key, since nothing could ever replace them.
             record.key.is_some_and(|key| {
                 let by_key = || self.keys.last(key).is_none_or(|last| offset >= last);
                 let is_last = self.survivors.is_last(offset).unwrap_or_else(by_key);
@@ -414,7 +421,7 @@ impl<D: Dir> Rewriting<D> {
     }
 }
 
-/// Offsets whose batches are gone.
+/// A range of offsets whose batches were removed.
 #[derive(Clone, Copy, Debug)]
 struct Gap {
     base: Offset,
@@ -489,16 +496,16 @@ impl<D: Dir> Output<D> {
     }
 }
 
-/// Removes what was written of a segment.
+/// Removes the files of a compacted segment that will not be installed.
 pub(crate) fn discard<D: Dir>(dir: &D, base: Offset) {
     for extension in [LOG, INDEX, TIME_INDEX] {
-        // What is left of it goes at the next start.
+        // Recovery removes any file that is left.
         let _ = dir.remove(&format!("{}{CLEANED}", file_name(base, extension)));
     }
 }
 
-/// The part of a batch without records from `from` on, for one who has all before; `None` if the
-/// batch is another, or begins there.
+/// Returns the part of an empty filler batch from `from` on, for a reader that has all earlier
+/// offsets. Returns `None` if `batch` is not a filler or `from` is not strictly inside it.
 pub(crate) fn part_of_filler(batch: &BatchView<'_>, from: Offset) -> Option<Vec<u8>> {
     let is_inside = batch.base_offset() < from && from < batch.next_offset();
     (is_filler(batch) && is_inside).then(|| filler(from, batch.next_offset(), batch.leader_epoch()))

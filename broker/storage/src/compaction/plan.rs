@@ -1,34 +1,34 @@
-//! Which segments of a log may be compacted now, and whether it is time to.
-//! Law: pure. The active segment stays as it is, and so does whatever is not on all in-sync
-//! replicas.
+//! Decides which segments can be compacted and whether compaction is due. Does no I/O.
+//!
+//! Invariant: the active segment and records not yet on all in-sync replicas are never compacted.
 
 use kuorum_protocol::{Offset, Timestamp};
 
 use crate::config::LogConfig;
 
-/// What a plan needs to know of a segment.
+/// The properties of a segment that planning needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Candidate {
     pub(crate) end: Offset,
     pub(crate) size: u64,
     /// The time that `max.compaction.lag.ms` counts from.
     pub(crate) first: Option<Timestamp>,
-    /// The time of its newest record, or of its writing if records have no time.
+    /// The segment's highest timestamp, using the write time for records without one.
     pub(crate) newest: Option<Timestamp>,
     /// Whether one of its tombstones has outlived `delete.retention.ms`.
     pub(crate) has_expired: bool,
 }
 
-/// How much of a log was never compacted.
+/// The dirty (not yet compacted) part of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Dirt {
     pub bytes: u64,
-    /// The bytes of all that could be compacted now.
+    /// The total size of the segments that can be compacted now, clean or dirty.
     pub of: u64,
 }
 
 impl Dirt {
-    /// From 0 to 1: what `min.cleanable.dirty.ratio` is about.
+    /// Returns the ratio, from 0 to 1, that is compared with `min.cleanable.dirty.ratio`.
     pub fn ratio(self) -> f64 {
         match self.of {
             0 => 0.0,
@@ -37,21 +37,21 @@ impl Dirt {
     }
 }
 
-/// What a compaction would begin with.
+/// The segments that a compaction round would start with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// So many of the oldest segments.
+    /// The number of segments, counted from the oldest.
     pub(crate) count: usize,
-    /// Nothing new can be compacted if there is none.
+    /// The dirty bytes in those segments. With none, there is nothing new to compact.
     pub(crate) dirt: Dirt,
-    /// Whether it is time to.
+    /// Whether the dirty ratio or `max.compaction.lag.ms` calls for compaction.
     pub(crate) is_due: bool,
-    /// Whether a dirty one of them has expired tombstones, as a follower may have copied them.
+    /// Whether a dirty segment has expired tombstones, which a follower can copy from its leader.
     pub(crate) has_expired_dirt: bool,
 }
 
-/// The log was compacted up to `cleaned`, and may be up to `until`. The last of the `segments` is
-/// the active one.
+/// Plans the compaction of a log that is clean up to `cleaned` and may be compacted up to `until`.
+/// The last of `segments` is the active one.
 pub(crate) fn plan(
     segments: &[Candidate],
     config: &LogConfig,
@@ -113,8 +113,8 @@ mod tests {
             max_compaction_lag_ms: max,
             ..LogConfig::default()
         };
-        // Its settings, up to where it was compacted and may be; how many segments, their new and
-        // all bytes, and whether it is time to at 5,000.
+        // Columns: config, cleaned, until, then the expected segment count, dirty bytes, total
+        // bytes and whether compaction is due at time 5,000.
         let rows = [
             ("all that is sealed", &usual, 0, 40, (3, 400, 400, true)),
             ("half of it is clean", &usual, 20, 40, (3, 200, 400, false)),

@@ -1,6 +1,7 @@
-//! How batches get into a log: as its leader's, as a follower's, or with an offset that they have
-//! already.
-//! Law: nothing is written before all of it was found sound, and to follow the log's end.
+//! Appending batches as a leader, as a follower, or at preassigned offsets.
+//!
+//! Invariant: nothing is written until all of the input is validated and known to continue from the
+//! log end.
 
 use std::io;
 
@@ -14,24 +15,24 @@ use crate::error::{AppendError, StorageFailure};
 use crate::producer_state::Verdict;
 use crate::segment::Segment;
 
-/// What an append did.
+/// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppendInfo {
-    /// Offset of the first record; the log's end if there was nothing to append.
+    /// The offset of the first record, or the log end if there was nothing to append.
     pub first_offset: Offset,
-    /// Offset of the last record; the log's end − 1 if there was nothing to append.
+    /// The offset of the last record, or the log end − 1 if there was nothing to append.
     pub last_offset: Offset,
-    /// The time the log gave the records, or `Timestamp::NONE` with CreateTime.
+    /// The timestamp assigned to the records, or `Timestamp::NONE` with `CreateTime`.
     pub log_append_time: Timestamp,
-    /// The batch was here already: the offsets are those of the first time, and nothing was
-    /// appended.
+    /// Whether the batch was a duplicate. If so, nothing was appended and the offsets are those of
+    /// the original.
     pub duplicate: bool,
     /// Bytes appended.
     pub bytes: usize,
 }
 
 impl AppendInfo {
-    /// Records from `first` up to `next` were appended, which keep their times.
+    /// Describes an append of the offsets from `first` up to `next`, with no log append time.
     fn new(first: Offset, next: Offset, bytes: usize) -> Self {
         Self {
             first_offset: first,
@@ -44,9 +45,9 @@ impl AppendInfo {
 }
 
 impl<D: Dir> Log<D> {
-    /// Appends one validated batch as the leader of `epoch`: gives it its offsets, epoch and, with
-    /// LogAppendTime, its time, all in place. A batch of an idempotent producer that is here
-    /// already is not appended again; the answer has its original offsets.
+    /// Appends one validated batch as the leader of `epoch`. Sets its offsets, its leader epoch
+    /// and, with `LogAppendTime`, its timestamp in place. For a duplicate from an idempotent
+    /// producer, appends nothing and returns the original offsets.
     ///
     /// # Errors
     /// `TooLarge`, `LargerThanSegment`, `Corrupt` and `WrongEpoch` for the batch; the producer's
@@ -102,8 +103,8 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// Appends what the leader of `fetch_epoch` sent: whole batches that begin exactly where this
-    /// log ends. Nothing is appended unless all of them are sound.
+    /// Appends records fetched from the leader of `fetch_epoch`. They must be whole batches that
+    /// start exactly at the log end. Nothing is appended unless all of them are valid.
     ///
     /// # Errors
     /// `Corrupt`, `OutOfSequence`, `WrongEpoch` if a batch is of an epoch above the fetch's or
@@ -118,7 +119,7 @@ impl<D: Dir> Log<D> {
         let end = self.end_offset();
         let mut expected = end;
         let mut last = self.epochs.known().latest().unwrap_or(LeaderEpoch::UNKNOWN);
-        // A log that begins inside of a batch (DeleteRecords) gets that batch whole.
+        // If `DeleteRecords` moved the log start into a batch, the leader sends that whole batch.
         let mut may_begin_before = self.is_empty();
         for batch in batches(records) {
             let corrupt = |reason| AppendError::Corrupt {
@@ -164,8 +165,8 @@ impl<D: Dir> Log<D> {
         Ok(AppendInfo::new(first_offset, expected, records.len()))
     }
 
-    /// Appends one batch that has its offset already, which must be the log's end: the Raft log,
-    /// where neither epochs nor producers mean anything.
+    /// Appends one batch whose preassigned base offset must equal the log end. Used for the Raft
+    /// log, which has no use for leader epoch or producer checks.
     ///
     /// # Errors
     /// `Corrupt`, `OutOfSequence`, `LargerThanSegment`; `Storage`.
@@ -221,7 +222,7 @@ impl<D: Dir> Log<D> {
         self.segments.len() == 1 && self.segments.active().size == 0
     }
 
-    /// Writes sound batches that follow the log's end, as many at once as fit into the active
+    /// Writes validated batches at the log end, with as many in each write as fit into the active
     /// segment.
     fn write_run(&mut self, bytes: &[u8]) -> Result<(), StorageFailure> {
         let written = self.try_write_run(bytes);
@@ -267,8 +268,7 @@ impl<D: Dir> Log<D> {
         Ok(())
     }
 
-    /// Seals the active segment and begins a new one at `base`, with a snapshot of the producers
-    /// beside it.
+    /// Seals the active segment, writes a producer snapshot and starts a new segment at `base`.
     pub(super) fn roll(&mut self, base: Offset) -> io::Result<()> {
         let active = self.segments.active_mut();
         active.seal()?;

@@ -1,6 +1,8 @@
-//! Counts the records that a consumer has yet to read, from batch headers.
-//! Law: markers, aborted records and removed offsets are not counted. A count proceeds in bounded
-//! steps without the log's lock, and starts over when the log is truncated or compacted.
+//! Counts the records that a consumer has yet to read, from batch headers. Markers, aborted records
+//! and removed offsets are not counted.
+//!
+//! A count proceeds in bounded steps without the log's lock, and starts over when the log is
+//! truncated or compacted.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -15,7 +17,7 @@ use crate::read_plan::PlannedSegment;
 use crate::scan::{BatchHeader, Scan, Step};
 use crate::segment::SegmentError;
 
-/// Segments that one step may cross.
+/// The most segments that one step may scan.
 const MAX_SEGMENTS: usize = 64;
 /// A larger batch is not read merely to learn the timestamp of a record in its middle.
 const SMALL_BATCH: u64 = 64 * 1024;
@@ -29,31 +31,32 @@ pub struct Backlog {
     first_timestamp: Option<Timestamp>,
 }
 
-/// A count stays valid as long as this is unchanged.
+/// The log state that a count depends on. The count is valid while this is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Origin {
     from: Offset,
     history: u64,
     cleaned: Offset,
-    /// Removing tombstones changes only this.
+    /// Detects tombstone removal, which changes none of the other fields.
     compacted_bytes: u64,
 }
 
 impl Backlog {
-    /// Whether everything below `until` has been counted.
+    /// Returns whether everything below `until` has been counted.
     #[must_use]
     pub fn is_complete(&self, until: Offset) -> bool {
         self.counted_to >= until
     }
 
-    /// The records below `until`. An offset that has not been examined counts as a record.
+    /// Returns the number of records below `until`. Each offset not yet examined counts as one
+    /// record.
     #[must_use]
     pub fn records(&self, until: Offset) -> i64 {
         self.records + (until.0 - self.counted_to.0).max(0)
     }
 
-    /// The timestamp of the first record, once one was found. In the middle of a large batch, that
-    /// of the batch's first record.
+    /// Returns the timestamp of the first record, once found. If the backlog starts inside a large
+    /// batch, this is the timestamp of the batch's first record.
     #[must_use]
     pub fn first_timestamp(&self) -> Option<Timestamp> {
         self.first_timestamp
@@ -68,7 +71,8 @@ impl Backlog {
             return Ok(());
         }
         let skipped = (self.origin.from.0 - batch.base_offset().0).max(0);
-        // After compaction, the header no longer tells the offsets or the first timestamp.
+        // After compaction, the header no longer determines the record offsets or the first
+        // timestamp.
         let is_compacted =
             count <= i64::from(batch.last_offset_delta()) || batch.has_delete_horizon();
         let (count, timestamp) = if is_compacted || (skipped > 0 && header.size <= SMALL_BATCH) {
@@ -83,7 +87,7 @@ impl Backlog {
     }
 }
 
-/// How many records a batch has at or after `from`, and the timestamp of the first.
+/// Returns the number of records in a batch at or after `from`, and the timestamp of the first.
 fn records_from(
     log: &impl DirFile,
     header: &BatchHeader,
@@ -105,8 +109,8 @@ fn records_from(
 }
 
 impl<D: Dir> Log<D> {
-    /// The backlog of a consumer at `position`: `known` if that is still valid, otherwise one of
-    /// which nothing is counted. Reads nothing.
+    /// Returns the backlog of a consumer at `position`: `known` if it is still valid, otherwise a
+    /// new one with nothing counted. Does no I/O.
     pub fn backlog(&self, position: Offset, known: Option<Backlog>) -> Backlog {
         let from = position.max(self.start.at);
         let cleaned = self.cleaned.max(from);
@@ -127,8 +131,8 @@ impl<D: Dir> Log<D> {
         known.filter(|it| it.origin == origin).unwrap_or(fresh)
     }
 
-    /// Prepares to count on towards `until`, which is at most the last stable offset. Reads
-    /// nothing. `None` if the log has failed.
+    /// Plans the next counting step toward `until`, which must not exceed the last stable offset.
+    /// Does no I/O. Returns `None` if the log has failed.
     pub fn plan_count(&self, backlog: Backlog, until: Offset) -> Option<BacklogScan<D>> {
         self.usable().ok()?;
         let backlog = self.backlog(backlog.origin.from, Some(backlog));
@@ -157,8 +161,9 @@ pub struct BacklogScan<D: Dir> {
 }
 
 impl<D: Dir> BacklogScan<D> {
-    /// Counts on while `goes_on`, which is given the number of batches so far. May wait for the
-    /// disk. `None` if the files cannot be read; reporting damage is left to fetches.
+    /// Continues counting while `goes_on`, called with the number of batches so far, returns true.
+    /// May block on the disk. Returns `None` if the files cannot be read, and leaves reporting
+    /// corruption to fetches.
     pub fn run(self, goes_on: impl FnMut(usize) -> bool) -> Option<Backlog> {
         let mut backlog = self.backlog;
         let (batches, reached) = self.headers(goes_on).ok()?;
@@ -184,7 +189,7 @@ impl<D: Dir> BacklogScan<D> {
         Some(backlog)
     }
 
-    /// The next batches, and the offset after them.
+    /// Returns the next batch headers and the offset after them.
     fn headers(
         &self,
         mut goes_on: impl FnMut(usize) -> bool,

@@ -1,5 +1,5 @@
-//! What compaction needs the log's lock for: to choose segments, and to put a compacted one in
-//! their place.
+//! The parts of compaction that run under the log's lock: choosing segments and swapping in the
+//! compacted result.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,12 +20,13 @@ use crate::segment::{INDEX, LOG, TIME_INDEX, file_name};
 use crate::segments::remove_files;
 
 impl<D: Dir> Log<D> {
-    /// Up to where it is compacted.
+    /// Returns the offset up to which the log is compacted.
     pub fn cleaned(&self) -> Offset {
         self.cleaned
     }
 
-    /// How much of it is not compacted, of what could be now; `None` if its topic is not compacted.
+    /// Returns how much of the currently cleanable range is dirty, or `None` if the topic is not
+    /// compacted.
     pub fn dirt(&self, until: Offset, now: Timestamp) -> Option<Dirt> {
         self.config.compact.then(|| self.plan(until, now).dirt)
     }
@@ -45,9 +46,9 @@ impl<D: Dir> Log<D> {
         plan(&candidates, &self.config, self.cleaned, until, now)
     }
 
-    /// Rolls the active segment if it has waited for `max.compaction.lag.ms` or holds expired
-    /// tombstones. Otherwise only an append would, and the active segment is never compacted.
-    /// Returns whether it did.
+    /// Rolls the active segment if it is older than `max.compaction.lag.ms` or holds expired
+    /// tombstones, and returns whether it did. The active segment is never compacted, and otherwise
+    /// only an append would roll it.
     ///
     /// # Errors
     /// `Storage`.
@@ -70,7 +71,8 @@ impl<D: Dir> Log<D> {
         Ok(is_due)
     }
 
-    /// The next segment that may hold tombstones whose horizon is not known, as after a restart.
+    /// Plans a scan of the next segment that may hold tombstones with an unknown delete horizon, as
+    /// happens after a restart.
     pub fn plan_horizon_scan(&self) -> Option<HorizonScan<D>> {
         if !self.config.compact || self.usable().is_err() {
             return None;
@@ -84,7 +86,8 @@ impl<D: Dir> Log<D> {
         })
     }
 
-    /// Records what a scan has found; `false` if its segment may have changed since.
+    /// Records the result of a horizon scan. Returns `false` if the segment may have changed in the
+    /// meantime.
     pub fn finish_horizon_scan(&mut self, scan: &HorizonScan<D>, horizon: Horizon) -> bool {
         let is_current = self.usable().is_ok()
             && scan.history == self.history
@@ -97,8 +100,8 @@ impl<D: Dir> Log<D> {
         is_current
     }
 
-    /// What can be compacted, if anything is new since the last time or tombstones have expired.
-    /// Nothing at or above `until` is touched, or what is not flushed.
+    /// Plans a compaction round if there is dirty data or an expired tombstone. Excludes unflushed
+    /// records and those at or above `until`.
     pub fn plan_compaction(&self, until: Offset, now: Timestamp) -> Option<Compaction<D>> {
         if !self.config.compact || self.usable().is_err() {
             return None;
@@ -141,8 +144,8 @@ impl<D: Dir> Log<D> {
         })
     }
 
-    /// Puts a compacted segment in the place of those that it was made of; `false` if the log has
-    /// been cut since, or has lost one of them.
+    /// Replaces the source segments with the compacted one. Returns `false` if the log has been
+    /// truncated in the meantime or a source was deleted.
     ///
     /// # Errors
     /// `Storage`.
@@ -162,7 +165,8 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// All of a round is in its place; `false` if the log has been cut since.
+    /// Advances the cleaned offset once all of a round's segments are installed. Returns `false` if
+    /// the log has been truncated in the meantime.
     pub fn finish_compaction(&mut self, round: &Rewriting<D>) -> bool {
         let is_whole = round.history() == self.history;
         if is_whole {
@@ -180,8 +184,8 @@ impl<D: Dir> Log<D> {
         }
         let mut from = CLEANED;
         if !others.is_empty() {
-            // From here on a restart finishes what a crash cuts short. The others are gone before
-            // the new one has its name, or two segments would hold the same offsets.
+            // After this rename, recovery completes the swap if we crash. Remove the other segments
+            // before the final rename, or two segments would hold the same offsets.
             self.dir.rename(&name(LOG, CLEANED), &name(LOG, SWAP))?;
             self.dir.sync()?;
             for other in others {
@@ -190,25 +194,26 @@ impl<D: Dir> Log<D> {
             self.dir.sync()?;
             from = SWAP;
         }
-        // An index is a hint: one that does not belong to the log beside it does no harm.
+        // Indexes are only hints, so a crash that leaves them mismatched with the log file is
+        // harmless.
         for extension in [INDEX, TIME_INDEX] {
             self.dir
                 .rename(&name(extension, CLEANED), &name(extension, ""))?;
         }
         self.dir.rename(&name(LOG, from), &name(LOG, ""))?;
-        // If a power cut took this exchange and left a later one, a key that was deleted there
-        // would be back here.
+        // If a power loss undid this swap but kept a later one that dropped a tombstone, the
+        // deleted key would reappear.
         self.dir.sync()?;
         let segment = compacted.segment.renamed(&self.dir)?;
         self.segments.replace(place, compacted.bases.len(), segment);
-        // Who has planned to read the old files plans again.
+        // Invalidate reads planned against the old files.
         self.history += 1;
         Ok(())
     }
 
-    /// Before markers are gone from the log nothing else may speak of their transactions: a reader
-    /// would miss the end of one that was given up, and a replay that of one that a snapshot calls
-    /// open.
+    /// Removes the snapshots and aborted index entries that refer to the transactions of `markers`,
+    /// before the markers leave the log. Otherwise a reader would never see an aborted transaction
+    /// end, and a replay would leave a snapshot's open transaction open.
     fn let_markers_go(&mut self, markers: &[Offset]) -> io::Result<()> {
         let Some(last) = markers.last() else {
             return Ok(());

@@ -1,6 +1,7 @@
-//! What is cut off a log's end, up to all of it, and set aside before.
-//! Law: a cut is durable when it returns. What is left if it is cut short is a beginning of what
-//! was here, and no checkpoint calls more of it flushed.
+//! Truncating and resetting a log, and salvaging the records beforehand.
+//!
+//! Invariant: a truncation is durable when it returns. An interrupted one leaves a prefix of the
+//! log, and no checkpoint claims that more than this prefix is flushed.
 
 use std::io;
 
@@ -15,12 +16,12 @@ use crate::scan::BatchHeader;
 use crate::segment::{Segment, SegmentError};
 
 impl<D: Dir> Log<D> {
-    /// Cuts the log back to `end` and loads the producers' state again; durable when it returns.
-    /// Answers with the new end, which is lower than `end` if a batch straddles it. An `end` at or
-    /// below the start empties the log.
+    /// Durably truncates the log to `end` and reloads the producer state. Returns the new log end,
+    /// which is below `end` if a batch straddles it. An `end` at or below the log start empties the
+    /// log.
     ///
     /// # Errors
-    /// `Corrupt` if the place to cut cannot be found; `Storage`.
+    /// `Corrupt` if the truncation point cannot be found, or `Storage`.
     pub fn truncate_to(&mut self, end: Offset) -> Result<Offset, LogError> {
         self.usable()?;
         if end >= self.end_offset() {
@@ -34,7 +35,7 @@ impl<D: Dir> Log<D> {
         let boundary = self.boundary(end);
         let end = boundary.map_err(|error| self.fail_segment("truncate", error))?;
         if end <= self.start.at {
-            // The batch that straddles `end` holds the start too.
+            // The batch that straddles `end` also contains the log start.
             let start = self.start.at;
             self.reset_to(start)?;
             return Ok(start);
@@ -45,14 +46,16 @@ impl<D: Dir> Log<D> {
         Ok(self.end_offset())
     }
 
-    /// Sets aside everything from the batch that holds `from` on, or from the start if `from` lies
-    /// below it, before it is cut away: durable when it returns. Nothing comes of it if nothing is
-    /// there to be cut; more than one item where a bound left a gap. The log does not change. What
-    /// goes wrong with the copy is told in the outcome and is no error: a cut must not fail for it.
+    /// Durably salvages the records that are about to be truncated, starting with the batch that
+    /// contains `from`, or at the log start if that is higher. The log is not modified.
+    ///
+    /// Returns no items if there is nothing to truncate, and several if a size bound left a gap. A
+    /// failure to copy is reported in the result rather than as an error, because it must not block
+    /// the truncation.
     ///
     /// # Errors
-    /// `Corrupt` if the place to cut cannot be found; `Storage` if the log's own bytes cannot be
-    /// made durable.
+    /// `Corrupt` if the truncation point cannot be found, or `Storage` if the log's own data cannot
+    /// be synced.
     pub fn set_aside(
         &mut self,
         from: Offset,
@@ -69,8 +72,8 @@ impl<D: Dir> Log<D> {
         let first = boundary
             .map_err(|error| self.fail_segment("set aside", error))?
             .max(self.start.at);
-        // A name may lead to the bytes of another file by the time the power is back; bytes that
-        // were synced are there.
+        // Sync first: after a power loss, only synced bytes are certain to be found under the
+        // salvaged file's name.
         let mut unflushed = self.segments.from(first.max(self.flushed.end)).iter();
         let synced = unflushed.try_for_each(|segment| segment.log.sync_data());
         synced.map_err(|cause| self.fail("set aside", cause))?;
@@ -85,7 +88,7 @@ impl<D: Dir> Log<D> {
         Ok(salvage::set_aside(&source, cause, into, bounds))
     }
 
-    /// The batch that holds `offset`, or the next one if none does.
+    /// Returns the batch that contains `offset`, or the next one if none does.
     pub(super) fn find(
         &self,
         offset: Offset,
@@ -98,7 +101,7 @@ impl<D: Dir> Log<D> {
         Ok(None)
     }
 
-    /// Where the batch that holds `offset` begins.
+    /// Returns the base offset of the batch that contains `offset`.
     fn boundary(&self, offset: Offset) -> Result<Offset, SegmentError> {
         let found = self.find(offset)?;
         Ok(found.map_or(offset, |(_, header)| {
@@ -111,13 +114,13 @@ impl<D: Dir> Log<D> {
         remove_snapshots(&self.dir, |at| at > end)?;
         self.segments.remove_from(&self.dir, end)?;
         if self.segments.is_empty() {
-            // The first segment begins at `end` itself.
+            // The first segment started exactly at `end`, so all segments were removed.
             let segment = Segment::create(&self.dir, end, self.wall)?;
             self.segments.restart_with(segment);
             self.unsynced.add_names();
         }
         self.dir.sync()?;
-        // Files of removed segments need no flush any more, and it does no harm.
+        // Removed segments may still be queued for a flush, which is harmless.
         self.segments.active_mut().truncate(&self.dir, end)?;
         let end = self.end_offset();
         self.aborted.truncate(&self.dir, end)?;
@@ -128,7 +131,7 @@ impl<D: Dir> Log<D> {
         Ok(())
     }
 
-    /// Drops everything; the log is empty and begins at `start`. Durable when it returns.
+    /// Durably discards all records, leaving an empty log that starts at `start`.
     ///
     /// # Errors
     /// `Storage`.
@@ -152,16 +155,17 @@ impl<D: Dir> Log<D> {
         self.restart_at(start, start)
     }
 
-    /// Replaces every segment by an empty one at `base`, in a log that begins at `start`. If it is
-    /// cut short, any beginning of what was here may be left, also when the new start lies above:
-    /// so first no checkpoint calls it flushed.
+    /// Replaces all segments with an empty one at `base` and sets the log start to `start`. A crash
+    /// midway may leave any prefix of the old log, even if the new start is above it, so the
+    /// truncation floor is lowered first.
     pub(super) fn restart_at(&mut self, base: Offset, start: Offset) -> io::Result<()> {
         self.settle_raised_start()?;
         let lowest = base.min(self.start.at);
         self.flushed.lower_floor(&self.dir, lowest)?;
         self.segments.remove_from(&self.dir, Offset(i64::MIN))?;
         self.unsynced.forget_files();
-        // The old names must be gone before a new one can stand among them.
+        // The removals must be durable before the new segment is created, or a crash could leave
+        // both.
         self.dir.sync()?;
         self.aborted.truncate(&self.dir, Offset(i64::MIN))?;
         self.start.settle(&self.dir, start, self.is_named())?;

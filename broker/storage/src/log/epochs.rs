@@ -1,5 +1,6 @@
-//! The leader epochs that a log is told of, and those that it must not know.
-//! Law: what cannot be told for certain stays as it is.
+//! Assigning leader epochs, and repairing impossible ones.
+//!
+//! Invariant: an epoch is only repaired if its original value is certain.
 
 use std::sync::Arc;
 
@@ -12,16 +13,17 @@ use crate::leader_epochs::before_a_flip;
 use crate::recovery;
 
 impl<D: Dir> Log<D> {
-    /// `epoch` begins at `start`, which is the log's end: on becoming leader, even with no data
-    /// (KAFKA-7415). As durable as the first record of that epoch.
+    /// Records that `epoch` starts at `start`, the log end. Called on becoming leader, even without
+    /// any data (KAFKA-7415). The entry becomes durable with the epoch's first record.
     pub fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
         self.epochs.assign(epoch, start);
     }
 
-    /// Nobody has led in an epoch above `newest`. If this log knows one all the same, a bit of its
-    /// last batch has flipped where no checksum covers it, and a restart has learnt the epoch from
-    /// it: the batch gets back the epoch that it was written in. If that cannot be told for
-    /// certain, nothing changes: a wrong one could hide that histories differ.
+    /// Removes leader epochs above `newest`, the highest that has ever had a leader.
+    ///
+    /// Such an epoch appears when a bit flips in the last batch's epoch field, which the CRC does
+    /// not cover, and recovery reads it. This restores the batch's original epoch. If the original
+    /// is not certain, nothing changes, because a wrong epoch could hide log divergence.
     ///
     /// # Errors
     /// `Corrupt` if the batch cannot be found; `Storage`.

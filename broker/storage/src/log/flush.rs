@@ -1,6 +1,6 @@
-//! What a log needs its lock for when it is flushed, and when a checkpoint is to say how far it
-//! was.
-//! Law: what a flush covers is of one history; if the log was cut since, it has covered nothing.
+//! The parts of flushing and checkpointing that run under the log's lock.
+//!
+//! Invariant: a flush does not advance the flushed end if the log was truncated after it began.
 
 use std::io;
 use std::sync::Arc;
@@ -13,38 +13,39 @@ use crate::dir::Dir;
 use crate::error::{LogError, is_passing};
 use crate::flush::FlushJob;
 
-/// A log is flushed after so many bytes even if nobody waits for it. Left to the kernel, they would
-/// pile up and go all at once, and every sync on the same disk would wait for them.
+/// A log is flushed after this many bytes even if no request waits for it. Otherwise the kernel
+/// would accumulate them and write them all at once, stalling every sync on that disk.
 const WRITE_BEHIND_BYTES: u64 = 4 * 1024 * 1024;
 
 /// A flushed end that may be written into the recovery-point checkpoint; see
 /// [`Log::prepare_checkpoint`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecoveryPoint {
-    /// Everything below is durable.
+    /// The offset below which all records are durable.
     pub offset: Offset,
     history: u64,
 }
 
 impl<D: Dir> Log<D> {
-    /// Whether there is something that a flush would make durable, be it only that there is a log.
+    /// Returns whether a flush has anything to make durable, even just the existence of a new log.
     pub fn is_dirty(&self) -> bool {
         self.flushed.end < self.end_offset() || self.unsynced.is_log_new()
     }
 
-    /// Whether to flush even if no acknowledgement needs it: much was written, or a segment was
-    /// sealed. Only flushed segments are compacted, and skipped by a restart.
+    /// Returns whether to flush even though no acknowledgement needs it, because many bytes were
+    /// written or a segment was sealed. Only flushed segments are compacted or skipped by recovery.
     pub fn is_flush_due(&self) -> bool {
         self.unsynced.bytes >= WRITE_BEHIND_BYTES || self.flushed.end < self.segments.active().base
     }
 
-    /// Whether the log's being there outlasts a power cut, also if nothing is in it.
+    /// Returns whether the log's existence would survive a power loss, even if it is empty.
     pub fn is_named(&self) -> bool {
         self.unsynced.is_named()
     }
 
-    /// What is dirty now, to be made durable without the lock; `None` when nothing is, or a flush
-    /// is under way already. Every job must come back through [`finish_flush`](Self::finish_flush).
+    /// Returns a job that flushes the currently dirty data without the lock, or `None` if the log
+    /// is clean, has failed or is already being flushed. Every job must be passed to
+    /// [`finish_flush`](Self::finish_flush).
     pub fn begin_flush(&mut self) -> Option<FlushJob<D>> {
         if self.unsynced.is_taken() || !self.is_dirty() || self.usable().is_err() {
             return None;
@@ -58,11 +59,11 @@ impl<D: Dir> Log<D> {
         })
     }
 
-    /// Takes note of how a flush ended, and answers with the flushed end. A truncation since it
-    /// began makes it count for nothing.
+    /// Records the result of a flush and returns the flushed end. The flush is ignored if the log
+    /// was truncated after it began.
     ///
     /// # Errors
-    /// `Storage`: a failed flush is data lost, and ends the log for good.
+    /// `Storage`. A failed flush means lost data, so it fails the log permanently.
     #[allow(clippy::needless_pass_by_value)] // a job is finished once
     pub fn finish_flush(
         &mut self,
@@ -83,9 +84,9 @@ impl<D: Dir> Log<D> {
         Ok(self.flushed.end)
     }
 
-    /// The flushed end, for the recovery-point checkpoint, after writing the epochs and a snapshot
-    /// of the producers so that the next restart need not read what lies below. Once the checkpoint
-    /// is written, hand it to `checkpointed`.
+    /// Returns the flushed end for the recovery-point checkpoint. First writes the leader epochs
+    /// and a producer snapshot, so that recovery can skip earlier records. Pass the result to
+    /// `checkpointed` once the checkpoint is written.
     ///
     /// # Errors
     /// `Storage`.
@@ -107,8 +108,8 @@ impl<D: Dir> Log<D> {
         remove_old_snapshots(&self.dir, &self.segments)
     }
 
-    /// The flushed end, for one who keeps it elsewhere and reads all of the log at a restart. Once
-    /// that is written, hand it to `checkpointed`.
+    /// Returns the flushed end, for a caller that stores it elsewhere and reads the whole log on
+    /// restart. Pass the result to `checkpointed` once it is stored.
     pub fn flushed_point(&self) -> RecoveryPoint {
         RecoveryPoint {
             offset: self.flushed.end,
@@ -116,15 +117,15 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// The checkpoint with `point` has been written and is durable.
+    /// Records that the checkpoint containing `point` is durable.
     ///
     /// # Errors
     /// `Storage`.
     pub fn checkpointed(&mut self, point: RecoveryPoint) -> Result<(), LogError> {
         self.usable()?;
         let start = self.start.at;
-        // The batch that holds the start may not be flushed, although nothing above the start is
-        // claimed: a checkpoint cannot say that.
+        // Keep the floor if the batch containing the start offset may be unflushed. A checkpoint
+        // cannot express that, even when it claims nothing above the start.
         let is_more = self.flushed.end <= start && self.segments.first().base < start;
         if point.history != self.history || is_more {
             return Ok(());

@@ -1,6 +1,7 @@
-//! The idempotent producers of one log, and the snapshots of them beside its segments.
-//! Law: a snapshot is a shortcut while the batches below it are here, and all that is known of them
-//! once they are deleted.
+//! The producer state of one log, and its snapshot files.
+//!
+//! A snapshot only speeds up recovery while the batches below it exist. Once they are deleted, it
+//! is the only record of their producers.
 
 use std::io;
 use std::sync::Arc;
@@ -17,20 +18,20 @@ use crate::segment::{SNAPSHOT, SegmentError, file_name, parse_name};
 use crate::segments::Segments;
 use crate::unsynced::Unsynced;
 
-/// The producers as of the log's end.
+/// The producer state as of the log end.
 #[derive(Debug, Default)]
 pub(crate) struct Producers {
     pub(crate) states: ProducerStates,
     /// Offset of the newest snapshot.
     snapshot_at: Option<Offset>,
-    /// The indexes of aborted transactions that there were when it was read.
+    /// The base offsets of the aborted transaction indexes listed in the loaded snapshot.
     pub(crate) indexes: Vec<Offset>,
 }
 
 impl Producers {
-    /// From the newest sound snapshot at or below `end`, and every batch after it: when those were
-    /// appended nothing tells, so they count as of `now`, which is later. Answers with the bytes
-    /// that were read, too.
+    /// Loads the newest valid snapshot at or below `end` and replays the batches after it. Their
+    /// append times are unknown, so the later time `now` is used. Also returns the number of bytes
+    /// read.
     pub(crate) fn load<D: Dir>(
         dir: &D,
         segments: &Segments<D>,
@@ -72,8 +73,8 @@ impl Producers {
         Ok(Self::default())
     }
 
-    /// Writes a snapshot at `end`, which is the log's; durable with the next flush. A torn one is
-    /// recognised by its CRC.
+    /// Writes a snapshot at `end`, which must be the log end. It becomes durable with the next
+    /// flush, and its CRC detects a torn write.
     pub(super) fn write<D: Dir>(
         &mut self,
         dir: &D,
@@ -85,14 +86,15 @@ impl Producers {
             return Ok(());
         }
         let file = Arc::new(dir.create_file(&file_name(end, SNAPSHOT))?);
-        // Thousands of quiet logs must not each keep a file open for it until their next flush.
+        // Written as a hint, so that thousands of idle logs do not each hold the file open until
+        // their next flush.
         file.write_hint_at(&self.states.to_snapshot(&aborted.bases()), 0)?;
         unsynced.add_files([file]);
         self.snapshot_at = Some(end);
         Ok(())
     }
 
-    /// The same, durable at once, in the place of one that tells of indexes that are gone.
+    /// Durably writes a snapshot at `end`, superseding one that lists indexes that no longer exist.
     pub(crate) fn correct<D: Dir>(
         &mut self,
         dir: &D,
@@ -106,8 +108,8 @@ impl Producers {
     }
 }
 
-/// Has `states` take note of every batch from `from` on that begins before `end`. Answers with the
-/// bytes that were read.
+/// Applies to `states` every batch from `from` on that starts before `end`. Returns the number of
+/// bytes read.
 pub(crate) fn replay<D: Dir>(
     segments: &Segments<D>,
     from: Offset,
@@ -123,7 +125,7 @@ pub(crate) fn replay<D: Dir>(
         let position = match segment.find(from) {
             Ok(Some(header)) => header.position,
             Ok(None) => continue,
-            // What cannot be read is found out when it is asked for.
+            // Corruption is reported later, when a read reaches it.
             Err(SegmentError::Corrupt(_)) => 0,
             Err(SegmentError::Io(error)) => return Err(error),
         };
@@ -140,7 +142,7 @@ pub(crate) fn replay<D: Dir>(
     Ok(read_bytes)
 }
 
-/// Offsets of the snapshots there are, rising.
+/// Returns the offsets of the existing snapshots in ascending order.
 pub(crate) fn snapshots<D: Dir>(dir: &D) -> io::Result<Vec<Offset>> {
     let at = |name: &str| match parse_name(name) {
         Some((at, SNAPSHOT)) => Some(at),
@@ -152,7 +154,8 @@ pub(crate) fn snapshots<D: Dir>(dir: &D) -> io::Result<Vec<Offset>> {
     Ok(offsets)
 }
 
-/// Removes the snapshots that `goes` names, the newest first; whether there were any.
+/// Removes the snapshots for which `goes` returns true, newest first. Returns whether any were
+/// removed.
 pub(crate) fn remove_snapshots<D: Dir>(dir: &D, goes: impl Fn(Offset) -> bool) -> io::Result<bool> {
     let mut removed = false;
     for at in snapshots(dir)?.into_iter().rev().filter(|at| goes(*at)) {
@@ -162,20 +165,20 @@ pub(crate) fn remove_snapshots<D: Dir>(dir: &D, goes: impl Fn(Offset) -> bool) -
     Ok(removed)
 }
 
-/// Snapshots between segments are only worth keeping while they are the newest.
+/// Removes snapshots that are not at a segment boundary, except the newest two.
 pub(super) fn remove_old_snapshots<D: Dir>(dir: &D, segments: &Segments<D>) -> io::Result<()> {
     let is_between = |at: &Offset| !segments.iter().any(|segment| segment.base == *at);
     let between = snapshots(dir)?.into_iter().filter(is_between);
-    // The newest may not be durable yet: the one before it stays until the next time.
+    // The newest may not be durable yet, so keep its predecessor too.
     for at in between.rev().skip(2) {
         dir.remove(&file_name(at, SNAPSHOT))?;
     }
     Ok(())
 }
 
-/// The producers whose batches lie below `first` are known from the snapshot that was taken there
-/// at the roll. It is made durable in case no flush has covered it; if a power cut took it, it is
-/// made again while the batches are here.
+/// Ensures that a durable snapshot exists at `first` before earlier segments are deleted. Syncs the
+/// snapshot taken at the roll, in case no flush has covered it. If a power loss destroyed it,
+/// rebuilds it while the batches still exist.
 pub(super) fn keep_snapshot<D: Dir>(
     dir: &D,
     segments: &Segments<D>,
@@ -189,6 +192,6 @@ pub(super) fn keep_snapshot<D: Dir>(
         return dir.sync();
     }
     let (producers, _) = Producers::load(dir, segments, first, now)?;
-    // All indexes below it go too.
+    // List no indexes, since all those below `first` are about to be deleted.
     write_atomically(dir, &name, &producers.states.to_snapshot(&[]))
 }

@@ -1,5 +1,6 @@
-//! What is read of a log, by offset and by time.
-//! Law: bytes that are not what was written are told of and never handed out.
+//! Reading a log by offset and by timestamp.
+//!
+//! Invariant: corrupt data is reported and never returned.
 
 use std::io;
 use std::sync::PoisonError;
@@ -15,17 +16,18 @@ use crate::leader_epochs::LeaderEpochs;
 use crate::read_plan::{FoundRecords, PlannedSegment, ReadPlan, Unconfirmed, Wanted};
 use crate::segment::SegmentError;
 
-/// So many places of a log that cannot be read are told of, each once.
+/// The most corrupt offsets to report per log. Each is reported once.
 pub(super) const TOLD_AT_MOST: usize = 32;
 
 impl<D: Dir> Log<D> {
-    /// Whole batches from the one that contains `from`, none that reaches beyond `until`, about
-    /// `max_bytes` of them; with `at_least_one` the first even if it alone is larger. Empty when
-    /// `from` is at the end, or nothing is below `until`.
+    /// Reads about `max_bytes` of whole batches, starting with the one that contains `from` and
+    /// excluding any that extends past `until`. With `at_least_one`, returns the first batch even
+    /// if it exceeds `max_bytes`. The result is empty if `from` is the log end or no batch ends by
+    /// `until`.
     ///
     /// # Errors
-    /// `OutOfRange` below the start or above the end; `Corrupt` if the bytes are not what was
-    /// written; `Storage`.
+    /// `OutOfRange` below the log start or above the log end, `Corrupt` if the data is damaged, or
+    /// `Storage`.
     pub fn read(
         &self,
         from: Offset,
@@ -43,8 +45,8 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// The same in steps, for one who does not hold the lock while the disk is read: this one reads
-    /// nothing. `None` if there is nothing to read.
+    /// Plans a `read` without doing any I/O, so that the caller can release the lock while reading
+    /// the disk. Returns `None` if there is nothing to read.
     ///
     /// # Errors
     /// `OutOfRange`, `Storage`.
@@ -64,9 +66,9 @@ impl<D: Dir> Log<D> {
         })
     }
 
-    /// As [`plan_read`](Self::plan_read), for a consumer: the empty batches that compaction leaves
-    /// are omitted, and the read starts at the next record, in whichever segment that is. If no
-    /// record is left below `until`, the result is one empty batch that ends there.
+    /// Like [`plan_read`](Self::plan_read), but for a consumer. Omits the empty batches that
+    /// compaction leaves and starts at the next record, even in a later segment. If no record is
+    /// left below `until`, the result is one empty batch that ends there.
     ///
     /// # Errors
     /// `OutOfRange`, `Storage`.
@@ -117,8 +119,8 @@ impl<D: Dir> Log<D> {
         }))
     }
 
-    /// The segment that contains `wanted.from` and, if gaps are skipped, the following ones up to
-    /// the first that is known to hold a record.
+    /// Returns the segment that contains `wanted.from` and, if gaps are skipped, the following ones
+    /// up to the first that is known to hold a record.
     fn segments_for(&self, wanted: &Wanted) -> io::Result<Vec<PlannedSegment<D>>> {
         let mut planned = Vec::new();
         let segments = self.segments.from(wanted.from).iter();
@@ -133,11 +135,11 @@ impl<D: Dir> Log<D> {
         Ok(planned)
     }
 
-    /// What was read for a plan; `None` if the log has been cut or has lost its beginning since, so
-    /// that another plan is needed.
+    /// Validates and returns the result of a planned read. Returns `None` if the log has since been
+    /// truncated or compacted, or its start has passed the read. The caller must then plan again.
     ///
     /// # Errors
-    /// `Corrupt` if the bytes are not what was written; `Storage`.
+    /// `Corrupt` if the data is damaged, or `Storage`.
     pub fn finish_read(
         &self,
         plan: &ReadPlan<D>,
@@ -151,8 +153,9 @@ impl<D: Dir> Log<D> {
         Ok(Some(read))
     }
 
-    /// No cut will change the bytes of `range`, which `finish_read` has just confirmed. A cut that
-    /// reaches them has to copy their segment, so this is for committed records.
+    /// Prevents truncation from changing the bytes of `range`, which `finish_read` has just
+    /// confirmed. Truncating into a protected range has to copy the segment, so use this for
+    /// committed records.
     pub fn protect(&mut self, range: &FileRange) {
         let segment = self.segments.holding_mut(range.next.plus(-1));
         segment.protected = segment.protected.max(range.position + range.size as u64);
@@ -179,20 +182,20 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// The first place where a read has found other bytes than were written.
+    /// Returns the lowest offset at which a read found corruption.
     pub fn damaged_at(&self) -> Option<Offset> {
         let damaged = self.damaged.lock().unwrap_or_else(PoisonError::into_inner);
         damaged.range(self.start.at..).next().copied()
     }
 
-    /// Whether damage at `offset` has not been told of; readers come back for as long as it is
-    /// there.
+    /// Records corruption at `offset` and returns whether to log it. Readers keep retrying, so each
+    /// offset is logged only once.
     pub(super) fn is_news(&self, offset: Offset) -> bool {
         let mut damaged = self.damaged.lock().unwrap_or_else(PoisonError::into_inner);
         damaged.len() < TOLD_AT_MOST && damaged.insert(offset)
     }
 
-    /// The first record at or after the start and below `until` whose timestamp is at least
+    /// Finds the first record between the log start and `until` whose timestamp is at least
     /// `timestamp`.
     ///
     /// # Errors
@@ -215,7 +218,7 @@ impl<D: Dir> Log<D> {
         Ok(None)
     }
 
-    /// The first record with the highest timestamp of those below `until`.
+    /// Finds the first record with the highest timestamp below `until`.
     ///
     /// # Errors
     /// `Corrupt`, `Storage`.

@@ -1,7 +1,7 @@
-//! What a log loses at its beginning: what retention no longer keeps, and what lies below a start
-//! that was moved.
-//! Law: before a segment is deleted, where the log begins is durable, and what the segment tells of
-//! its producers.
+//! Deleting from the start of a log, for retention or because the log start offset advanced.
+//!
+//! Invariant: the new log start offset and a producer snapshot are durable before a segment is
+//! deleted.
 
 use std::io;
 
@@ -15,10 +15,10 @@ use crate::retention::{self, Candidate, Deletion};
 use crate::segment::Segment;
 
 impl<D: Dir> Log<D> {
-    /// Moves the start up to `start`, never back, and touches no disk: nothing is deleted, and a
-    /// restart may find the start where it was. [`Self::delete_expired`] makes it durable and
-    /// deletes what lies below. For a follower, whose leader says it again. The caller keeps it at
-    /// or below the high watermark.
+    /// Raises the log start to `start` in memory only, so a restart may lose the change. Never
+    /// lowers it. [`Self::delete_expired`] later persists it and deletes the segments below. Meant
+    /// for followers, which can learn the offset from the leader again. `start` must not exceed the
+    /// high watermark.
     ///
     /// # Errors
     /// `OutOfRange` above the end; `Storage`.
@@ -28,8 +28,8 @@ impl<D: Dir> Log<D> {
         Ok(self.start.at)
     }
 
-    /// Moves the start up to `start` and deletes the segments below it; never back. Answers with
-    /// the start, which is durable then. The caller keeps it at or below the high watermark.
+    /// Durably raises the log start to `start` and deletes the segments below it. Never lowers it.
+    /// Returns the new log start. `start` must not exceed the high watermark.
     ///
     /// # Errors
     /// `OutOfRange` above the end; `Storage`.
@@ -40,7 +40,7 @@ impl<D: Dir> Log<D> {
         Ok(self.start.at)
     }
 
-    /// How many segments may go when the log begins at `start`.
+    /// Returns how many segments can be deleted if the log starts at `start`.
     fn count_below(&self, start: Offset) -> usize {
         let below = self.segments.iter().take_while(|it| it.next <= start);
         below.count().min(self.segments.len() - 1)
@@ -59,7 +59,8 @@ impl<D: Dir> Log<D> {
         })
     }
 
-    /// The log begins at `start`, durably, and loses its `count` oldest segments, which lie below.
+    /// Persists `start` as the log start and deletes the `count` oldest segments, which must be
+    /// below it.
     fn settle_start(&mut self, start: Offset, count: usize) -> Result<(), LogError> {
         let settled = self.try_settle_start(start, count);
         settled.map_err(|cause| self.fail("move the start", cause).into())
@@ -68,7 +69,7 @@ impl<D: Dir> Log<D> {
     fn try_settle_start(&mut self, start: Offset, count: usize) -> io::Result<()> {
         let first = self.segments.get(count).base;
         if count > 0 {
-            // Once the start is marked, a restart may delete them.
+            // Snapshot first: once the new start is persisted, recovery may delete these segments.
             keep_snapshot(&self.dir, &self.segments, first, self.wall)?;
         }
         self.start.settle(&self.dir, start, self.is_named())?;
@@ -81,10 +82,11 @@ impl<D: Dir> Log<D> {
         Ok(())
     }
 
-    /// Deletes segments that retention no longer keeps, and those below a start that was raised;
-    /// never above `high_watermark`, never the active one. Rolls the active segment if all of it
-    /// has expired, so that it can go the next time. Forgets expired producers. Answers with what
-    /// was deleted; the start is durable then.
+    /// Deletes segments that are past retention or below the log start, and persists the log start.
+    /// Never deletes the active segment or records above `high_watermark`.
+    ///
+    /// Also expires producers, and rolls a fully expired active segment so that it can be deleted.
+    /// Returns what was deleted.
     ///
     /// # Errors
     /// `Storage`.
@@ -121,7 +123,7 @@ impl<D: Dir> Log<D> {
         Ok(expired.map(|(_, deletion)| deletion))
     }
 
-    /// An active segment whose newest record has outlived its retention ends here.
+    /// Rolls the active segment if its newest record is past retention.
     fn roll_expired(&mut self, now: Now) -> io::Result<()> {
         let active = self.segments.active();
         let outlived = self.config.delete
@@ -136,8 +138,8 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// Nothing may be left below the start of a log that is about to lose its newest segments
-    /// first: it would end before its start.
+    /// Deletes the segments below the log start before a removal that works newest first. Otherwise
+    /// a crash midway could leave a log that ends before its start.
     pub(super) fn settle_raised_start(&mut self) -> io::Result<()> {
         let start = self.start.at;
         match self.segments.first().base < start {

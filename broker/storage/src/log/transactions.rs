@@ -1,5 +1,5 @@
-//! What a log does for transactions: it takes the markers that end them, and knows how far a
-//! read_committed consumer may read and which of the records there do not count.
+//! Transaction support in the log: appending markers, the last stable offset, and listing aborted
+//! transactions for `read_committed` consumers.
 
 use std::io;
 
@@ -12,8 +12,9 @@ use crate::error::{AppendError, ReadError};
 use crate::read_plan::ReadPlan;
 
 impl<D: Dir> Log<D> {
-    /// Ends a producer's transaction as the leader of `epoch`. A marker that is here already is not
-    /// written again; the answer has the log's last offset then, before which it is.
+    /// Appends the marker that ends a producer's transaction, as the leader of `epoch`. For a
+    /// duplicate marker, appends nothing and returns the log's last offset, which is at or after
+    /// the original.
     ///
     /// # Errors
     /// `InvalidProducerEpoch`, `CoordinatorFenced`; `Storage`.
@@ -38,23 +39,23 @@ impl<D: Dir> Log<D> {
         })
     }
 
-    /// Every transaction before this has ended, and all replicas know of it: a read_committed
-    /// consumer may read up to here.
+    /// Returns the last stable offset, the limit for `read_committed` consumers. Every earlier
+    /// transaction has a marker below the high watermark.
     pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
         let unstable = self.producers.states.first_unstable(high_watermark);
-        // What is left of a transaction whose beginning was deleted.
+        // The start of the transaction may have been deleted.
         let unstable = unstable.map(|first| first.max(self.start.at));
         unstable.map_or(high_watermark, |first| first.min(high_watermark))
     }
 
-    /// All in-sync replicas have what lies below `high_watermark`.
+    /// Stops tracking ended transactions whose markers are flushed and below `high_watermark`.
     pub fn settle_transactions(&mut self, high_watermark: Offset) {
         self.producers
             .states
             .settle(high_watermark.min(self.flushed.end));
     }
 
-    /// As [`plan_consumer_read`](Self::plan_consumer_read), and the result lists the aborted
+    /// Like [`plan_consumer_read`](Self::plan_consumer_read), but the result also lists the aborted
     /// transactions in it.
     ///
     /// # Errors
@@ -76,7 +77,8 @@ impl<D: Dir> Log<D> {
         }))
     }
 
-    /// A transaction that was given up is in the index before its marker is in the log.
+    /// Adds an index entry if `batch` aborts a transaction. This must happen before the marker
+    /// becomes visible in the log.
     pub(super) fn index_aborted(&mut self, batch: &BatchView<'_>) -> io::Result<()> {
         let ended = self.producers.states.ended_by(batch);
         let Some(aborted) = ended.filter(|ended| !ended.committed) else {

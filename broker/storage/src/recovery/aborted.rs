@@ -1,4 +1,4 @@
-//! What a restart makes of the index of aborted transactions.
+//! Recovery of the aborted transaction index.
 
 use std::io;
 
@@ -10,8 +10,8 @@ use crate::log::producers::{Producers, replay};
 use crate::segment::SegmentError;
 use crate::segments::Segments;
 
-/// Opens the index, and learns from the batches again what a power cut, damage or somebody has
-/// taken of it. Answers with the bytes that were read, too.
+/// Opens the index and rebuilds from the log any entries lost to a power loss, corruption or file
+/// deletion. Also returns the number of bytes read.
 pub(super) fn open<D: Dir>(
     dir: &D,
     entries: &[Entry],
@@ -32,7 +32,7 @@ pub(super) fn open<D: Dir>(
         let (mut all, before) = Producers::load(dir, segments, from, now)?;
         read_bytes = before + replay(segments, from, end, now, &mut all.states)?;
         aborted.restore(dir, all.states.ended(), end, segment_of)?;
-        // Or the next start would look for what compaction has made needless.
+        // Otherwise the next restart would again look for indexes that compaction made unnecessary.
         producers.correct(dir, end, &aborted)?;
     } else {
         aborted.restore(dir, producers.states.ended(), end, segment_of)?;
@@ -41,7 +41,8 @@ pub(super) fn open<D: Dir>(
     Ok((aborted, read_bytes))
 }
 
-/// Where the segment of a marker begins. A snapshot may tell of one that was compacted away since.
+/// Returns the base offset of the segment that holds a marker, or `None` if the marker is gone. A
+/// snapshot may list a marker that compaction has since removed.
 fn segment_of<D: Dir>(segments: &Segments<D>, marker: Offset) -> io::Result<Option<Offset>> {
     let segment = &segments.from(marker)[0];
     let found = match segment.find(marker) {

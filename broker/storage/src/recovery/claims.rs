@@ -1,6 +1,8 @@
-//! What is said of a log before any of it is read, and what is missing when it has been.
-//! Law: pure. The log's own marks know better than the checkpoints of its directory, which may be
-//! of an earlier history.
+//! What the checkpoints and marks claim about a log, and which claimed data is missing after
+//! recovery. Does no I/O.
+//!
+//! The log's own marks take precedence over the directory's checkpoints, which may predate a
+//! truncation.
 
 use kuorum_protocol::Offset;
 
@@ -9,24 +11,24 @@ use crate::log::Known;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Claims {
-    /// Where the log begins.
+    /// The log start offset.
     pub(super) start: Offset,
-    /// Where it began when its records reached that far for certain: a start that was only marked
-    /// may lie above what was flushed.
+    /// The checkpointed log start, which the log's records are known to have reached. A start that
+    /// is only in the mark may be above the flushed end.
     reached: Offset,
-    /// Everything below need not be read.
+    /// Recovery need not read below this offset.
     pub(super) recovery_point: Offset,
-    /// Damage below is corruption, above it a torn end.
+    /// Damage below this offset is corruption. Above it, damage is a torn tail.
     pub(super) flushed: Offset,
 }
 
 impl Claims {
-    /// By the checkpoints, the mark of the log's start, and the floor: it was cut back to there
-    /// since.
+    /// Combines the checkpoints with the log start mark and `floor`, the offset of any later
+    /// truncation.
     pub(super) fn new(known: &Known, marked: Option<Offset>, floor: Option<Offset>) -> Self {
         let limit = floor.unwrap_or(Offset(i64::MAX));
         let reached = match marked {
-            // A log that was reset may begin below where it did when the checkpoint was written.
+            // After a reset, the log may start below its checkpointed start.
             Some(_) => known.log_start.min(limit),
             None => known.log_start,
         };
@@ -38,7 +40,8 @@ impl Claims {
         }
     }
 
-    /// What a log has lost that ends at `end`, or has no segment at all.
+    /// Returns the damage, if any, implied by a log that ends at `end`. An `end` of `None` means
+    /// that it has no segments.
     pub(super) fn lost(&self, end: Option<Offset>) -> Option<Damage> {
         let Self { start, flushed, .. } = *self;
         let (at, reason) = match end {
@@ -60,7 +63,7 @@ impl Claims {
 mod tests {
     use super::*;
 
-    /// Offsets as one reads them; -1 is a file or a segment that is not there.
+    /// In the table, -1 stands for a missing file or segment.
     #[test]
     #[rustfmt::skip] // a table
     fn what_is_said_and_what_is_left() {

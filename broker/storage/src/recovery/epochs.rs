@@ -1,7 +1,8 @@
-//! The leader epochs that a restart finds: in their file, and in the batches, whose epoch no
-//! checksum covers.
-//! Law: a batch is given another epoch only where one flipped bit explains it, and in one way only;
-//! else it is the file that is wrong, and is learnt from the batches again.
+//! Recovery of leader epochs from the epoch file and from the batches, whose epoch field the CRC
+//! does not cover.
+//!
+//! Invariant: a batch's epoch is only rewritten if exactly one single-bit flip explains the
+//! mismatch. Otherwise the file is considered wrong and is rebuilt from the batches.
 
 use std::io;
 
@@ -14,12 +15,12 @@ use crate::leader_epochs::before_a_flip;
 use crate::scan::{BatchHeader, Scan, Step};
 use crate::segment::{LOG, Segment, file_name};
 
-/// Where in a batch its leader epoch stands.
+/// The position of the leader epoch field within a batch.
 const LEADER_EPOCH_AT: u64 = 12;
 
 impl<D: Dir> Recoverer<'_, D> {
-    /// As [`walk_all`](Self::walk_all), and once more if a batch was at odds with what is known and
-    /// either has its epoch back, or there are only batches to believe.
+    /// Runs [`walk_all`](Self::walk_all). After an epoch mismatch, runs it again if the batch could
+    /// be repaired or there is no usable epoch file.
     pub(super) fn walk_and_mend(
         &mut self,
         bases: &[Offset],
@@ -33,9 +34,12 @@ impl<D: Dir> Recoverer<'_, D> {
         self.walk_all(bases)
     }
 
-    /// No checksum covers a batch's epoch, nor the file of epochs. If a single one of many batches
-    /// is at odds with the file, or where the file does not reach with both its neighbours, and one
-    /// flipped bit explains it, it gets its epoch back: `true`. Otherwise it is the file.
+    /// Tries to repair one batch's epoch, and returns whether it did. No checksum covers the
+    /// batch's epoch or the epoch file, so either could be wrong.
+    ///
+    /// The batch is repaired if it is the only one of several that disagrees with the file (or with
+    /// its neighbours, where the file does not cover it) and one flipped bit explains the
+    /// difference. Otherwise the file is presumed wrong.
     fn mend_a_batch(&mut self, bases: &[Offset]) -> io::Result<bool> {
         self.doubted = true;
         let mut odd = Vec::new();
@@ -43,7 +47,7 @@ impl<D: Dir> Recoverer<'_, D> {
             let possible = match (self.epoch_on_file(&batch.view()), next) {
                 (Some(told), _) => told..=told,
                 (None, Some(next)) if least <= next => least..=next,
-                // Nothing follows, or that is what is at odds.
+                // There is no next batch, or the next batch is the suspect one.
                 (None, _) => return,
             };
             if !possible.contains(&batch.view().leader_epoch()) && odd.len() < 2 {
@@ -80,14 +84,14 @@ impl<D: Dir> Recoverer<'_, D> {
         Ok(true)
     }
 
-    /// The epoch that the file tells of a batch, if it knew it.
+    /// Returns a batch's epoch according to the epoch file, if the file covers the batch.
     pub(super) fn epoch_on_file(&self, batch: &BatchView<'_>) -> Option<LeaderEpoch> {
         let is_covered = self.known.clean || batch.next_offset() <= self.claims.recovery_point;
         let told = self.epochs_on_file.epoch_of(batch);
         told.filter(|_| is_covered)
     }
 
-    /// Whether the epochs say something of the first record, if there is one.
+    /// Returns whether the leader epochs cover the log's first record, or there is none.
     pub(super) fn epochs_cover(&self, list: &[Segment<D>], log_start: Offset) -> io::Result<bool> {
         let has_records = list.last().is_some_and(|last| last.next > log_start);
         let Some(first) = list.first().filter(|_| has_records && !self.epochs_lost) else {
@@ -102,8 +106,8 @@ impl<D: Dir> Recoverer<'_, D> {
     }
 }
 
-/// A bit has flipped in the leader epoch of `batch`, which no checksum covers: what was written is
-/// written again.
+/// Durably overwrites the leader epoch of `batch`, to repair a bit flip in this field that the CRC
+/// does not cover.
 pub(crate) fn write_epoch<D: Dir>(
     dir: &D,
     log: &D::File,

@@ -1,6 +1,6 @@
-//! Reads the segments that a restart finds, as far as they have to be read, and takes out what is
-//! not sound.
-//! Law: bytes that are cut although sound ones may lie among them are set aside first.
+//! The recovery scan: reads as much of each segment as necessary and removes invalid data.
+//!
+//! Invariant: bytes that may include valid batches are set aside before they are truncated.
 
 use std::io;
 use std::sync::Arc;
@@ -13,19 +13,19 @@ use crate::scan::{Remainder, Scan, Step, remainder};
 use crate::segment::{DAMAGED, LOG, Segment, file_name};
 use crate::segments::remove_files;
 
-/// How the batches of one segment ended.
+/// How the scan of one segment ended.
 enum Ending {
-    /// At the end of the file, or in zeros.
+    /// The batches end at the end of the file, or only zeros follow.
     Sound,
-    /// The rest was cut away; what follows in later segments goes too.
+    /// The tail was truncated, so later segments must be removed too.
     Cut,
-    /// Nothing was cut: a batch's epoch is not what its file or the batch before says.
+    /// A batch's epoch disagrees with the epoch file or the previous batch. Nothing was truncated.
     OtherEpochs,
 }
 
 impl<D: Dir> Recoverer<'_, D> {
-    /// Reads what is to be read of each segment, until one does not follow the one before; `None`
-    /// if the epochs that were read from their file turn out to be others.
+    /// Scans the segments in order, stopping at the first that is not contiguous with its
+    /// predecessor. Returns `None` on a leader epoch mismatch.
     pub(super) fn walk_all(&mut self, bases: &[Offset]) -> io::Result<Option<Vec<Segment<D>>>> {
         let mut list: Vec<Segment<D>> = Vec::new();
         for (at, base) in bases.iter().enumerate() {
@@ -55,8 +55,9 @@ impl<D: Dir> Recoverer<'_, D> {
         Ok(Some(list))
     }
 
-    /// Learns what a segment holds: all of it if it is not known to be flushed, else from its last
-    /// index entry on. `top` is where the next one begins.
+    /// Scans one segment: from its last index entry if it is known to be flushed, otherwise from
+    /// the recovery point. Without usable indexes it scans the whole segment. `top` is the next
+    /// segment's base offset.
     fn walk(
         &mut self,
         segment: &mut Segment<D>,
@@ -76,8 +77,7 @@ impl<D: Dir> Recoverer<'_, D> {
                 .offsets
                 .lookup(self.claims.recovery_point.plus(-1))?
         };
-        // The walk begins with the batch that the index entry points to, if that batch is really
-        // there.
+        // Start at the batch that the index entry points to, if that batch is really there.
         let landing = match begin_at {
             Some(place) => {
                 segment.size = segment.allocated;
@@ -94,13 +94,12 @@ impl<D: Dir> Recoverer<'_, D> {
         if learn_epochs && !self.epochs_lost {
             self.epochs.truncate_from_end(expected);
         }
-        // What the file says of offsets before the log's first batch may be of a history that a
-        // reset has ended.
+        // Ignore epoch entries before the log's first batch, since they may predate a reset.
         let before = self.epochs.epoch_at(expected.plus(-1));
         let mut last_epoch = before
             .filter(|_| position > 0 || !is_first)
             .unwrap_or(LeaderEpoch::UNKNOWN);
-        // What only the file says is no reason to cut anything.
+        // A mismatch with the epoch file alone must not cause truncation.
         let mut is_from_file = !self.epochs_lost;
         let file_end = segment.allocated;
         let log = Arc::clone(&segment.log);
@@ -150,7 +149,7 @@ impl<D: Dir> Recoverer<'_, D> {
         self.end_segment(segment, expected, file_end, top, reason)
     }
 
-    /// Bytes that are no batch follow the segment's last one.
+    /// Handles bytes after the segment's last valid batch.
     fn end_segment(
         &mut self,
         segment: &mut Segment<D>,
@@ -161,7 +160,8 @@ impl<D: Dir> Recoverer<'_, D> {
     ) -> io::Result<Ending> {
         let rest = remainder(&*segment.log, segment.size, file_end, expected)?;
         if rest.used == 0 {
-            // Zeros: space that was reserved ahead. In a sealed segment the trim was lost.
+            // Only zeros follow, which is preallocated space. In a sealed segment this means the
+            // trim was lost.
             if top.is_some() {
                 segment.trim()?;
             }
@@ -170,7 +170,8 @@ impl<D: Dir> Recoverer<'_, D> {
         self.cut_tail(segment, expected, file_end, &rest, reason)
     }
 
-    /// Cuts off what follows the last batch. What is more than a torn write is set aside first.
+    /// Truncates the bytes after the last valid batch, first setting them aside if they may be more
+    /// than a torn write.
     #[cfg_attr(feature = "mutations", without(
         TornTailStays if expected >= self.claims.flushed && !rest.valid_batch
             => { segment.size = file_end; Ok(Ending::Sound) }
@@ -193,9 +194,9 @@ impl<D: Dir> Recoverer<'_, D> {
         Ok(Ending::Cut)
     }
 
-    /// Below the flushed point it is corruption. Above it a power cut may have kept later bytes and
-    /// lost earlier ones; but while the kernel has not booted nothing written is lost, and then
-    /// sound bytes after bad ones are corruption too.
+    /// Records damage at `at` as either corruption or a torn tail. Damage below the flushed offset
+    /// is corruption. Above it, a power loss can keep later bytes and lose earlier ones, so valid
+    /// batches after the damage only indicate corruption if the machine has not rebooted.
     fn note_damage(&mut self, at: Offset, valid_after: bool, reason: String) {
         let (dir, offset) = (self.dir.path(), at.0);
         let noted = if at < self.claims.flushed || (self.known.same_boot && valid_after) {
@@ -208,7 +209,7 @@ impl<D: Dir> Recoverer<'_, D> {
         noted.get_or_insert(Damage { at, reason });
     }
 
-    /// Keeps a copy of bytes that are about to be cut.
+    /// Saves a copy of bytes that are about to be truncated.
     fn set_bytes_aside(&self, segment: &Segment<D>, at: Offset, used: u64) -> io::Result<()> {
         let copy = self.dir.create_file(&file_name(at, DAMAGED))?;
         let mut chunk = vec![0; 1024 * 1024];
@@ -227,8 +228,8 @@ impl<D: Dir> Recoverer<'_, D> {
         copy.sync_data()
     }
 
-    /// Takes segments that do not follow out of the log, newest first: renamed if they hold
-    /// anything, else removed. Whether any does.
+    /// Removes the given segments from the log, newest first. Those with a valid batch are renamed
+    /// to `.damaged` and the rest are deleted. Returns whether any had a valid batch.
     pub(super) fn set_segments_aside(&mut self, bases: &[Offset]) -> io::Result<bool> {
         let mut valid_batch = false;
         for base in bases.iter().rev() {
@@ -246,12 +247,11 @@ impl<D: Dir> Recoverer<'_, D> {
         Ok(valid_batch)
     }
 
-    /// Whether the indexes look like indexes; those that do not are emptied, and the walk fills
-    /// them again.
+    /// Returns whether the indexes are plausible. If they are not, the scan rebuilds them.
     fn trust_indexes(&self, segment: &mut Segment<D>, deep: bool) -> io::Result<bool> {
         let offsets = segment.offsets.is_plausible(segment.allocated, deep)?;
         let times = segment.times.is_plausible(deep)?;
-        // Without time entries a segment that has offset entries lost its time index.
+        // A segment with offset entries but no time entries has lost its time index.
         Ok(offsets && times && segment.offsets.last().is_some() == segment.times.last().is_some())
     }
 }

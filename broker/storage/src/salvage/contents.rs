@@ -1,7 +1,9 @@
-//! What lies in an item: counted, and read record by record.
-//! Law: reads only. A batch counts if it is sound and of the epoch that the item says; control
-//! batches, aborted transactions and those without an end are not records. A record's index is its
-//! place among those that count, and never changes.
+//! Read-only access to a salvaged item: counting its records and iterating over them.
+//!
+//! A batch counts if it is valid and has the epoch that the item's metadata lists. Control batches
+//! and aborted or unfinished transactions do not count.
+//!
+//! Invariant: a record's index, its position among the records that count, never changes.
 
 use std::collections::HashMap;
 use std::io;
@@ -18,28 +20,27 @@ use super::{Item, ItemId};
 use crate::dir::{Dir, DirFile};
 use crate::scan::{BatchHeader, Scan, Step};
 
-/// Marks lie at least so many bytes apart.
+/// The minimum distance between marks, in bytes.
 const STRIDE: u64 = 256 * 1024;
-/// There are about so many marks at most.
+/// The approximate maximum number of marks.
 const MARKS: u64 = 1_000;
 
-/// What an item holds.
+/// A summary of an item's contents.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
-    /// Records that count.
+    /// The number of records, excluding markers and skipped transactions.
     pub records: u64,
-    /// The lowest timestamp of their batches, by their first records.
+    /// The lowest base timestamp of the counted batches.
     pub first_timestamp: Option<Timestamp>,
     /// The highest timestamp.
     pub last_timestamp: Option<Timestamp>,
-    /// Transactions whose records do not count.
+    /// The aborted and unfinished transactions, whose records are skipped.
     pub skipped: Vec<Skipped>,
-    /// Places from which a walk may begin, rising.
+    /// A sparse index of positions from which iteration can start, in ascending order.
     pub marks: Vec<Mark>,
-    /// How many bytes of each file count.
+    /// The length of each file's valid prefix.
     pub sound: Vec<u64>,
-    /// The first place where its bytes are not what was set aside, and why: the rest of that file
-    /// does not count.
+    /// The location and cause of the first corruption found. The rest of that file is skipped.
     pub damage: Option<String>,
 }
 
@@ -47,13 +48,13 @@ pub struct Summary {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Skipped {
     pub producer_id: ProducerId,
-    /// Its first batch here.
+    /// The offset of the transaction's first batch in the item.
     pub from: Offset,
-    /// Its marker; `None` if there is none.
+    /// The offset of its abort marker, or `None` if the item has no marker for it.
     pub until: Option<Offset>,
 }
 
-/// A batch that counts, by its place and its first record's index.
+/// A sparse index entry: a batch's file and position, and the index of its first record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     pub index: u64,
@@ -61,7 +62,7 @@ pub struct Mark {
     pub position: u64,
 }
 
-/// One record, and how the batch it came in was compressed.
+/// One record, with its index and its batch's codec and leader epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Visit {
     pub index: u64,
@@ -78,7 +79,7 @@ pub struct Contents<D: Dir> {
 }
 
 impl<D: Dir> Contents<D> {
-    /// The files of `item`, which lies in the salvage directory `dir`.
+    /// Refers to the files of `item` in the salvage directory `dir`.
     pub fn of(dir: &D, item: Item) -> Self {
         Self {
             dir: dir.subdirectory(&item.id().to_string()),
@@ -86,17 +87,17 @@ impl<D: Dir> Contents<D> {
         }
     }
 
-    /// The item.
+    /// Returns the item's metadata.
     pub fn item(&self) -> &Item {
         &self.item
     }
 
-    /// The item's name.
+    /// Returns the item's id.
     pub fn id(&self) -> ItemId {
         self.item.id()
     }
 
-    /// Reads all of it and counts.
+    /// Reads the whole item and summarizes it.
     ///
     /// # Errors
     /// If the disk fails or a file is missing.
@@ -127,8 +128,8 @@ impl<D: Dir> Contents<D> {
         })
     }
 
-    /// How many bytes of each file are sound, the damage, and the transactions that do not count;
-    /// nothing is counted yet.
+    /// Finds each file's valid length, any corruption and the transactions to skip. Does not count
+    /// records.
     fn check(&self) -> io::Result<Summary> {
         let mut summary = Summary::default();
         let mut open: HashMap<ProducerId, Offset> = HashMap::new();
@@ -182,8 +183,7 @@ impl<D: Dir> Contents<D> {
         Ok(summary)
     }
 
-    /// Shows the batches that count, each with its place and how many of its records do, until
-    /// `each` breaks.
+    /// Calls `each` with the location and record count of every batch that counts, until it breaks.
     fn walk(
         &self,
         summary: &Summary,
@@ -212,7 +212,7 @@ impl<D: Dir> Contents<D> {
         Ok(())
     }
 
-    /// How many records of a batch count.
+    /// Returns how many of a batch's records count.
     fn counted(
         &self,
         file: &D::File,
@@ -229,11 +229,11 @@ impl<D: Dir> Contents<D> {
         if batch.base_offset() >= self.item.first_offset {
             return Ok(u64::from(batch.record_count().unsigned_abs()));
         }
-        // The log began inside of this batch (DeleteRecords).
+        // `DeleteRecords` had moved the log start into this batch.
         Ok(self.records(file, header)?.len() as u64)
     }
 
-    /// The records of a batch that counts.
+    /// Decodes a batch's records from the item's first offset on.
     fn records(&self, file: &D::File, header: &BatchHeader) -> io::Result<Vec<Record>> {
         let mut bytes = vec![0; header.size as usize];
         file.read_full_at(&mut bytes, header.position)?;
@@ -247,10 +247,10 @@ impl<D: Dir> Contents<D> {
         Ok(records)
     }
 
-    /// Shows the records that count from the one with `index` on, until `visit` breaks.
+    /// Calls `visit` for each record that counts, starting at `index`, until it breaks.
     ///
     /// # Errors
-    /// If the disk fails or bytes are not what they were when `summary` was made.
+    /// If the disk fails or the files have changed since `summary` was computed.
     pub fn visit(
         &self,
         summary: &Summary,
@@ -279,7 +279,7 @@ impl<D: Dir> Contents<D> {
         })
     }
 
-    /// The raw batches, all files one after the other: at most `max_bytes` from byte `from` on.
+    /// Reads at most `max_bytes` of raw batches, starting at byte `from` of the concatenated files.
     ///
     /// # Errors
     /// If the disk fails or a file is missing.
@@ -308,7 +308,8 @@ impl<D: Dir> Contents<D> {
     }
 }
 
-/// What a control batch ends: where the transaction began, and whether it was given up.
+/// Closes the transaction that a control batch ends. Returns its first offset and whether it was
+/// aborted.
 fn ended(batch: &BatchView<'_>, open: &mut HashMap<ProducerId, Offset>) -> Option<(Offset, bool)> {
     let marker = RecordsReader::copying(batch, DecompressLimit::PRODUCED)
         .ok()?

@@ -27,7 +27,7 @@ pub(super) fn header_at<F: DirFile>(
     }
 }
 
-/// What a segment's files hold, as it was at one moment, with a hint where one offset is.
+/// A snapshot of a segment's bounds, with an index hint for one offset.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Extent {
     pub(crate) base: Offset,
@@ -41,8 +41,8 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
-    /// Where to begin a walk for `offset`: at the batch of an index entry if that is where it says,
-    /// else at the start.
+    /// Returns the position from which to scan for `offset`: that of the index entry if it points
+    /// to the expected batch, otherwise 0.
     fn walk_from<F: DirFile>(&self, log: &F, index: &F, offset: Offset) -> io::Result<u64> {
         let Some(place) = self.hint.look(index, self.base, offset)? else {
             return Ok(0);
@@ -53,7 +53,8 @@ impl Extent {
         Ok(if lands { place.position } else { 0 })
     }
 
-    /// The first batch that reaches `offset`, which the hint is for.
+    /// Finds the first batch whose last offset is at least `offset`. The hint must be for this
+    /// offset.
     pub(crate) fn find<F: DirFile>(
         &self,
         log: &F,
@@ -77,7 +78,7 @@ impl Extent {
         }
     }
 
-    /// The batch that contains `offset`, which the hint is for.
+    /// Finds the batch that contains `offset`. The hint must be for this offset.
     pub(crate) fn batch_at<F: DirFile>(
         &self,
         log: &F,
@@ -113,8 +114,8 @@ impl Extent {
         Ok(Some(batch))
     }
 
-    /// Whole batches from `first` on. Given a `sender`, they are left unread where that is safe and
-    /// pays.
+    /// Reads whole batches starting at `first`. Given a `sender`, returns a file range for
+    /// zero-copy sending instead, where that is safe and worthwhile.
     pub(crate) fn read<F: DirFile>(
         &self,
         log: &F,
@@ -168,7 +169,8 @@ impl Extent {
         })
     }
 
-    /// Whether a batch is what was written, as far as its checksum can tell.
+    /// Returns whether a batch passes its CRC check. Batches written by this process are not
+    /// checked.
     fn is_sound<F: DirFile>(&self, log: &F, batch: &BatchHeader) -> Result<bool, SegmentError> {
         if batch.position >= self.trusted_from {
             return Ok(true);
@@ -178,8 +180,8 @@ impl Extent {
         Ok(BatchView::parse(&bytes).is_ok_and(|batch| batch.crc_is_valid()))
     }
 
-    /// How many of `bytes`, which stand at `position`, are whole and sound batches that end at or
-    /// before `until`.
+    /// Returns the length of the prefix of `bytes`, read from `position`, that consists of whole
+    /// valid batches ending at or before `until`.
     fn good_prefix(&self, bytes: &[u8], position: u64, until: Offset) -> usize {
         let mut good = 0;
         let mut reached = None;
@@ -196,8 +198,8 @@ impl Extent {
     }
 }
 
-/// Whether compaction has left a batch no record at or after `from`. The checksum must confirm it:
-/// otherwise a damaged header would make consumers skip records.
+/// Returns whether compaction has removed all of a batch's records at or after `from`. The CRC must
+/// confirm this, or a damaged header could make consumers skip records.
 fn is_gap<F: DirFile>(log: &F, header: &BatchHeader, from: Offset) -> Result<bool, SegmentError> {
     let batch = header.view();
     if header.size == HEADER_SIZE as u64 {
@@ -238,9 +240,9 @@ fn remove_empty_batches(bytes: &mut Vec<u8>) {
     bytes.truncate(kept);
 }
 
-/// `first` and the batches after it that fit into `size` bytes and end at or before `wanted.until`;
-/// `None` if one of them has to be omitted. Their headers and their last byte are read from `log`,
-/// which shows whether they are in memory.
+/// Returns the file range of `first` and the following batches that fit into `size` bytes and end
+/// at or before `wanted.until`, or `None` if one of them must be omitted. Reads their headers and
+/// the last byte from `log` to check that the range is in the page cache.
 fn range<F: DirFile>(
     log: &F,
     file: Arc<dyn DirFile>,
@@ -277,8 +279,8 @@ fn range<F: DirFile>(
     }
 }
 
-/// Gives batches the leader epochs they were written in. No checksum covers those, and a follower
-/// or a consumer that learnt a false one would find that its history is not the leader's.
+/// Overwrites each batch's leader epoch with the one in `epochs`. The CRC does not cover that
+/// field, and a corrupt epoch would make a follower or consumer detect a false divergence.
 fn restore_epochs(mut bytes: &mut [u8], epochs: &LeaderEpochs) {
     while let Ok(mut batch) = BatchMut::parse(bytes) {
         let size = batch.view().size();
