@@ -1,7 +1,7 @@
-//! The requests this crate can read and write: one row each. What is not in the table does not
-//! exist.
-//! Law: the only place that knows which versions an API has and where it becomes flexible
-//! (KIP-482).
+//! The table of APIs that this crate can encode and decode. An API that is not listed is
+//! unsupported.
+//!
+//! Invariant: only this table defines an API's versions and its first flexible version (KIP-482).
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -10,7 +10,7 @@ use crate::wire::WireError;
 
 macro_rules! api_keys {
     ($($name:ident = $key:literal, advertise $advertised:expr, read $versions:expr, flexible $flexible:literal..;)+) => {
-        /// The kind of a request. The number on the wire is `key()`.
+        /// Identifies the API of a request. `key()` returns the number used on the wire.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ApiKey {
@@ -21,32 +21,33 @@ macro_rules! api_keys {
         }
 
         impl ApiKey {
-            /// Every row of the table, by ascending key.
+            /// All supported APIs, in ascending key order.
             pub const ALL: &'static [Self] = &[$(Self::$name),+];
 
-            /// Kafka's name of it.
+            /// Returns Kafka's name for the API.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Self::$name => stringify!($name),)+
                 }
             }
 
-            /// The versions to name in an ApiVersions answer. Some reach below what can be read:
-            /// old clients switch features on only when the range contains certain low versions.
+            /// Returns the versions to list in an ApiVersions response. The range may start below
+            /// the decodable versions, because old clients enable features only if it contains
+            /// certain low versions.
             pub fn advertised(self) -> RangeInclusive<i16> {
                 match self {
                     $(Self::$name => $advertised,)+
                 }
             }
 
-            /// The versions that can be read and written.
+            /// Returns the versions that can be encoded and decoded.
             pub fn versions(self) -> RangeInclusive<i16> {
                 match self {
                     $(Self::$name => $versions,)+
                 }
             }
 
-            /// The first version with compact lengths and tagged fields.
+            /// Returns the first version with compact lengths and tagged fields.
             pub fn flexible_from(self) -> i16 {
                 match self {
                     $(Self::$name => $flexible,)+
@@ -130,22 +131,22 @@ api_keys! {
 }
 
 impl ApiKey {
-    /// The number on the wire.
+    /// Returns the numeric key used on the wire.
     pub fn key(self) -> i16 {
         self as i16
     }
 
-    /// Whether that version can be read and written.
+    /// Whether `version` can be encoded and decoded.
     pub fn supports(self, version: i16) -> bool {
         self.versions().contains(&version)
     }
 
-    /// Whether that version has compact lengths and tagged fields.
+    /// Whether `version` has compact lengths and tagged fields.
     pub fn is_flexible(self, version: i16) -> bool {
         version >= self.flexible_from()
     }
 
-    /// Fails unless that version can be read and written.
+    /// Fails unless `version` can be encoded and decoded.
     pub(crate) fn check(self, version: i16) -> Result<(), WireError> {
         if self.supports(version) {
             Ok(())

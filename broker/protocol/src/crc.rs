@@ -1,4 +1,4 @@
-//! CRC-32C, the checksum of record batches and of our own files.
+//! CRC-32C, the checksum used by record batches and by Kuorum's own files.
 
 use crc_fast::{CrcAlgorithm, Digest};
 
@@ -21,7 +21,7 @@ pub fn crc32c_joined(head: &[u8], body: &[u8]) -> u32 {
 mod tests {
     use super::*;
 
-    /// The vector instructions take different paths by length and alignment.
+    /// The SIMD code takes different paths depending on length and alignment.
     #[test]
     fn it_agrees_with_another_implementation() {
         let bytes: Vec<u8> = (0..70_000_u32).map(|n| (n * 31 + n / 251) as u8).collect();

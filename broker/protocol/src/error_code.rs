@@ -1,6 +1,7 @@
-//! Kafka's error codes: one table of code, name, and whether a client may simply try again.
-//! Law: a code is never invented; what the table does not know becomes `UnknownServerError`, as in
-//! every client.
+//! Kafka's error codes, with their names and whether they are retriable.
+//!
+//! Invariant: only Kafka's codes are used. An unknown code maps to `UnknownServerError`, as it does
+//! in clients.
 
 use std::fmt;
 
@@ -8,7 +9,7 @@ use crate::wire::WireError;
 
 macro_rules! error_codes {
     ($($variant:ident = $code:literal, $name:literal, $retry:ident;)+) => {
-        /// What went wrong, as one number on the wire. The names are Kafka's.
+        /// A Kafka error code. The variants use Kafka's names.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ErrorCode {
@@ -22,14 +23,14 @@ macro_rules! error_codes {
             /// Every code, in ascending order.
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
 
-            /// Kafka's name of it, in capitals.
+            /// Returns Kafka's upper-case name for the error.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)+
                 }
             }
 
-            /// Whether the very same request may succeed later without anybody changing it.
+            /// Whether retrying the request unchanged may succeed.
             pub fn is_retriable(self) -> bool {
                 match self {
                     $(Self::$variant => error_codes!(@$retry),)+
@@ -189,19 +190,19 @@ error_codes! {
 }
 
 impl Default for ErrorCode {
-    /// "No error", as in every response that says nothing else.
+    /// Defaults to no error.
     fn default() -> Self {
         Self::None
     }
 }
 
 impl ErrorCode {
-    /// The number on the wire.
+    /// Returns the numeric code used on the wire.
     pub fn code(self) -> i16 {
         self as i16
     }
 
-    /// Whether this is "no error".
+    /// Whether this code means no error.
     pub fn is_none(self) -> bool {
         self == Self::None
     }

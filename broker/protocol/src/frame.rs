@@ -1,10 +1,9 @@
-//! Frames: a size of four bytes, a header, a body.
-//! Law: only headers are known here; what a body means is the business of `messages`.
+//! Frame encoding: a four-byte size, a header and a body. This module handles the headers; the
+//! bodies are defined in `messages`.
 //!
-//! A request's header is in the second form (a tagged section at its end) when its API is flexible
-//! in that version; its client id is a legacy string in both. A response's header has a tagged
-//! section under the same condition, except that of ApiVersions, which a client must read before it
-//! knows what the broker speaks.
+//! A request header ends with tagged fields if the API version is flexible, but its client id is
+//! always a legacy string. A response header has tagged fields under the same condition, except for
+//! ApiVersions, which a client must decode before it knows the broker's versions.
 
 use bytes::Bytes;
 
@@ -14,24 +13,24 @@ use crate::message::{Message, RequestMessage};
 use crate::messages::api_versions::{ApiVersion, ApiVersionsResponse};
 use crate::wire::{Decoder, Encoder, Tagged, WireError};
 
-/// Bytes of the size field in front of every frame.
+/// The length of the size prefix of every frame, in bytes.
 pub const SIZE_LENGTH: usize = 4;
 
-/// What stands before the body of every request.
+/// The header of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
-    /// The kind of the request.
+    /// The request's API.
     pub api_key: ApiKey,
-    /// The form of its body. The header can be read even if the body's version is not known.
+    /// The API version of the body. The header can be decoded even if this version is unknown.
     pub api_version: i16,
-    /// The client's number for it; the response carries it back.
+    /// An id chosen by the client and echoed in the response.
     pub correlation_id: i32,
-    /// The client's name for itself, for people to read.
+    /// The client's human-readable id.
     pub client_id: Option<String>,
 }
 
 impl RequestHeader {
-    /// Writes it in the form that its API and version ask for.
+    /// Encodes the header in the format that its API and version require.
     pub fn encode(&self, out: &mut Encoder) -> Result<(), WireError> {
         out.put_i16(self.api_key.key());
         out.put_i16(self.api_version);
@@ -43,7 +42,7 @@ impl RequestHeader {
         Ok(())
     }
 
-    /// Reads it; the body stays in `input`. An API that is not in the table is an error.
+    /// Decodes a header, leaving the body in `input`. An unknown API key is an error.
     pub fn decode(input: &mut Decoder) -> Result<Self, WireError> {
         input.set_only_shown(true);
         let header = Self {
@@ -60,12 +59,12 @@ impl RequestHeader {
     }
 }
 
-/// Whether the header of that response ends in a tagged section.
+/// Whether the response header ends with tagged fields.
 fn response_header_is_flexible(api: ApiKey, version: i16) -> bool {
     api != ApiKey::ApiVersions && api.is_flexible(version)
 }
 
-/// A whole request, size included. The body has the header's version.
+/// Encodes a complete request frame, including the size prefix, at the header's version.
 pub fn encode_request<M: RequestMessage>(
     header: &RequestHeader,
     message: &M,
@@ -73,7 +72,7 @@ pub fn encode_request<M: RequestMessage>(
     Ok(request(header, message)?.finish())
 }
 
-/// The same in parts: records are not copied.
+/// Encodes a complete request frame in parts, so that records are not copied.
 pub fn encode_request_parts<M: RequestMessage>(
     header: &RequestHeader,
     message: &M,
@@ -94,7 +93,8 @@ fn request<M: RequestMessage>(header: &RequestHeader, message: &M) -> Result<Enc
     Ok(out)
 }
 
-/// A whole response, size included, in parts: records are not copied.
+/// Encodes a complete response frame, including the size prefix, in parts, so that records are not
+/// copied.
 pub fn encode_response<M: Message>(
     api: ApiKey,
     version: i16,
@@ -105,9 +105,9 @@ pub fn encode_response<M: Message>(
     response(version, correlation_id, message, Vec::new()).map(Encoder::finish_parts)
 }
 
-/// The same with gaps for records that the caller sends from files. `gaps` has an entry for each
-/// field of bytes, in order: the length of its gap, or `None` if the message has its bytes. Returns
-/// the parts before the first gap, and those after each.
+/// Encodes a response frame with gaps for records that the caller sends from files. `gaps` has one
+/// entry for each bytes field, in order: the length of its gap, or `None` if the message holds the
+/// bytes. Returns the parts before the first gap, followed by the parts after each gap.
 pub fn encode_response_with_gaps<M: Message>(
     version: i16,
     correlation_id: i32,
@@ -146,7 +146,7 @@ fn end(out: &mut Encoder) -> Result<(), WireError> {
     Ok(())
 }
 
-/// Reads the header of a frame whose size is already cut off; the body stays in `frame`.
+/// Decodes the header of a request frame without its size prefix, leaving the body in `frame`.
 pub fn decode_request_header(frame: &mut Bytes) -> Result<RequestHeader, WireError> {
     let mut input = Decoder::new(frame.clone());
     let header = RequestHeader::decode(&mut input)?;
@@ -154,8 +154,8 @@ pub fn decode_request_header(frame: &mut Bytes) -> Result<RequestHeader, WireErr
     Ok(header)
 }
 
-/// Reads the header of a response whose size is already cut off, and returns the correlation id;
-/// the body stays in `frame`.
+/// Decodes the header of a response frame without its size prefix, leaving the body in `frame`.
+/// Returns the correlation id.
 pub fn decode_response_header(
     api: ApiKey,
     version: i16,
@@ -170,7 +170,7 @@ pub fn decode_response_header(
     Ok(correlation_id)
 }
 
-/// Reads a body to its last byte.
+/// Decodes a message body. Trailing bytes are an error.
 pub fn decode_body<M: Message>(version: i16, body: Bytes) -> Result<M, WireError> {
     let mut input = Decoder::new(body);
     let message = M::decode(version, &mut input)?;
@@ -178,8 +178,9 @@ pub fn decode_body<M: Message>(version: i16, body: Bytes) -> Result<M, WireError
     Ok(message)
 }
 
-/// Reads the body of an answer to ApiVersions. A broker that does not know the version asked for
-/// answers in version 0 with UNSUPPORTED_VERSION and the versions it does know (KIP-511).
+/// Decodes the body of an ApiVersions response. A broker that does not support the requested
+/// version responds in version 0 with UNSUPPORTED_VERSION and the versions that it does support
+/// (KIP-511).
 pub fn decode_api_versions_body(
     version: i16,
     body: Bytes,
@@ -189,9 +190,9 @@ pub fn decode_api_versions_body(
     decode_body(if refused { 0 } else { version }, body)
 }
 
-/// The answer to an ApiVersions request of an unknown version, whose body must not be read
-/// (KIP-511): version 0, UNSUPPORTED_VERSION, and the one row that tells the client which version
-/// to ask with.
+/// Builds the response to an ApiVersions request of an unknown version, whose body must not be
+/// decoded (KIP-511). The response uses version 0, carries UNSUPPORTED_VERSION, and lists only
+/// ApiVersions, so that the client knows which version to retry with.
 pub fn api_versions_fallback(correlation_id: i32) -> Bytes {
     let message = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),

@@ -1,6 +1,7 @@
-//! Which partition of `__consumer_offsets` a group belongs to.
+//! Maps a group to its partition of `__consumer_offsets`.
 
-/// The partition of a group, as Kafka and its tools compute it: by Java's hash of the name.
+/// Returns the partition for a group, computed from Java's `hashCode` of the name, as in Kafka and
+/// its tools.
 #[must_use]
 pub fn partition_of(group: &str, partitions: i32) -> i32 {
     let hash = group.encode_utf16().fold(0i32, |hash, unit| {
@@ -15,7 +16,7 @@ mod tests {
 
     #[test]
     fn a_group_has_the_partition_that_java_gives_it() {
-        // "abc".hashCode() is 96354; that of the last is Integer.MIN_VALUE.
+        // "abc".hashCode() is 96354; the last name hashes to Integer.MIN_VALUE.
         for (group, expected) in [
             ("", 0),
             ("abc", 4),

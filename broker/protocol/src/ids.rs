@@ -1,6 +1,7 @@
-//! The numbers that have a meaning, each with a type of its own, so that an epoch does not fit
-//! where an offset belongs.
-//! Law: plain values; nothing here reads a clock, a file or a socket.
+//! Newtypes for ids, offsets and epochs, so that an epoch cannot be passed where an offset is
+//! expected.
+//!
+//! Invariant: these are plain values. Nothing here reads a clock, a file or a socket.
 
 use std::fmt;
 
@@ -43,7 +44,7 @@ macro_rules! identifier {
             /// The all-zero id, which on the wire means "none".
             pub const ZERO: Self = Self(Uuid::nil());
 
-            /// Whether this is the "none" of the wire.
+            /// Whether this is the all-zero id, which means "none" on the wire.
             pub fn is_zero(&self) -> bool {
                 self.0.is_nil()
             }
@@ -58,7 +59,7 @@ macro_rules! identifier {
 }
 
 number! {
-    /// A broker's number, chosen by the operator. −1 on the wire means "none".
+    /// A broker id, chosen by the operator. −1 on the wire means "none".
     BrokerId(i32)
 }
 number! {
@@ -66,7 +67,7 @@ number! {
     BrokerEpoch(i64)
 }
 number! {
-    /// A record's place in a partition, or in the metadata log. An *end* offset is exclusive.
+    /// A record's position in a partition or in the metadata log. An *end* offset is exclusive.
     Offset(i64)
 }
 number! {
@@ -78,11 +79,12 @@ number! {
     PartitionEpoch(i32)
 }
 number! {
-    /// Which active controller took a decision; it rises with every one that takes office.
+    /// Identifies the active controller that made a decision. Increases whenever a controller
+    /// becomes active.
     ControllerEpoch(i32)
 }
 number! {
-    /// An idempotent producer (KIP-98). −1 on the wire means "none".
+    /// The id of an idempotent producer (KIP-98). −1 on the wire means "none".
     ProducerId(i64)
 }
 number! {
@@ -90,47 +92,47 @@ number! {
     ProducerEpoch(i16)
 }
 number! {
-    /// The number an idempotent producer gives a record; it wraps from 2³¹−1 to 0.
+    /// The sequence number that an idempotent producer assigns to a record. Wraps from 2³¹−1 to 0.
     Sequence(i32)
 }
 identifier! {
-    /// A topic's identity; a topic deleted and made again under the same name has another
+    /// A topic id. A topic that is deleted and recreated under the same name gets a new one
     /// (KIP-516).
     TopicId
 }
 identifier! {
-    /// One log directory of one broker (KIP-858).
+    /// Identifies one log directory of one broker (KIP-858).
     DirectoryId
 }
 impl DirectoryId {
-    /// Stands for a directory that failed before a log that was made in it could outlast that
-    /// (Kafka's `DirectoryId.LOST`): nothing that counts was ever in that log.
+    /// Marks a replica whose directory failed before its newly created log became durable (Kafka's
+    /// `DirectoryId.LOST`). The log was empty, so no data was lost.
     pub const LOST: Self = Self(Uuid::from_u128(1));
 }
 identifier! {
-    /// One controller quorum. Controllers that are formatted again form a quorum with a new id.
+    /// Identifies a controller quorum. Reformatted controllers form a quorum with a new id.
     QuorumId
 }
 identifier! {
-    /// One run of a broker process.
+    /// Identifies one run of a broker process.
     IncarnationId
 }
 
-/// A partition's number inside its topic.
+/// A partition's index within its topic.
 pub type PartitionIndex = i32;
 
 impl BrokerId {
-    /// "Nobody" on the wire.
+    /// The wire value for "no broker".
     pub const NONE: Self = Self(-1);
 }
 
 impl BrokerEpoch {
-    /// "Unknown" on the wire.
+    /// The wire value for an unknown epoch.
     pub const UNKNOWN: Self = Self(-1);
 }
 
 impl LeaderEpoch {
-    /// "Unknown" on the wire.
+    /// The wire value for an unknown epoch.
     pub const UNKNOWN: Self = Self(-1);
 
     /// The epoch of the next leader.
@@ -149,12 +151,12 @@ impl PartitionEpoch {
 }
 
 impl Offset {
-    /// Where every log begins.
+    /// The first offset of a new log.
     pub const ZERO: Self = Self(0);
-    /// "Unknown" on the wire.
+    /// The wire value for an unknown offset.
     pub const UNKNOWN: Self = Self(-1);
 
-    /// The offset `count` places further on.
+    /// Returns this offset plus `count`.
     #[must_use]
     pub fn plus(self, count: i64) -> Self {
         Self(self.0 + count)
@@ -162,15 +164,15 @@ impl Offset {
 }
 
 impl ProducerId {
-    /// "Not idempotent" on the wire.
+    /// The wire value for a non-idempotent producer.
     pub const NONE: Self = Self(-1);
 }
 
 impl Sequence {
-    /// "Not idempotent" on the wire.
+    /// The wire value for a non-idempotent producer.
     pub const NONE: Self = Self(-1);
 
-    /// The sequence `count` places further on, wrapping from 2³¹−1 to 0.
+    /// Returns this sequence plus `count`, wrapping from 2³¹−1 to 0.
     #[must_use]
     pub fn plus(self, count: i32) -> Self {
         let sum = i64::from(self.0) + i64::from(count);

@@ -1,6 +1,7 @@
-//! The words on the wire: ids, frames, messages and record batches of the Kafka protocol.
-//! Law: pure. Every decoder is bounded by the bytes it was given; a hostile frame is an error,
-//! never a panic.
+//! The Kafka wire protocol: ids, frames, messages and record batches.
+//!
+//! Invariant: this crate does no I/O. Every decoder is bounded by its input, and a malicious frame
+//! causes an error, never a panic.
 
 pub mod api_key;
 pub mod crc;

@@ -1,7 +1,7 @@
-//! The schema is the code: `message!` declares a struct and, beside each field, the versions that
-//! have it.
-//! Law: a struct never recurses into itself, so the schema bounds the nesting; order of declaration
-//! is order on the wire.
+//! The `message!` macro, which declares a protocol struct together with the versions that contain
+//! each field. Fields appear on the wire in declaration order.
+//!
+//! Invariant: structs are not recursive, so the schema bounds the nesting depth.
 //!
 //! ```text
 //! message! {
@@ -15,8 +15,9 @@
 //! }
 //! ```
 //!
-//! `null [1..]` after the versions of an `Option` says since when it may be null; without it,
-//! always. A field that a version does not have is not written, and reads as its default.
+//! `null [1..]` after the versions of an `Option` field gives the versions in which it is nullable.
+//! Without it, the field is always nullable. A field that is absent from a version is not encoded,
+//! and decodes as its default.
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -26,55 +27,55 @@ use crate::wire::{Decoder, Encoder, WireError};
 
 /// A request or a response.
 pub trait Message: Sized + Clone + Default + std::fmt::Debug + PartialEq {
-    /// Which API it belongs to.
+    /// The API that the message belongs to.
     const API: ApiKey;
 
-    /// Writes the body in the form of `version`. Fields the version does not have are left out.
-    /// Fails if the version is not known, a null is not allowed in it, or a value is too long for
-    /// its length field.
+    /// Encodes the body at `version`, omitting fields that the version lacks. Fails if the version
+    /// is unsupported, a field is null where the version forbids it, or a value is too long for its
+    /// length field.
     fn encode(&self, version: i16, out: &mut Encoder) -> Result<(), WireError>;
 
-    /// Reads the body in the form of `version`; what follows it stays in `input`.
+    /// Decodes the body at `version`, leaving any following bytes in `input`.
     fn decode(version: i16, input: &mut Decoder) -> Result<Self, WireError>;
 
-    /// About how many bytes the body takes, to reserve them at once.
+    /// Returns the approximate encoded size of the body, for preallocation.
     fn size_hint(&self) -> usize;
 
-    /// Tells every error code in it that is not 0, for who counts them.
+    /// Calls `tell` with every non-zero error code in the message, so that errors can be counted.
     fn errors(&self, tell: &mut dyn FnMut(i16));
 }
 
-/// A request: it knows what answers it.
+/// A request, linked to its response type.
 pub trait RequestMessage: Message {
-    /// The answer.
+    /// The response type.
     type Response: Message;
 }
 
 /// A value that a message can contain.
 pub trait Field: Sized {
-    /// The least it takes on the wire, in bytes; bounds the counts of arrays.
+    /// The minimum encoded size, in bytes. Used to bound array counts.
     const MIN_SIZE: usize = 1;
 
-    /// Writes it.
+    /// Encodes the value.
     fn put(&self, version: i16, out: &mut Encoder) -> Result<(), WireError>;
 
-    /// Reads it.
+    /// Decodes a value.
     fn get(version: i16, input: &mut Decoder) -> Result<Self, WireError>;
 
-    /// About how many bytes it takes.
+    /// Returns the approximate encoded size, in bytes.
     fn size_hint(&self) -> usize {
         size_of::<Self>()
     }
 
-    /// Whether it is a null, which some versions do not allow.
+    /// Whether the value is null, which some versions do not allow.
     fn is_null(&self) -> bool {
         false
     }
 
-    /// Tells the error codes somewhere in it.
+    /// Reports the non-zero error codes nested in the value.
     fn errors(&self, _tell: &mut dyn FnMut(i16)) {}
 
-    /// Tells it, if it is an error code itself: a field with the name of one.
+    /// Reports the value itself if it is non-zero. Called only for fields named like error codes.
     fn error(&self, _tell: &mut dyn FnMut(i16)) {}
 }
 
@@ -254,7 +255,7 @@ impl<T: Field> Field for Option<Vec<T>> {
     }
 }
 
-/// A nested struct, which may be missing altogether: one byte before it says so.
+/// A nested struct. If it is nullable, a leading byte indicates whether it is present.
 pub trait Struct: Field {}
 
 impl<T: Struct> Field for Option<T> {
@@ -292,7 +293,7 @@ impl<T: Struct> Field for Option<T> {
     }
 }
 
-/// Writes a field, unless it is a null that this version does not allow.
+/// Encodes a field. Fails if it is null and this version does not allow that.
 pub(crate) fn put_checked<T: Field>(
     value: &T,
     nullable: bool,
@@ -305,7 +306,7 @@ pub(crate) fn put_checked<T: Field>(
     value.put(version, out)
 }
 
-/// Reads a field, and refuses a null that this version does not allow.
+/// Decodes a field. Fails if it is null and this version does not allow that.
 pub(crate) fn get_checked<T: Field>(
     nullable: bool,
     version: i16,
@@ -318,7 +319,7 @@ pub(crate) fn get_checked<T: Field>(
     Ok(value)
 }
 
-/// Declares messages; the module's documentation has the grammar.
+/// Declares messages. See the module documentation for the syntax.
 macro_rules! message {
     ($(
         $(#[$doc:meta])*

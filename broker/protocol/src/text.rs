@@ -1,32 +1,31 @@
-//! Text as people save it: with a byte order mark, with lines that end in CRLF, in another encoding
-//! than UTF-8.
-//! Law: a foreign encoding is named and refused, never guessed at; bytes that are no text are left
-//! as they are.
+//! Reads user-supplied text, which may have a byte order mark, CRLF line endings or an encoding
+//! other than UTF-8.
+//!
+//! Invariant: other encodings are reported and rejected, never converted. Binary data is left
+//! unchanged.
 
 use thiserror::Error;
 
-/// The byte order mark of UTF-8. Editors of Windows write it, and it belongs to no key and no
-/// value.
+/// The UTF-8 byte order mark. Windows editors write it, and it is not part of any key or value.
 const MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Why a text cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum TextError {
-    /// It is in another Unicode encoding than UTF-8.
+    /// The text uses a Unicode encoding other than UTF-8.
     #[error(
         "the text is in {0}, and UTF-8 is needed: save it as UTF-8, or convert it with iconv -f {0} -t UTF-8"
     )]
     Encoding(&'static str),
-    /// Some line is in an older encoding, which its bytes do not tell.
+    /// This line is not valid UTF-8. It uses a legacy encoding that cannot be identified.
     #[error("line {0} is not in UTF-8: save the text as UTF-8")]
     NotUtf8(usize),
 }
 
-/// The bytes of a text without the mark it may begin with. Its first line is enough to tell the
-/// encoding.
+/// Strips a leading byte order mark, if any. The first line is enough to detect the encoding.
 ///
 /// # Errors
-/// If it is in UTF-16 or UTF-32.
+/// If the text is UTF-16 or UTF-32.
 pub fn unmarked(text: &[u8]) -> Result<&[u8], TextError> {
     match foreign(text) {
         Some(encoding) => Err(TextError::Encoding(encoding)),
@@ -34,10 +33,10 @@ pub fn unmarked(text: &[u8]) -> Result<&[u8], TextError> {
     }
 }
 
-/// The text of a whole file.
+/// Decodes a whole file as UTF-8, without its byte order mark.
 ///
 /// # Errors
-/// If it is not in UTF-8.
+/// If the file is not UTF-8.
 pub fn read(file: &[u8]) -> Result<&str, TextError> {
     let text = unmarked(file)?;
     std::str::from_utf8(text).map_err(|error| {
@@ -46,7 +45,7 @@ pub fn read(file: &[u8]) -> Result<&str, TextError> {
     })
 }
 
-/// A line without its end, which is LF or CRLF. A CR that ends a line of binary data is data.
+/// Strips the LF or CRLF from the end of a line. In binary data, a CR before the LF is kept.
 pub fn line(line: &[u8]) -> &[u8] {
     let Some(line) = line.strip_suffix(b"\n") else {
         return line;
@@ -57,23 +56,23 @@ pub fn line(line: &[u8]) -> &[u8] {
     }
 }
 
-/// Whether a text is of several lines that end in CR alone, as old Macs and some spreadsheets write
-/// them.
+/// Whether the text has several lines separated by bare CRs, as written by old Macs and some
+/// spreadsheets.
 pub fn has_only_cr(text: &[u8]) -> bool {
     let has_lines = text.iter().rev().skip(1).any(|byte| *byte == b'\r');
     has_lines && !text.contains(&b'\n') && is_text(text)
 }
 
-/// Whether these bytes are UTF-8 without control characters, but for those that text files separate
-/// or colour with.
+/// Whether the bytes are UTF-8 with no control characters, other than those that text files use as
+/// separators or for colour.
 fn is_text(bytes: &[u8]) -> bool {
     let controls =
         |byte: &u8| matches!(byte, 0x00 | 0x02..=0x08 | 0x0a..=0x0c | 0x0e..=0x1a | 0x7f);
     !bytes.iter().any(controls) && std::str::from_utf8(bytes).is_ok()
 }
 
-/// The encoding that a text begins in, if that is not UTF-8 nor one of its kin: as its mark says,
-/// or as every other byte of a first line in Latin letters does.
+/// Detects UTF-16 or UTF-32 from the byte order mark, and UTF-16 also from alternating zero bytes
+/// in an ASCII first line. Returns the encoding's name.
 fn foreign(text: &[u8]) -> Option<&'static str> {
     match text {
         [0xff, 0xfe, 0, 0, ..] => return Some("UTF-32LE"),
@@ -89,7 +88,7 @@ fn foreign(text: &[u8]) -> Option<&'static str> {
     };
     let zeros = |at: usize| line.iter().skip(at).step_by(2).all(|byte| *byte == 0);
     match line.len() {
-        // Two letters at least: a single one may well be a number.
+        // Require at least two characters, because a single one could be a binary number.
         4.. if letters(0) && zeros(1) => Some("UTF-16LE"),
         4.. if zeros(0) && letters(1) => Some("UTF-16BE"),
         _ => None,
@@ -136,7 +135,7 @@ mod tests {
                 b"\0\0\xfe\xff\0\0\0a".to_vec(),
                 Err(TextError::Encoding("UTF-32BE")),
             ),
-            // A number of two bytes is no letter.
+            // A two-byte number is not mistaken for UTF-16.
             (b"A\0\n".to_vec(), Ok("A\0\n")),
         ];
         for (bytes, expected) in rows {

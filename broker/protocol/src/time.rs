@@ -1,6 +1,7 @@
-//! Time as pure code sees it: a number that is handed in.
-//! Law: deadlines and sessions use `monotonic`; `wall` is only stored, or compared with timestamps
-//! of records.
+//! Time values that callers pass to pure code, which never reads a clock.
+//!
+//! Invariant: deadlines and sessions use `monotonic`. `wall` is only stored or compared with record
+//! timestamps.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;
@@ -19,18 +20,18 @@ pub struct Monotonic(pub Duration);
 pub struct Timestamp(pub i64);
 
 impl Timestamp {
-    /// "None" on the wire.
+    /// The wire value for "no timestamp".
     pub const NONE: Self = Self(-1);
 
-    /// The time, if there is one. As in Kafka, every negative number says that there is none, and
-    /// none can be compared with a time or taken from one.
+    /// Returns `None` if the timestamp is negative. As in Kafka, any negative value means "no
+    /// timestamp" and must not be used in comparisons or arithmetic.
     #[must_use]
     pub fn known(self) -> Option<Self> {
         (self.0 >= 0).then_some(self)
     }
 
-    /// The unit that a producer must have counted in, if this cannot be milliseconds of our days:
-    /// before March 1973 it is seconds, after the year 5000 something finer.
+    /// Returns the unit that the producer probably used, if the value is implausible as epoch
+    /// milliseconds: seconds before March 1973, and a finer unit after the year 5000.
     #[must_use]
     pub fn wrong_unit(self) -> Option<&'static str> {
         match self.0 {
@@ -41,14 +42,14 @@ impl Timestamp {
         }
     }
 
-    /// Milliseconds since `earlier`, which may lie ahead.
+    /// Returns the milliseconds since `earlier`; negative if `earlier` is in fact later.
     #[must_use]
     pub fn millis_since(self, earlier: Self) -> i64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// What time it is, as both clocks say.
+/// The current time on both clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
     /// For deadlines and sessions.
@@ -58,7 +59,7 @@ pub struct Now {
 }
 
 impl Monotonic {
-    /// How long ago `earlier` was; zero if it lies ahead.
+    /// Returns the time elapsed since `earlier`; zero if `earlier` is in fact later.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)

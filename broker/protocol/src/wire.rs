@@ -1,7 +1,7 @@
-//! The primitive types of the protocol, read from and written to bytes.
-//! Law: nothing is read past the end, and what is set aside for decoded values is bounded by the
-//! size of the frame: a length or a count is believed only as far as the bytes that follow can
-//! justify it.
+//! Encodes and decodes the protocol's primitive types.
+//!
+//! Invariant: decoding never reads past the end of the input, and the frame size bounds its
+//! allocations. Every length and count is checked against the remaining bytes.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
@@ -9,24 +9,24 @@ use uuid::Uuid;
 
 use crate::api_key::ApiKey;
 
-/// Why bytes are not a message, or a message cannot become bytes.
+/// An error from encoding or decoding a message.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum WireError {
-    /// The bytes end before the value does.
+    /// The input ends in the middle of a value.
     #[error("{needed} bytes needed where {remaining} remain")]
     Truncated {
-        /// Bytes the value asks for.
+        /// The number of bytes that the value needs.
         needed: usize,
-        /// Bytes there are.
+        /// The number of bytes that remain.
         remaining: usize,
     },
     /// A length or count below −1.
     #[error("length {0} is negative")]
     NegativeLength(i64),
-    /// The decoded message would take far more memory than its bytes justify.
+    /// The decoded message would exceed the memory budget for a frame of this size.
     #[error("the message would take more memory than its size justifies")]
     OverBudget,
-    /// A null where this version has none.
+    /// A null in a field that is not nullable in this version.
     #[error("null where the version allows none")]
     UnexpectedNull,
     /// A string that is not UTF-8.
@@ -35,7 +35,7 @@ pub enum WireError {
     /// A variable-length integer that does not end, or holds more bits than its type.
     #[error("a variable-length integer is too long")]
     VarintTooLong,
-    /// A tagged section whose tags do not ascend.
+    /// Tagged fields that are not in ascending order.
     #[error("tag {0} is out of order")]
     TagOutOfOrder(u32),
     /// Bytes left over after the message.
@@ -47,9 +47,9 @@ pub enum WireError {
     /// A version of an API that this crate cannot read or write.
     #[error("{api} has no version {version}")]
     UnsupportedVersion {
-        /// Of which API.
+        /// The API.
         api: ApiKey,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
     /// An API key that is not in the table.
@@ -57,12 +57,12 @@ pub enum WireError {
     UnknownApi(i16),
 }
 
-/// Bytes of the longest string, in both forms.
+/// The maximum string length in bytes, in both the legacy and the compact encoding.
 const LONGEST_STRING: usize = i16::MAX as usize;
 
-/// Memory that decoding a frame of `len` bytes may take beside the frame itself. Small values can
-/// be some ten times larger in memory than on the wire; big frames are records, which are not
-/// copied, and are granted less.
+/// Returns how much memory decoding a frame of `len` bytes may allocate. Small values can be about
+/// ten times larger in memory than on the wire. Large frames consist of records, which are not
+/// copied, so they get proportionally less.
 fn memory_budget(len: usize) -> usize {
     const SMALL: usize = 64 * 1024;
     const LARGE: usize = 64 * 1024 * 1024;
@@ -71,8 +71,8 @@ fn memory_budget(len: usize) -> usize {
         .saturating_add(SMALL)
 }
 
-/// Reads primitive values from a frame. Byte strings come out as slices of the frame, without a
-/// copy.
+/// Decodes primitive values from a frame. Byte strings are returned as zero-copy slices of the
+/// frame.
 #[derive(Clone, Debug)]
 pub struct Decoder {
     bytes: Bytes,
@@ -82,7 +82,7 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// A reader of the whole of `bytes`, with legacy lengths until told otherwise.
+    /// Creates a decoder for `bytes`, initially in the legacy (non-flexible) encoding.
     pub fn new(bytes: Bytes) -> Self {
         let budget = memory_budget(bytes.len());
         Self {
@@ -98,28 +98,28 @@ impl Decoder {
         self.flexible
     }
 
-    /// Says which of the two forms follows.
+    /// Selects the flexible or the legacy encoding for the values that follow.
     pub fn set_flexible(&mut self, flexible: bool) {
         self.flexible = flexible;
     }
 
-    /// Says whether the strings that follow are only shown to people. Bytes of theirs that are not
-    /// UTF-8 are then replaced, as Kafka does; in a name that means something they are an error.
+    /// Sets whether the following strings are for display only. Invalid UTF-8 in such strings is
+    /// replaced, as in Kafka; in other strings it is an error.
     pub fn set_only_shown(&mut self, only_shown: bool) {
         self.only_shown = only_shown;
     }
 
-    /// Bytes not read yet.
+    /// Returns the number of unread bytes.
     pub fn remaining(&self) -> usize {
         self.bytes.len()
     }
 
-    /// What is not read yet.
+    /// Returns the unread bytes.
     pub fn into_rest(self) -> Bytes {
         self.bytes
     }
 
-    /// Ends the reading; bytes left over are an error.
+    /// Checks that no trailing bytes remain.
     pub fn finish(&self) -> Result<(), WireError> {
         match self.remaining() {
             0 => Ok(()),
@@ -136,71 +136,71 @@ impl Decoder {
         }
     }
 
-    /// Takes `size` bytes of memory for a decoded value from the budget.
+    /// Deducts `size` bytes from the memory budget for decoded values.
     pub fn charge(&mut self, size: usize) -> Result<(), WireError> {
         self.budget = self.budget.checked_sub(size).ok_or(WireError::OverBudget)?;
         Ok(())
     }
 
-    /// The next `len` bytes, as a slice of the frame.
+    /// Reads the next `len` bytes as a slice of the frame.
     pub fn take(&mut self, len: usize) -> Result<Bytes, WireError> {
         self.need(len)?;
         Ok(self.bytes.split_to(len))
     }
 
-    /// One byte; anything but 0 is true.
+    /// Reads a one-byte boolean. Any non-zero value is true.
     pub fn get_bool(&mut self) -> Result<bool, WireError> {
         Ok(self.get_i8()? != 0)
     }
 
-    /// A signed byte.
+    /// Reads an `i8`.
     pub fn get_i8(&mut self) -> Result<i8, WireError> {
         self.need(1)?;
         Ok(self.bytes.get_i8())
     }
 
-    /// Two bytes, big-endian.
+    /// Reads a big-endian `i16`.
     pub fn get_i16(&mut self) -> Result<i16, WireError> {
         self.need(2)?;
         Ok(self.bytes.get_i16())
     }
 
-    /// Two bytes without a sign, big-endian.
+    /// Reads a big-endian `u16`.
     pub fn get_u16(&mut self) -> Result<u16, WireError> {
         self.need(2)?;
         Ok(self.bytes.get_u16())
     }
 
-    /// Four bytes, big-endian.
+    /// Reads a big-endian `i32`.
     pub fn get_i32(&mut self) -> Result<i32, WireError> {
         self.need(4)?;
         Ok(self.bytes.get_i32())
     }
 
-    /// Eight bytes, big-endian.
+    /// Reads a big-endian `i64`.
     pub fn get_i64(&mut self) -> Result<i64, WireError> {
         self.need(8)?;
         Ok(self.bytes.get_i64())
     }
 
-    /// Sixteen bytes; all zero means "none".
+    /// Reads a UUID. All zeros means "none".
     pub fn get_uuid(&mut self) -> Result<Uuid, WireError> {
         self.need(16)?;
         Ok(Uuid::from_u128(self.bytes.get_u128()))
     }
 
-    /// An unsigned integer in groups of seven bits, low group first, at most five bytes.
+    /// Reads an unsigned varint of at most five bytes.
     pub fn get_unsigned_varint(&mut self) -> Result<u32, WireError> {
         u32::try_from(self.groups_of_seven(5)?).map_err(|_| WireError::VarintTooLong)
     }
 
-    /// A signed integer of 32 bits, zigzag, at most five bytes.
+    /// Reads a zig-zag encoded 32-bit varint of at most five bytes.
     pub fn get_varint(&mut self) -> Result<i32, WireError> {
         let raw = self.get_unsigned_varint()?;
         Ok((raw >> 1) as i32 ^ -((raw & 1) as i32))
     }
 
-    /// A signed integer of 64 bits, zigzag, at most ten bytes.
+    /// Reads a zig-zag encoded 64-bit varint of at most ten bytes.
     pub fn get_varlong(&mut self) -> Result<i64, WireError> {
         let raw = self.groups_of_seven(10)?;
         Ok((raw >> 1) as i64 ^ -((raw & 1) as i64))
@@ -224,7 +224,7 @@ impl Decoder {
         Err(WireError::VarintTooLong)
     }
 
-    /// A compact length is one more than the true one, and 0 means null.
+    /// Reads a compact length, which is encoded as the length plus one, with 0 for null.
     fn compact_length(&mut self) -> Result<Option<usize>, WireError> {
         Ok(self
             .get_unsigned_varint()?
@@ -241,20 +241,21 @@ impl Decoder {
         }
     }
 
-    /// A string in the form of this version, or null.
+    /// Reads a nullable string in the current encoding.
     pub fn get_string(&mut self) -> Result<Option<String>, WireError> {
         if !self.flexible {
             return self.get_legacy_string();
         }
         match self.compact_length()? {
             None => Ok(None),
-            // Kafka keeps to the legacy limit in the compact form as well.
+            // Kafka applies the legacy limit to compact strings too.
             Some(length) if length > LONGEST_STRING => Err(WireError::TooLong(length)),
             Some(length) => self.utf8(length).map(Some),
         }
     }
 
-    /// A string with a length of two bytes, whatever the version; request headers have one.
+    /// Reads a nullable string with a two-byte length, regardless of version, as used in request
+    /// headers.
     pub fn get_legacy_string(&mut self) -> Result<Option<String>, WireError> {
         let length = i64::from(self.get_i16()?);
         match Self::legacy_length(length)? {
@@ -269,7 +270,7 @@ impl Decoder {
         let text = match std::str::from_utf8(&self.bytes[..length]) {
             Ok(text) => text.to_owned(),
             Err(_) if self.only_shown => {
-                // What stands for a bad byte takes three.
+                // Each invalid byte can become a three-byte replacement character.
                 self.charge(2 * length)?;
                 String::from_utf8_lossy(&self.bytes[..length]).into_owned()
             }
@@ -279,7 +280,7 @@ impl Decoder {
         Ok(text)
     }
 
-    /// Bytes or records in the form of this version, as a slice of the frame, or null.
+    /// Reads nullable bytes or records in the current encoding, as a slice of the frame.
     pub fn get_bytes(&mut self) -> Result<Option<Bytes>, WireError> {
         let length = if self.flexible {
             self.compact_length()?
@@ -290,9 +291,9 @@ impl Decoder {
         length.map(|length| self.take(length)).transpose()
     }
 
-    /// The number of elements of an array, or null. `min_size` is the least an element takes on the
-    /// wire and `size` what it takes in memory: the count is refused before anything is set aside
-    /// for it.
+    /// Reads the element count of a nullable array. `min_size` is an element's minimum encoded size
+    /// and `size` is its size in memory. An excessive count is rejected before anything is
+    /// allocated.
     pub fn get_count(&mut self, min_size: usize, size: usize) -> Result<Option<usize>, WireError> {
         let count = if self.flexible {
             self.compact_length()?
@@ -307,9 +308,9 @@ impl Decoder {
         Ok(count)
     }
 
-    /// Hands each field of a tagged section to `field`, which returns whether it knew the tag and
-    /// read it. What is not known is skipped. Tags must ascend, as KIP-482 asks, which also bounds
-    /// the work.
+    /// Calls `field` for each tagged field. It returns whether it recognized and read the tag;
+    /// unknown tags are skipped. Tags must be in ascending order, as KIP-482 requires, which also
+    /// bounds the work.
     pub fn get_tagged(
         &mut self,
         mut field: impl FnMut(u32, &mut Self) -> Result<bool, WireError>,
@@ -339,21 +340,20 @@ impl Decoder {
     }
 }
 
-/// Byte strings at least this long are not copied when they are written: they become a part of
-/// their own.
+/// Byte strings of at least this length become a separate output part instead of being copied.
 const SHARED_LEAST: usize = 4096;
 
-/// Writes primitive values into a growing buffer. What is long and shared (records) is taken as it
-/// is, so what was written comes in parts.
+/// Encodes primitive values into a growing buffer. Large shared byte strings (records) are
+/// referenced instead of copied, so the output consists of several parts.
 #[derive(Debug, Default)]
 pub struct Encoder {
-    /// What was written before `bytes`.
+    /// The completed parts, which precede `bytes`.
     parts: Vec<Part>,
-    /// Bytes in `parts`.
+    /// The total size of `parts`, in bytes.
     before: usize,
     bytes: BytesMut,
     flexible: bool,
-    /// For each field of shared bytes still to come, the length of the gap to leave instead.
+    /// For each remaining shared bytes field, the length of the gap to leave in its place, if any.
     gaps: std::vec::IntoIter<Option<usize>>,
 }
 
@@ -375,12 +375,12 @@ impl Part {
 }
 
 impl Encoder {
-    /// An empty buffer, with legacy lengths until told otherwise.
+    /// Creates an empty encoder, initially in the legacy (non-flexible) encoding.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An empty buffer with room for that many bytes.
+    /// Creates an empty encoder with the given capacity in bytes.
     pub fn with_capacity(capacity: usize) -> Self {
         Self {
             bytes: BytesMut::with_capacity(capacity),
@@ -400,7 +400,7 @@ impl Encoder {
         self.flexible
     }
 
-    /// Says which of the two forms follows.
+    /// Selects the flexible or the legacy encoding for the values that follow.
     pub fn set_flexible(&mut self, flexible: bool) {
         self.flexible = flexible;
     }
@@ -415,7 +415,7 @@ impl Encoder {
         self.len() == 0
     }
 
-    /// What was written, in one piece.
+    /// Returns the output as one contiguous buffer.
     pub fn finish(self) -> Bytes {
         if self.parts.is_empty() {
             return self.bytes.freeze();
@@ -427,7 +427,7 @@ impl Encoder {
         whole.freeze()
     }
 
-    /// What was written, in the parts it was made of: nothing long was copied.
+    /// Returns the output in parts, without copying large byte strings.
     pub fn finish_parts(mut self) -> Vec<Bytes> {
         self.parts.push(Part::Own(self.bytes));
         self.parts.into_iter().map(Part::into_bytes).collect()
@@ -437,7 +437,7 @@ impl Encoder {
         self.gaps = gaps.into_iter();
     }
 
-    /// The parts before the first gap, and those after each.
+    /// Returns the parts before the first gap, followed by the parts after each gap.
     pub(crate) fn finish_runs(self) -> Vec<Vec<Bytes>> {
         let (mut runs, mut run) = (Vec::new(), Vec::new());
         for part in self.parts {
@@ -451,7 +451,7 @@ impl Encoder {
         runs
     }
 
-    /// Overwrites the first four bytes; frames learn their size last.
+    /// Overwrites the first four bytes. Used for a frame's size, which is known only at the end.
     pub(crate) fn set_first_i32(&mut self, value: i32) {
         let first = match self.parts.first_mut() {
             Some(Part::Own(bytes)) => bytes,
@@ -463,57 +463,57 @@ impl Encoder {
         first[..4].copy_from_slice(&value.to_be_bytes());
     }
 
-    /// One byte, 1 for true.
+    /// Writes a one-byte boolean, 1 for true.
     pub fn put_bool(&mut self, value: bool) {
         self.bytes.put_u8(u8::from(value));
     }
 
-    /// A signed byte.
+    /// Writes an `i8`.
     pub fn put_i8(&mut self, value: i8) {
         self.bytes.put_i8(value);
     }
 
-    /// Two bytes, big-endian.
+    /// Writes a big-endian `i16`.
     pub fn put_i16(&mut self, value: i16) {
         self.bytes.put_i16(value);
     }
 
-    /// Two bytes without a sign, big-endian.
+    /// Writes a big-endian `u16`.
     pub fn put_u16(&mut self, value: u16) {
         self.bytes.put_u16(value);
     }
 
-    /// Four bytes, big-endian.
+    /// Writes a big-endian `i32`.
     pub fn put_i32(&mut self, value: i32) {
         self.bytes.put_i32(value);
     }
 
-    /// Eight bytes, big-endian.
+    /// Writes a big-endian `i64`.
     pub fn put_i64(&mut self, value: i64) {
         self.bytes.put_i64(value);
     }
 
-    /// Sixteen bytes.
+    /// Writes a UUID.
     pub fn put_uuid(&mut self, value: Uuid) {
         self.bytes.put_slice(value.as_bytes());
     }
 
-    /// Bytes as they are, without a length.
+    /// Writes bytes without a length prefix.
     pub fn put_raw(&mut self, bytes: &[u8]) {
         self.bytes.put_slice(bytes);
     }
 
-    /// An unsigned integer in groups of seven bits, low group first.
+    /// Writes an unsigned varint.
     pub fn put_unsigned_varint(&mut self, value: u32) {
         self.put_groups_of_seven(u64::from(value));
     }
 
-    /// A signed integer of 32 bits, zigzag.
+    /// Writes a zig-zag encoded 32-bit varint.
     pub fn put_varint(&mut self, value: i32) {
         self.put_groups_of_seven(u64::from(((value << 1) ^ (value >> 31)) as u32));
     }
 
-    /// A signed integer of 64 bits, zigzag.
+    /// Writes a zig-zag encoded 64-bit varint.
     pub fn put_varlong(&mut self, value: i64) {
         self.put_groups_of_seven(((value << 1) ^ (value >> 63)) as u64);
     }
@@ -534,7 +534,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// A string in the form of this version, or null.
+    /// Writes a nullable string in the current encoding.
     pub fn put_string(&mut self, value: Option<&str>) -> Result<(), WireError> {
         if !self.flexible {
             return self.put_legacy_string(value);
@@ -552,7 +552,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// A string with a length of two bytes, whatever the version.
+    /// Writes a nullable string with a two-byte length, regardless of version.
     pub fn put_legacy_string(&mut self, value: Option<&str>) -> Result<(), WireError> {
         match value {
             None => self.put_i16(-1),
@@ -565,7 +565,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// Bytes or records in the form of this version, or null.
+    /// Writes nullable bytes or records in the current encoding.
     pub fn put_bytes(&mut self, value: Option<&[u8]>) -> Result<(), WireError> {
         self.put_count(value.map(<[u8]>::len))?;
         if let Some(bytes) = value {
@@ -582,7 +582,7 @@ impl Encoder {
         }
     }
 
-    /// The same, without a copy if they are many.
+    /// Writes nullable bytes or records, without copying them if they are large.
     pub fn put_shared_bytes(&mut self, value: Option<&Bytes>) -> Result<(), WireError> {
         let (length, part) = match (self.gaps.next().flatten(), value) {
             (Some(length), _) => (length, Part::Gap),
@@ -598,7 +598,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// The number of elements of an array, or null.
+    /// Writes the element count of a nullable array.
     pub fn put_count(&mut self, count: Option<usize>) -> Result<(), WireError> {
         match (self.flexible, count) {
             (true, None) => self.put_unsigned_varint(0),
@@ -612,7 +612,7 @@ impl Encoder {
     }
 }
 
-/// The fields of one tagged section, gathered before their number is known.
+/// Buffers the tagged fields of one struct, because their count must be written first.
 #[derive(Debug)]
 pub struct Tagged {
     count: u32,
@@ -620,7 +620,7 @@ pub struct Tagged {
 }
 
 impl Tagged {
-    /// No fields yet; values inside are written in the flexible form.
+    /// Creates an empty section. Its values use the flexible encoding.
     pub fn new() -> Self {
         Self {
             count: 0,

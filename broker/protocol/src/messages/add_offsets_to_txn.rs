@@ -1,26 +1,26 @@
-//! AddOffsetsToTxn (25): tells a transaction's coordinator that a group's offsets will be committed
-//! in it (KIP-98).
+//! AddOffsetsToTxn (25): registers a group with a transaction, so that the group's offsets can be
+//! committed in it (KIP-98).
 
 use crate::message::message;
 
 message! {
-    /// The transaction and the group.
+    /// An AddOffsetsToTxn request.
     AddOffsetsToTxnRequest (AddOffsetsToTxn) {
         /// The transactional id.
         transactional_id: String [0..],
-        /// Its producer.
+        /// The producer id.
         producer_id: i64 [0..],
-        /// The producer's incarnation.
+        /// The producer epoch.
         producer_epoch: i16 [0..],
-        /// The group.
+        /// The group id.
         group_id: String [0..],
     }
 
-    /// Whether it may go on.
+    /// An AddOffsetsToTxn response.
     AddOffsetsToTxnResponse (AddOffsetsToTxn) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
     }
 }

@@ -1,18 +1,18 @@
-//! AddPartitionsToTxn (24): tells a transaction's coordinator which partitions the transaction
-//! writes to (KIP-98), or asks whether it knows of them (KIP-890).
+//! AddPartitionsToTxn (24): registers partitions with a transaction (KIP-98), or verifies that they
+//! are registered (KIP-890).
 
 use crate::message::message;
 
 message! {
-    /// The partitions of one transaction, or of several at once.
+    /// An AddPartitionsToTxn request.
     AddPartitionsToTxnRequest (AddPartitionsToTxn) {
-        /// The transactions; only brokers ask so.
+        /// The transactions. Only brokers send this form.
         transactions: Vec<AddPartitionsToTxnTransaction> [4..],
         /// The transactional id.
         v3_and_below_transactional_id: String [..=3],
-        /// Its producer.
+        /// The producer id.
         v3_and_below_producer_id: i64 [..=3],
-        /// The producer's incarnation.
+        /// The producer epoch.
         v3_and_below_producer_epoch: i16 [..=3],
         /// The partitions.
         v3_and_below_topics: Vec<AddPartitionsToTxnTopic> [..=3],
@@ -22,11 +22,11 @@ message! {
     AddPartitionsToTxnTransaction {
         /// The transactional id.
         transactional_id: String [4..],
-        /// Its producer.
+        /// The producer id.
         producer_id: i64 [4..],
-        /// The producer's incarnation.
+        /// The producer epoch.
         producer_epoch: i16 [4..],
-        /// Only asks whether the transaction has them already.
+        /// Whether to only verify that the partitions are already in the transaction.
         verify_only: bool [4..],
         /// The partitions.
         topics: Vec<AddPartitionsToTxnTopic> [4..],
@@ -34,45 +34,45 @@ message! {
 
     /// One topic.
     AddPartitionsToTxnTopic {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// Its partitions.
+        /// The partition indexes.
         partitions: Vec<i32> [0..],
     }
 
-    /// What became of them.
+    /// An AddPartitionsToTxn response.
     AddPartitionsToTxnResponse (AddPartitionsToTxn) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// The error of the whole answer, or 0.
+        /// The top-level error code, or 0.
         error_code: i16 [4..],
-        /// By transaction.
+        /// The results for each transaction.
         results_by_transaction: Vec<AddPartitionsToTxnResult> [4..],
-        /// By topic.
+        /// The results for each topic.
         results_by_topic_v3_and_below: Vec<AddPartitionsToTxnTopicResult> [..=3],
     }
 
-    /// One transaction.
+    /// The result for one transaction.
     AddPartitionsToTxnResult {
         /// The transactional id.
         transactional_id: String [4..],
-        /// By topic.
+        /// The results for each topic.
         topic_results: Vec<AddPartitionsToTxnTopicResult> [4..],
     }
 
-    /// One topic.
+    /// The result for one topic.
     AddPartitionsToTxnTopicResult {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// By partition.
+        /// The results for each partition.
         results_by_partition: Vec<AddPartitionsToTxnPartitionResult> [0..],
     }
 
-    /// One partition.
+    /// The result for one partition.
     AddPartitionsToTxnPartitionResult {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         partition_error_code: i16 [0..],
     }
 }

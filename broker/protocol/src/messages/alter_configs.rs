@@ -1,52 +1,51 @@
-//! AlterConfigs (33): replaces all settings of a resource; what is not named goes back to its
-//! default.
+//! AlterConfigs (33): replaces all configs of a resource. Omitted configs revert to their defaults.
 
 use crate::message::message;
 
 message! {
-    /// The settings to be.
+    /// An AlterConfigs request.
     AlterConfigsRequest (AlterConfigs) {
-        /// By resource.
+        /// The resources.
         resources: Vec<AlterConfigsResource> [0..],
-        /// Whether only to say what would happen.
+        /// Whether to validate the request without applying it.
         validate_only: bool [0..],
     }
 
     /// One resource.
     AlterConfigsResource {
-        /// As in DescribeConfigs.
+        /// The resource type, as in DescribeConfigs.
         resource_type: i8 [0..],
-        /// Its name.
+        /// The resource name.
         resource_name: String [0..],
-        /// All its settings.
+        /// The complete set of configs.
         configs: Vec<AlterableConfig> [0..],
     }
 
-    /// One setting.
+    /// One config.
     AlterableConfig {
-        /// Its name.
+        /// The config name.
         name: String [0..],
-        /// Its value.
+        /// The config value.
         value: Option<String> [0..],
     }
 
-    /// What became of it.
+    /// An AlterConfigs response.
     AlterConfigsResponse (AlterConfigs) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// By resource.
+        /// The results for each resource.
         responses: Vec<AlterConfigsResourceResponse> [0..],
     }
 
-    /// What became of one resource.
+    /// The result for one resource.
     AlterConfigsResourceResponse {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
-        /// As in the request.
+        /// The resource type.
         resource_type: i8 [0..],
-        /// As in the request.
+        /// The resource name.
         resource_name: String [0..],
     }
 }

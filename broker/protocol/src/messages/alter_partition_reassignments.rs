@@ -1,63 +1,63 @@
-//! AlterPartitionReassignments (45): moves partitions to other brokers (KIP-455).
+//! AlterPartitionReassignments (45): starts or cancels partition reassignments (KIP-455).
 
 use crate::message::message;
 
 message! {
-    /// The moves to make or cancel.
+    /// An AlterPartitionReassignments request.
     AlterPartitionReassignmentsRequest (AlterPartitionReassignments) {
-        /// How long to wait, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32 [0..] = 60_000,
         /// Whether a partition may end with more or fewer replicas than before (KIP-860).
         allow_replication_factor_change: bool [1..] = true,
-        /// By topic.
+        /// The topics.
         topics: Vec<ReassignableTopic> [0..],
     }
 
     /// One topic.
     ReassignableTopic {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// By partition.
+        /// The partitions.
         partitions: Vec<ReassignablePartition> [0..],
     }
 
     /// One partition.
     ReassignablePartition {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [0..],
-        /// Who shall hold it; null to cancel a move.
+        /// The target replicas; null to cancel a reassignment.
         replicas: Option<Vec<i32>> [0..],
     }
 
-    /// What became of them.
+    /// An AlterPartitionReassignments response.
     AlterPartitionReassignmentsResponse (AlterPartitionReassignments) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// As in the request.
+        /// The value of `allow_replication_factor_change` in the request.
         allow_replication_factor_change: bool [1..] = true,
-        /// The error of the whole answer, or 0.
+        /// The top-level error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
-        /// By topic.
+        /// The results for each topic.
         responses: Vec<ReassignableTopicResponse> [0..],
     }
 
-    /// One topic.
+    /// The result for one topic.
     ReassignableTopicResponse {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// By partition.
+        /// The results for each partition.
         partitions: Vec<ReassignablePartitionResponse> [0..],
     }
 
-    /// One partition.
+    /// The result for one partition.
     ReassignablePartitionResponse {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
     }
 }

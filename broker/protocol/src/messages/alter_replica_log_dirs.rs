@@ -1,51 +1,51 @@
-//! AlterReplicaLogDirs (34): in which directories of a broker replicas are to lie (KIP-113).
+//! AlterReplicaLogDirs (34): moves replicas between the log directories of a broker (KIP-113).
 
 use crate::message::message;
 
 message! {
-    /// What is to lie where.
+    /// An AlterReplicaLogDirs request.
     AlterReplicaLogDirsRequest (AlterReplicaLogDirs) {
-        /// By directory.
+        /// The target log directories.
         dirs: Vec<AlterReplicaLogDir> [0..],
     }
 
     /// One directory.
     AlterReplicaLogDir {
-        /// Its path, as the broker's `log.dirs` has it.
+        /// The directory's path, as listed in the broker's `log.dirs`.
         path: String [0..],
-        /// By topic.
+        /// The topics.
         topics: Vec<AlterReplicaLogDirTopic> [0..],
     }
 
     /// One topic.
     AlterReplicaLogDirTopic {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// Its partitions' numbers.
+        /// The partition indexes.
         partitions: Vec<i32> [0..],
     }
 
-    /// What became of it.
+    /// An AlterReplicaLogDirs response.
     AlterReplicaLogDirsResponse (AlterReplicaLogDirs) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// By topic.
+        /// The results for each topic.
         results: Vec<AlterReplicaLogDirTopicResult> [0..],
     }
 
-    /// One topic.
+    /// The result for one topic.
     AlterReplicaLogDirTopicResult {
-        /// Its name.
+        /// The topic name.
         topic_name: String [0..],
-        /// By partition.
+        /// The results for each partition.
         partitions: Vec<AlterReplicaLogDirPartitionResult> [0..],
     }
 
-    /// One partition.
+    /// The result for one partition.
     AlterReplicaLogDirPartitionResult {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
     }
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::message::message;
 
 message! {
-    /// The changes.
+    /// An AlterUserScramCredentials request.
     AlterUserScramCredentialsRequest (AlterUserScramCredentials) {
         /// The credentials to remove.
         deletions: Vec<ScramCredentialDeletion> [0..],
@@ -17,7 +17,7 @@ message! {
     ScramCredentialDeletion {
         /// The user name.
         name: String [0..],
-        /// 1 for SCRAM-SHA-256, 2 for SCRAM-SHA-512.
+        /// The mechanism: 1 for SCRAM-SHA-256, 2 for SCRAM-SHA-512.
         mechanism: i8 [0..],
     }
 
@@ -25,7 +25,7 @@ message! {
     ScramCredentialUpsertion {
         /// The user name.
         name: String [0..],
-        /// 1 for SCRAM-SHA-256, 2 for SCRAM-SHA-512.
+        /// The mechanism: 1 for SCRAM-SHA-256, 2 for SCRAM-SHA-512.
         mechanism: i8 [0..],
         /// The number of hash iterations.
         iterations: i32 [0..],
@@ -35,11 +35,11 @@ message! {
         salted_password: Bytes [0..],
     }
 
-    /// The results.
+    /// An AlterUserScramCredentials response.
     AlterUserScramCredentialsResponse (AlterUserScramCredentials) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// One for each user.
+        /// The results for each user.
         results: Vec<AlterUserScramCredentialsResult> [0..],
     }
 
@@ -47,9 +47,9 @@ message! {
     AlterUserScramCredentialsResult {
         /// The user name.
         user: String [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
     }
 }

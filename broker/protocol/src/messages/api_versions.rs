@@ -1,4 +1,4 @@
-//! ApiVersions (18): what the broker speaks, asked before anything else.
+//! ApiVersions (18): lists the API versions that a broker supports. Clients send it first.
 
 use std::ops::RangeInclusive;
 
@@ -8,8 +8,8 @@ use crate::api_key::ApiKey;
 use crate::message::{Message, message};
 use crate::wire::{Decoder, WireError};
 
-/// Reads a request to its last byte. All its strings are only shown: whether they are words is for
-/// the answer to say.
+/// Decodes a request, rejecting trailing bytes. Invalid UTF-8 in its strings is replaced, so that
+/// the handler can validate them and report an error in the response.
 pub fn decode_request(version: i16, body: Bytes) -> Result<ApiVersionsRequest, WireError> {
     let mut input = Decoder::new(body);
     input.set_only_shown(true);
@@ -18,27 +18,27 @@ pub fn decode_request(version: i16, body: Bytes) -> Result<ApiVersionsRequest, W
 }
 
 message! {
-    /// Asks what the broker speaks.
+    /// An ApiVersions request.
     ApiVersionsRequest (ApiVersions) {
-        /// The client's program (KIP-511).
+        /// The name of the client software (KIP-511).
         client_software_name: String [3..],
-        /// The version of the client's program.
+        /// The version of the client software.
         client_software_version: String [3..],
     }
 
-    /// What the broker speaks.
+    /// An ApiVersions response.
     ApiVersionsResponse (ApiVersions) {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// One row per API.
+        /// The supported versions of each API.
         api_keys: Vec<ApiVersion> [0..],
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [1..],
-        /// Features this broker could support (KIP-584).
+        /// The features that this broker supports (KIP-584).
         supported_features: Vec<SupportedFeatureKey> [3..] tag 0,
-        /// Rises with every change of the finalized features; −1 if they are not known.
+        /// Increases with every change to the finalized features; −1 if they are unknown.
         finalized_features_epoch: i64 [3..] tag 1 = -1,
-        /// Features the whole cluster has agreed on.
+        /// The cluster's finalized features.
         finalized_features: Vec<FinalizedFeatureKey> [3..] tag 2,
         /// Whether a ZooKeeper cluster could migrate here (KIP-866).
         zk_migration_ready: bool [3..] tag 3,
@@ -46,7 +46,7 @@ message! {
 
     /// The versions of one API.
     ApiVersion {
-        /// Its key.
+        /// The API key.
         api_key: i16 [0..],
         /// The lowest version.
         min_version: i16 [0..],
@@ -54,9 +54,9 @@ message! {
         max_version: i16 [0..],
     }
 
-    /// The levels of one feature that this broker could support.
+    /// The levels of one feature that this broker supports.
     SupportedFeatureKey {
-        /// Its name.
+        /// The feature name.
         name: String [3..],
         /// The lowest level.
         min_version: i16 [3..],
@@ -64,24 +64,24 @@ message! {
         max_version: i16 [3..],
     }
 
-    /// The level of one feature that the cluster has agreed on.
+    /// The finalized level of one feature.
     FinalizedFeatureKey {
-        /// Its name.
+        /// The feature name.
         name: String [3..],
-        /// The highest level in force.
+        /// The highest finalized level.
         max_version_level: i16 [3..],
-        /// The lowest level in force.
+        /// The lowest finalized level.
         min_version_level: i16 [3..],
     }
 }
 
 impl ApiVersion {
-    /// The row of an API with the versions its table gives.
+    /// Returns the entry for `api` with its advertised versions.
     pub fn advertise(api: ApiKey) -> Self {
         Self::of(api, &api.advertised())
     }
 
-    /// The row of an API with versions of the caller's choice.
+    /// Returns the entry for `api` with the given versions.
     pub fn of(api: ApiKey, versions: &RangeInclusive<i16>) -> Self {
         Self {
             api_key: api.key(),

@@ -1,78 +1,78 @@
-//! ConsumerGroupDescribe (69): who is in a group whose partitions the coordinator assigns
-//! (KIP-848).
+//! ConsumerGroupDescribe (69): describes groups that use the consumer protocol, in which the
+//! coordinator assigns partitions (KIP-848).
 
 use uuid::Uuid;
 
 use crate::message::message;
 
 message! {
-    /// Asks.
+    /// A ConsumerGroupDescribe request.
     ConsumerGroupDescribeRequest (ConsumerGroupDescribe) {
         /// The groups.
         group_ids: Vec<String> [0..],
-        /// Also what the asking user may do.
+        /// Whether to include the client's authorized operations.
         include_authorized_operations: bool [0..],
     }
 
-    /// The groups.
+    /// A ConsumerGroupDescribe response.
     ConsumerGroupDescribeResponse (ConsumerGroupDescribe) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// One by one.
+        /// The described groups.
         groups: Vec<DescribedGroup> [0..],
     }
 
     /// A group.
     DescribedGroup {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
-        /// Its id.
+        /// The group id.
         group_id: String [0..],
-        /// What it is doing.
+        /// The group state.
         group_state: String [0..],
-        /// It grows whenever partitions are to be shared out anew.
+        /// The group epoch, which increases whenever a new assignment is needed.
         group_epoch: i32 [0..],
-        /// The group's epoch when they last were.
+        /// The group epoch at which the target assignment was computed.
         assignment_epoch: i32 [0..],
-        /// How they are shared out.
+        /// The name of the assignor.
         assignor_name: String [0..],
-        /// Its members.
+        /// The group's members.
         members: Vec<Member> [0..],
-        /// What the asking user may do, as bits.
+        /// The client's authorized operations on the group, as a bit set.
         authorized_operations: i32 [0..] = i32::MIN,
     }
 
     /// A member.
     Member {
-        /// Its id.
+        /// The member id.
         member_id: String [0..],
-        /// The name of a static member.
+        /// The instance id of a static member.
         instance_id: Option<String> [0..],
-        /// Where it runs.
+        /// The member's rack.
         rack_id: Option<String> [0..],
-        /// Its epoch.
+        /// The member epoch.
         member_epoch: i32 [0..],
-        /// What the program calls itself.
+        /// The client id.
         client_id: String [0..],
-        /// From where it is connected.
+        /// The client host.
         client_host: String [0..],
-        /// The topics that it reads.
+        /// The subscribed topics.
         subscribed_topic_names: Vec<String> [0..],
-        /// An expression for more of them.
+        /// A regular expression that subscribes to further topics.
         subscribed_topic_regex: Option<String> [0..],
-        /// The partitions that it has.
+        /// The current assignment.
         assignment: Assignment [0..],
-        /// Those that it is to have.
+        /// The target assignment.
         target_assignment: Assignment [0..],
-        /// 0 if it speaks the classic protocol, 1 if this one, −1 if that is not known (KIP-1099).
+        /// The member's protocol: 0 for classic, 1 for consumer, −1 if unknown (KIP-1099).
         member_type: i8 [1..] = -1,
     }
 
     /// Partitions of a member.
     Assignment {
-        /// By topic.
+        /// The partitions, by topic.
         topic_partitions: Vec<TopicPartitions> [0..],
     }
 
@@ -80,7 +80,7 @@ message! {
     TopicPartitions {
         /// The topic's id.
         topic_id: Uuid [0..],
-        /// Its name.
+        /// The topic name.
         topic_name: String [0..],
         /// The partitions.
         partitions: Vec<i32> [0..],

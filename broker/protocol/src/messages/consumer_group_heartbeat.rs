@@ -1,57 +1,58 @@
-//! ConsumerGroupHeartbeat (68): a member of a group whose partitions the coordinator assigns
-//! (KIP-848).
+//! ConsumerGroupHeartbeat (68): maintains membership under the consumer protocol, in which the
+//! coordinator assigns partitions (KIP-848).
 
 use uuid::Uuid;
 
 use crate::message::message;
 
 message! {
-    /// Joins, stays, gives partitions back, or leaves. What has not changed since the last one may
-    /// be null.
+    /// Joins a group, keeps the session alive, acknowledges revoked partitions, or leaves. Fields
+    /// that are unchanged since the last heartbeat may be null.
     ConsumerGroupHeartbeatRequest (ConsumerGroupHeartbeat) {
-        /// The group.
+        /// The group id.
         group_id: String [0..],
-        /// The member; since version 1 it makes its id itself.
+        /// The member id. Since version 1 the member generates it.
         member_id: String [0..],
-        /// The epoch that it knows; 0 joins, −1 leaves, −2 leaves for a moment as a static member.
+        /// The current member epoch; 0 to join, −1 to leave, −2 to leave temporarily as a static
+        /// member.
         member_epoch: i32 [0..],
-        /// The name of a static member (KIP-345).
+        /// The instance id of a static member (KIP-345).
         instance_id: Option<String> [0..],
-        /// Where it runs.
+        /// The member's rack.
         rack_id: Option<String> [0..],
-        /// How long it may take to give partitions back, in milliseconds.
+        /// How long the member may take to revoke partitions, in milliseconds.
         rebalance_timeout_ms: i32 [0..] = -1,
-        /// The topics that it reads.
+        /// The subscribed topics.
         subscribed_topic_names: Option<Vec<String>> [0..],
-        /// An expression for more of them.
+        /// A regular expression that subscribes to further topics.
         subscribed_topic_regex: Option<String> [1..],
-        /// How the coordinator is to share partitions out.
+        /// The server-side assignor to use.
         server_assignor: Option<String> [0..],
-        /// The partitions that it has.
+        /// The partitions that the member owns.
         topic_partitions: Option<Vec<TopicPartitions>> [0..],
     }
 
-    /// Where the member stands.
+    /// A ConsumerGroupHeartbeat response.
     ConsumerGroupHeartbeatResponse (ConsumerGroupHeartbeat) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
-        /// The id of the member that asked.
+        /// The id of the requesting member.
         member_id: Option<String> [0..],
-        /// Its epoch from now on.
+        /// The new member epoch.
         member_epoch: i32 [0..],
-        /// When it is to be heard of next, in milliseconds.
+        /// The heartbeat interval, in milliseconds.
         heartbeat_interval_ms: i32 [0..],
-        /// Its partitions; null if they are the same as before.
+        /// The member's assignment; null if unchanged.
         assignment: Option<Assignment> [0..],
     }
 
     /// All partitions of a member.
     Assignment {
-        /// By topic.
+        /// The partitions, by topic.
         topic_partitions: Vec<TopicPartitions> [0..],
     }
 

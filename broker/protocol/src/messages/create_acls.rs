@@ -1,45 +1,45 @@
-//! CreateAcls (30): adds rules of who may do what.
+//! CreateAcls (30): creates ACLs.
 
 use crate::message::message;
 
 message! {
-    /// The rules.
+    /// A CreateAcls request.
     CreateAclsRequest (CreateAcls) {
-        /// One by one.
+        /// The ACLs to create.
         creations: Vec<AclCreation> [0..],
     }
 
-    /// One rule.
+    /// One ACL.
     AclCreation {
-        /// The kind of resource.
+        /// The resource type.
         resource_type: i8 [0..],
-        /// Its name.
+        /// The resource name.
         resource_name: String [0..],
-        /// How the name matches: 3 literally.
+        /// The resource pattern type; 3 means literal.
         resource_pattern_type: i8 [1..] = 3,
-        /// For whom.
+        /// The principal.
         principal: String [0..],
-        /// From where.
+        /// The client host.
         host: String [0..],
-        /// To do what.
+        /// The operation.
         operation: i8 [0..],
-        /// Allowed or denied.
+        /// The permission type: allow or deny.
         permission_type: i8 [0..],
     }
 
-    /// What became of them.
+    /// A CreateAcls response.
     CreateAclsResponse (CreateAcls) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// One by one, in the order of the request.
+        /// The results for each ACL, in request order.
         results: Vec<AclCreationResult> [0..],
     }
 
-    /// One rule.
+    /// The result for one ACL.
     AclCreationResult {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
     }
 }

@@ -5,15 +5,15 @@ use bytes::Bytes;
 use crate::message::message;
 
 message! {
-    /// The token to issue.
+    /// A CreateDelegationToken request.
     CreateDelegationTokenRequest (CreateDelegationToken) {
         /// The type of its owner; null for the requester.
         owner_principal_type: Option<String> [3..],
         /// The name of its owner; null for the requester.
         owner_principal_name: Option<String> [3..],
-        /// Who may renew it.
+        /// The principals that may renew the token.
         renewers: Vec<CreatableRenewers> [0..],
-        /// Its longest lifetime; −1 for the broker's default.
+        /// The maximum token lifetime; −1 for the broker's default.
         max_lifetime_ms: i64 [0..],
     }
 
@@ -25,9 +25,9 @@ message! {
         principal_name: String [0..],
     }
 
-    /// The token.
+    /// A CreateDelegationToken response.
     CreateDelegationTokenResponse (CreateDelegationToken) {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
         /// The type of the token's owner.
         principal_type: String [0..],
@@ -41,13 +41,13 @@ message! {
         issue_timestamp_ms: i64 [0..],
         /// When the token expires.
         expiry_timestamp_ms: i64 [0..],
-        /// Until when the token can be renewed.
+        /// The latest time to which the token can be renewed.
         max_timestamp_ms: i64 [0..],
         /// The token's id.
         token_id: String [0..],
         /// The token's HMAC.
         hmac: Bytes [0..],
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
     }
 }

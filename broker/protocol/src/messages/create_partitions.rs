@@ -1,49 +1,49 @@
-//! CreatePartitions (37): gives topics more partitions.
+//! CreatePartitions (37): adds partitions to topics.
 
 use crate::message::message;
 
 message! {
-    /// The topics that shall grow.
+    /// A CreatePartitions request.
     CreatePartitionsRequest (CreatePartitions) {
-        /// By topic.
+        /// The topics.
         topics: Vec<CreatePartitionsTopic> [0..],
-        /// How long to wait, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32 [0..],
-        /// Whether only to say what would happen.
+        /// Whether to validate the request without applying it.
         validate_only: bool [0..],
     }
 
     /// One topic.
     CreatePartitionsTopic {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// How many partitions it shall have.
+        /// The new total number of partitions.
         count: i32 [0..],
-        /// Who shall hold the new ones; null to let the cluster choose.
+        /// The replica assignments of the new partitions; null to let the cluster choose.
         assignments: Option<Vec<CreatePartitionsAssignment>> [0..],
     }
 
-    /// Who shall hold one new partition.
+    /// The replica assignment of one new partition.
     CreatePartitionsAssignment {
         /// The brokers, the preferred leader first.
         broker_ids: Vec<i32> [0..],
     }
 
-    /// What became of it.
+    /// A CreatePartitions response.
     CreatePartitionsResponse (CreatePartitions) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// By topic; clients expect each one they asked for.
+        /// The results for each topic. Clients expect one for every requested topic.
         results: Vec<CreatePartitionsTopicResult> [0..],
     }
 
-    /// What became of one topic.
+    /// The result for one topic.
     CreatePartitionsTopicResult {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
     }
 }

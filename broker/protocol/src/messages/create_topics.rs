@@ -1,89 +1,89 @@
-//! CreateTopics (19).
+//! CreateTopics (19): creates topics.
 
 use uuid::Uuid;
 
 use crate::message::message;
 
 message! {
-    /// Topics to create.
+    /// A CreateTopics request.
     CreateTopicsRequest (CreateTopics) {
         /// The topics.
         topics: Vec<CreatableTopic> [2..],
-        /// How long to wait, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32 [2..] = 60_000,
-        /// Whether only to say what would happen.
+        /// Whether to validate the request without applying it.
         validate_only: bool [2..],
     }
 
     /// One topic to create.
     CreatableTopic {
-        /// Its name.
+        /// The topic name.
         name: String [2..],
-        /// How many partitions; −1 for the default, or where assignments are given (KIP-464).
+        /// The number of partitions; −1 for the default or if `assignments` is given (KIP-464).
         num_partitions: i32 [2..],
-        /// How many replicas of each; −1 for the default, or where assignments are given.
+        /// The replication factor; −1 for the default or if `assignments` is given.
         replication_factor: i16 [2..],
-        /// Who shall hold what; empty to let the cluster choose.
+        /// The manual replica assignments; empty to let the cluster choose.
         assignments: Vec<CreatableReplicaAssignment> [2..],
-        /// Settings other than the defaults.
+        /// The config overrides.
         configs: Vec<CreatableTopicConfig> [2..],
     }
 
-    /// Who shall hold one partition.
+    /// The replica assignment of one partition.
     CreatableReplicaAssignment {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [2..],
         /// The brokers, the preferred leader first.
         broker_ids: Vec<i32> [2..],
     }
 
-    /// One setting.
+    /// One config.
     CreatableTopicConfig {
-        /// Its name.
+        /// The config name.
         name: String [2..],
-        /// Its value.
+        /// The config value.
         value: Option<String> [2..],
     }
 
-    /// What became of them.
+    /// A CreateTopics response.
     CreateTopicsResponse (CreateTopics) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [2..],
-        /// By topic.
+        /// The results for each topic.
         topics: Vec<CreatableTopicResult> [2..],
     }
 
-    /// What became of one topic.
+    /// The result for one topic.
     CreatableTopicResult {
-        /// Its name.
+        /// The topic name.
         name: String [2..],
-        /// Its id (KIP-516).
+        /// The topic id (KIP-516).
         topic_id: Uuid [7..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [2..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [2..],
-        /// Why the settings are not told, or 0 (KIP-525).
+        /// The error code if the configs are not returned, or 0 (KIP-525).
         topic_config_error_code: i16 [5..] tag 0,
-        /// How many partitions it has; −1 if that is not told.
+        /// The number of partitions; −1 if not returned.
         num_partitions: i32 [5..] = -1,
-        /// How many replicas of each; −1 if that is not told.
+        /// The replication factor; −1 if not returned.
         replication_factor: i16 [5..] = -1,
-        /// The settings; null if they are not told.
+        /// The topic's configs; null if not returned.
         configs: Option<Vec<CreatableTopicConfigs>> [5..],
     }
 
-    /// One setting in force.
+    /// One effective config.
     CreatableTopicConfigs {
-        /// Its name.
+        /// The config name.
         name: String [5..],
-        /// Its value.
+        /// The config value.
         value: Option<String> [5..],
-        /// Whether it cannot be changed.
+        /// Whether the config is read-only.
         read_only: bool [5..],
-        /// Where it comes from, as in DescribeConfigs.
+        /// The config source, as in DescribeConfigs.
         config_source: i8 [5..] = -1,
-        /// Whether its value is hidden.
+        /// Whether the config is sensitive, which hides its value.
         is_sensitive: bool [5..],
     }
 }

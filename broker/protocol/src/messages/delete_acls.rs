@@ -1,69 +1,69 @@
-//! DeleteAcls (31): takes rules of who may do what away.
+//! DeleteAcls (31): deletes ACLs.
 
 use crate::message::message;
 
 message! {
-    /// Which rules.
+    /// A DeleteAcls request.
     DeleteAclsRequest (DeleteAcls) {
-        /// Those that match any of these.
+        /// The filters. ACLs that match any of them are deleted.
         filters: Vec<DeleteAclsFilter> [0..],
     }
 
     /// One filter.
     DeleteAclsFilter {
-        /// The kind of resource.
+        /// The resource type.
         resource_type_filter: i8 [0..],
-        /// Its name; null for all.
+        /// The resource name to match; null for any.
         resource_name_filter: Option<String> [0..],
-        /// How the names of the rules are to match: 3 literally.
+        /// The resource pattern type to match; 3 means literal.
         pattern_type_filter: i8 [1..] = 3,
-        /// For whom; null for everybody.
+        /// The principal to match; null for any.
         principal_filter: Option<String> [0..],
-        /// From where; null for everywhere.
+        /// The host to match; null for any.
         host_filter: Option<String> [0..],
-        /// To do what.
+        /// The operation.
         operation: i8 [0..],
-        /// Allowed or denied.
+        /// The permission type: allow or deny.
         permission_type: i8 [0..],
     }
 
-    /// What became of them.
+    /// A DeleteAcls response.
     DeleteAclsResponse (DeleteAcls) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// One by one, in the order of the request.
+        /// The results for each filter, in request order.
         filter_results: Vec<DeleteAclsFilterResult> [0..],
     }
 
-    /// One filter.
+    /// The result for one filter.
     DeleteAclsFilterResult {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
-        /// The rules that matched.
+        /// The ACLs that matched.
         matching_acls: Vec<DeleteAclsMatchingAcl> [0..],
     }
 
-    /// One rule.
+    /// One ACL that matched.
     DeleteAclsMatchingAcl {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
-        /// The kind of resource.
+        /// The resource type.
         resource_type: i8 [0..],
-        /// Its name.
+        /// The resource name.
         resource_name: String [0..],
-        /// How the name matches: 3 literally.
+        /// The resource pattern type; 3 means literal.
         pattern_type: i8 [1..] = 3,
-        /// For whom.
+        /// The principal.
         principal: String [0..],
-        /// From where.
+        /// The client host.
         host: String [0..],
-        /// To do what.
+        /// The operation.
         operation: i8 [0..],
-        /// Allowed or denied.
+        /// The permission type: allow or deny.
         permission_type: i8 [0..],
     }
 }

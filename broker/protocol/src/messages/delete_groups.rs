@@ -1,27 +1,27 @@
-//! DeleteGroups (42): forgets groups that have no members.
+//! DeleteGroups (42): deletes empty groups.
 
 use crate::message::message;
 
 message! {
-    /// Says which.
+    /// A DeleteGroups request.
     DeleteGroupsRequest (DeleteGroups) {
         /// The groups.
         groups_names: Vec<String> [0..],
     }
 
-    /// What became of them.
+    /// A DeleteGroups response.
     DeleteGroupsResponse (DeleteGroups) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// One by one.
+        /// The results for each group.
         results: Vec<DeletableGroupResult> [0..],
     }
 
-    /// One group.
+    /// The result for one group.
     DeletableGroupResult {
-        /// The group.
+        /// The group id.
         group_id: String [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
     }
 }

@@ -1,55 +1,55 @@
-//! DeleteRecords (21): moves the beginning of logs.
+//! DeleteRecords (21): deletes old records by advancing the log start offset.
 
 use crate::message::message;
 
 message! {
-    /// Where logs shall begin.
+    /// A DeleteRecords request.
     DeleteRecordsRequest (DeleteRecords) {
-        /// By topic.
+        /// The topics.
         topics: Vec<DeleteRecordsTopic> [0..],
-        /// How long to wait, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32 [0..],
     }
 
     /// One topic.
     DeleteRecordsTopic {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// By partition.
+        /// The partitions.
         partitions: Vec<DeleteRecordsPartition> [0..],
     }
 
     /// One partition.
     DeleteRecordsPartition {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [0..],
-        /// Where the log shall begin; −1 for the high watermark.
+        /// The new log start offset; −1 for the high watermark.
         offset: i64 [0..],
     }
 
-    /// Where they begin now.
+    /// A DeleteRecords response.
     DeleteRecordsResponse (DeleteRecords) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// By topic.
+        /// The results for each topic.
         topics: Vec<DeleteRecordsTopicResult> [0..],
     }
 
-    /// One topic.
+    /// The result for one topic.
     DeleteRecordsTopicResult {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// By partition.
+        /// The results for each partition.
         partitions: Vec<DeleteRecordsPartitionResult> [0..],
     }
 
-    /// One partition.
+    /// The result for one partition.
     DeleteRecordsPartitionResult {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [0..],
-        /// Where the log begins on the slowest live replica.
+        /// The lowest log start offset among the live replicas.
         low_watermark: i64 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
     }
 }

@@ -1,45 +1,45 @@
-//! DeleteTopics (20).
+//! DeleteTopics (20): deletes topics.
 
 use uuid::Uuid;
 
 use crate::message::message;
 
 message! {
-    /// Topics to delete.
+    /// A DeleteTopics request.
     DeleteTopicsRequest (DeleteTopics) {
         /// The topics, by name or by id.
         topics: Vec<DeleteTopicState> [6..],
         /// The topics' names.
         topic_names: Vec<String> [..=5],
-        /// How long to wait, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32 [1..],
     }
 
     /// One topic to delete.
     DeleteTopicState {
-        /// Its name; null to name it by id.
+        /// The topic name; null to delete by id.
         name: Option<String> [6..],
-        /// Its id; zero to name it by name (KIP-516).
+        /// The topic id; zero to delete by name (KIP-516).
         topic_id: Uuid [6..],
     }
 
-    /// What became of them.
+    /// A DeleteTopics response.
     DeleteTopicsResponse (DeleteTopics) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [1..],
-        /// By topic.
+        /// The results for each topic.
         responses: Vec<DeletableTopicResult> [1..],
     }
 
-    /// What became of one topic.
+    /// The result for one topic.
     DeletableTopicResult {
-        /// Its name; null if only an unknown id was given.
+        /// The topic name; null if only an unknown id was given.
         name: Option<String> [1..] null [6..],
-        /// Its id.
+        /// The topic id.
         topic_id: Uuid [6..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [1..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [5..],
     }
 }

@@ -1,59 +1,59 @@
-//! DescribeAcls (29): who may do what.
+//! DescribeAcls (29): lists the ACLs that match a filter.
 
 use crate::message::message;
 
 message! {
-    /// Which rules to tell of.
+    /// A DescribeAcls request.
     DescribeAclsRequest (DescribeAcls) {
-        /// The kind of resource.
+        /// The resource type.
         resource_type_filter: i8 [0..],
-        /// Its name; null for all.
+        /// The resource name to match; null for any.
         resource_name_filter: Option<String> [0..],
-        /// How the names of the rules are to match: 3 literally.
+        /// The resource pattern type to match; 3 means literal.
         pattern_type_filter: i8 [1..] = 3,
-        /// For whom; null for everybody.
+        /// The principal to match; null for any.
         principal_filter: Option<String> [0..],
-        /// From where; null for everywhere.
+        /// The host to match; null for any.
         host_filter: Option<String> [0..],
-        /// To do what.
+        /// The operation.
         operation: i8 [0..],
-        /// Allowed or denied.
+        /// The permission type: allow or deny.
         permission_type: i8 [0..],
     }
 
-    /// The rules.
+    /// A DescribeAcls response.
     DescribeAclsResponse (DescribeAcls) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
-        /// By resource.
+        /// The resources.
         resources: Vec<DescribeAclsResource> [0..],
     }
 
     /// One resource.
     DescribeAclsResource {
-        /// Its kind.
+        /// The resource type.
         resource_type: i8 [0..],
-        /// Its name.
+        /// The resource name.
         resource_name: String [0..],
-        /// How the name matches: 3 literally.
+        /// The resource pattern type; 3 means literal.
         pattern_type: i8 [1..] = 3,
-        /// Its rules.
+        /// The resource's ACLs.
         acls: Vec<AclDescription> [0..],
     }
 
-    /// One rule.
+    /// One ACL.
     AclDescription {
-        /// For whom.
+        /// The principal.
         principal: String [0..],
-        /// From where.
+        /// The client host.
         host: String [0..],
-        /// To do what.
+        /// The operation.
         operation: i8 [0..],
-        /// Allowed or denied.
+        /// The permission type: allow or deny.
         permission_type: i8 [0..],
     }
 }

@@ -3,7 +3,7 @@
 use crate::message::message;
 
 message! {
-    /// Which quotas to list.
+    /// A DescribeClientQuotas request.
     DescribeClientQuotasRequest (DescribeClientQuotas) {
         /// The filters, which must all match.
         components: Vec<ComponentData> [0..],
@@ -13,23 +13,23 @@ message! {
 
     /// A filter on one part of an entity.
     ComponentData {
-        /// `user`, `client-id` or `ip`.
+        /// The entity type: `user`, `client-id` or `ip`.
         entity_type: String [0..],
-        /// 0 for the exact name, 1 for the default entity, 2 for any name.
+        /// The match type: 0 for the exact name, 1 for the default entity, 2 for any name.
         match_type: i8 [0..],
         /// The exact name, or null.
         r#match: Option<String> [0..],
     }
 
-    /// The quotas.
+    /// A DescribeClientQuotas response.
     DescribeClientQuotasResponse (DescribeClientQuotas) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
-        /// One for each entity that matches.
+        /// The matching entities and their quotas.
         entries: Option<Vec<EntryData>> [0..],
     }
 
@@ -37,13 +37,13 @@ message! {
     EntryData {
         /// The parts of the entity.
         entity: Vec<EntityData> [0..],
-        /// Its quotas.
+        /// The entity's quotas.
         values: Vec<ValueData> [0..],
     }
 
     /// One part of an entity.
     EntityData {
-        /// `user`, `client-id` or `ip`.
+        /// The entity type: `user`, `client-id` or `ip`.
         entity_type: String [0..],
         /// The name; null for the default entity.
         entity_name: Option<String> [0..],
@@ -51,9 +51,9 @@ message! {
 
     /// One quota.
     ValueData {
-        /// Its name, such as `producer_byte_rate`.
+        /// The quota name, such as `producer_byte_rate`.
         key: String [0..],
-        /// Its value.
+        /// The quota value.
         value: f64 [0..],
     }
 }

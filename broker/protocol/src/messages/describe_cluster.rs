@@ -1,49 +1,49 @@
-//! DescribeCluster (60): the brokers and who speaks for the controller (KIP-700).
+//! DescribeCluster (60): returns the brokers and the controller id (KIP-700).
 
 use crate::message::message;
 
 message! {
-    /// Asks for the cluster.
+    /// A DescribeCluster request.
     DescribeClusterRequest (DescribeCluster) {
-        /// Whether to say what the client may do with the cluster.
+        /// Whether to include the client's authorized operations on the cluster.
         include_cluster_authorized_operations: bool [0..],
-        /// 1 brokers, 2 controllers (KIP-919).
+        /// The endpoints to describe: 1 for brokers, 2 for controllers (KIP-919).
         endpoint_type: i8 [1..] = 1,
-        /// Whether to tell of fenced brokers too (KIP-1073).
+        /// Whether to include fenced brokers (KIP-1073).
         include_fenced_brokers: bool [2..],
     }
 
-    /// The cluster.
+    /// A DescribeCluster response.
     DescribeClusterResponse (DescribeCluster) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
-        /// As in the request.
+        /// The endpoint type from the request.
         endpoint_type: i8 [1..] = 1,
         /// The cluster's id.
         cluster_id: String [0..],
-        /// A broker that takes requests for the controller.
+        /// A broker that accepts requests on behalf of the controller.
         controller_id: i32 [0..] = -1,
-        /// The brokers, as this listener names them.
+        /// The brokers, with their endpoints for this listener.
         brokers: Vec<DescribeClusterBroker> [0..],
-        /// What the client may do with the cluster, as a bit set.
+        /// The client's authorized operations on the cluster, as a bit set.
         cluster_authorized_operations: i32 [0..] = i32::MIN,
     }
 
     /// One broker.
     DescribeClusterBroker {
-        /// Its id.
+        /// The broker id.
         broker_id: i32 [0..],
-        /// Its host.
+        /// The broker's host.
         host: String [0..],
-        /// Its port.
+        /// The broker's port.
         port: i32 [0..],
-        /// Its rack.
+        /// The broker's rack.
         rack: Option<String> [0..],
-        /// Whether it is registered but not alive.
+        /// Whether the broker is fenced.
         is_fenced: bool [2..],
     }
 }

@@ -1,78 +1,79 @@
-//! DescribeConfigs (32): settings, their values and where they come from.
+//! DescribeConfigs (32): returns configs with their values and sources.
 
 use crate::message::message;
 
 message! {
-    /// Whose settings to tell.
+    /// A DescribeConfigs request.
     DescribeConfigsRequest (DescribeConfigs) {
         /// The resources.
         resources: Vec<DescribeConfigsResource> [1..],
-        /// Whether to tell what else could give each value.
+        /// Whether to include the synonyms of each config.
         include_synonyms: bool [1..],
-        /// Whether to tell what each setting means (KIP-569).
+        /// Whether to include the documentation of each config (KIP-569).
         include_documentation: bool [3..],
     }
 
     /// One resource.
     DescribeConfigsResource {
-        /// 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
+        /// The resource type: 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
         resource_type: i8 [1..],
-        /// Its name.
+        /// The resource name.
         resource_name: String [1..],
-        /// The settings; null for all.
+        /// The config keys; null for all.
         configuration_keys: Option<Vec<String>> [1..],
     }
 
-    /// The settings.
+    /// A DescribeConfigs response.
     DescribeConfigsResponse (DescribeConfigs) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [1..],
-        /// By resource.
+        /// The results for each resource.
         results: Vec<DescribeConfigsResult> [1..],
     }
 
-    /// One resource.
+    /// The result for one resource.
     DescribeConfigsResult {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [1..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [1..],
-        /// As in the request.
+        /// The resource type.
         resource_type: i8 [1..],
-        /// As in the request.
+        /// The resource name.
         resource_name: String [1..],
-        /// The settings.
+        /// The resource's configs.
         configs: Vec<DescribeConfigsResourceResult> [1..],
     }
 
-    /// One setting.
+    /// One config.
     DescribeConfigsResourceResult {
-        /// Its name.
+        /// The config name.
         name: String [1..],
-        /// Its value; null if it is hidden or has none.
+        /// The config value; null if it is sensitive or unset.
         value: Option<String> [1..],
-        /// Whether it cannot be changed.
+        /// Whether the config is read-only.
         read_only: bool [1..],
-        /// 1 topic, 2 broker, 3 default of all brokers, 4 file, 5 default, 6 logger, 7 client
-        /// metrics, 8 group.
+        /// The config source: 1 topic, 2 broker, 3 cluster-wide default, 4 file, 5 built-in
+        /// default, 6 logger, 7 client metrics, 8 group.
         config_source: i8 [1..] = -1,
-        /// Whether its value is hidden.
+        /// Whether the config is sensitive, which hides its value.
         is_sensitive: bool [1..],
-        /// What gives or could give the value, the strongest first (KIP-226).
+        /// The sources that can supply the value, in order of precedence (KIP-226).
         synonyms: Vec<DescribeConfigsSynonym> [1..],
-        /// 1 boolean, 2 string, 3 int, 4 short, 5 long, 6 double, 7 list, 8 class, 9 password.
+        /// The config type: 1 boolean, 2 string, 3 int, 4 short, 5 long, 6 double, 7 list, 8 class,
+        /// 9 password.
         config_type: i8 [3..],
-        /// What it means.
+        /// The config's documentation.
         documentation: Option<String> [3..],
     }
 
     /// One source of a value.
     DescribeConfigsSynonym {
-        /// The setting's name there.
+        /// The config name in this source.
         name: String [1..],
-        /// Its value there.
+        /// The config value in this source.
         value: Option<String> [1..],
-        /// As `config_source`.
+        /// The source, encoded like `config_source`.
         source: i8 [1..],
     }
 }

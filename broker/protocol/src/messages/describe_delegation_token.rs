@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::message::message;
 
 message! {
-    /// Whose tokens to list.
+    /// A DescribeDelegationToken request.
     DescribeDelegationTokenRequest (DescribeDelegationToken) {
         /// The owners; null for all.
         owners: Option<Vec<DescribeDelegationTokenOwner>> [0..],
@@ -19,13 +19,13 @@ message! {
         principal_name: String [0..],
     }
 
-    /// The tokens.
+    /// A DescribeDelegationToken response.
     DescribeDelegationTokenResponse (DescribeDelegationToken) {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// Those that the requester may see.
+        /// The tokens that the requester may see.
         tokens: Vec<DescribedDelegationToken> [0..],
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
     }
 
@@ -43,13 +43,13 @@ message! {
         issue_timestamp: i64 [0..],
         /// When the token expires.
         expiry_timestamp: i64 [0..],
-        /// Until when the token can be renewed.
+        /// The latest time to which the token can be renewed.
         max_timestamp: i64 [0..],
         /// The token's id.
         token_id: String [0..],
         /// The token's HMAC.
         hmac: Bytes [0..],
-        /// Who may renew it.
+        /// The principals that may renew the token.
         renewers: Vec<DescribedDelegationTokenRenewer> [0..],
     }
 

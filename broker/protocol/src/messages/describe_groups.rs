@@ -1,59 +1,59 @@
-//! DescribeGroups (15): who is in a group.
+//! DescribeGroups (15): describes groups and their members.
 
 use bytes::Bytes;
 
 use crate::message::message;
 
 message! {
-    /// Asks.
+    /// A DescribeGroups request.
     DescribeGroupsRequest (DescribeGroups) {
         /// The groups.
         groups: Vec<String> [0..],
-        /// Also what the asking user may do.
+        /// Whether to include the client's authorized operations.
         include_authorized_operations: bool [3..],
     }
 
-    /// The groups.
+    /// A DescribeGroups response.
     DescribeGroupsResponse (DescribeGroups) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [1..],
-        /// One by one.
+        /// The described groups.
         groups: Vec<DescribedGroup> [0..],
     }
 
     /// A group.
     DescribedGroup {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [6..],
-        /// Its id.
+        /// The group id.
         group_id: String [0..],
-        /// What it is doing.
+        /// The group state.
         group_state: String [0..],
-        /// What its members speak among themselves.
+        /// The group's protocol type, such as `consumer`.
         protocol_type: String [0..],
-        /// How partitions are shared out.
+        /// The selected assignment protocol.
         protocol_data: String [0..],
-        /// Its members.
+        /// The group's members.
         members: Vec<DescribedGroupMember> [0..],
-        /// What the asking user may do, as bits.
+        /// The client's authorized operations on the group, as a bit set.
         authorized_operations: i32 [3..] = i32::MIN,
     }
 
     /// A member.
     DescribedGroupMember {
-        /// Its id.
+        /// The member id.
         member_id: String [0..],
-        /// The name of a static member.
+        /// The instance id of a static member.
         group_instance_id: Option<String> [4..],
-        /// What the program calls itself.
+        /// The client id.
         client_id: String [0..],
-        /// Where it runs.
+        /// The client host.
         client_host: String [0..],
-        /// What it said when it joined.
+        /// The metadata that the member sent in JoinGroup.
         member_metadata: Bytes [0..],
-        /// Its partitions, in the members' own form.
+        /// The member's assignment, encoded by the group's protocol.
         member_assignment: Bytes [0..],
     }
 }

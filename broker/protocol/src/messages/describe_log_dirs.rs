@@ -1,63 +1,63 @@
-//! DescribeLogDirs (35): what one broker's directories hold (KIP-113).
+//! DescribeLogDirs (35): lists a broker's log directories and their replicas (KIP-113).
 
 use crate::message::message;
 
 message! {
-    /// What to tell of.
+    /// A DescribeLogDirs request.
     DescribeLogDirsRequest (DescribeLogDirs) {
-        /// By topic; null for all.
+        /// The partitions, by topic; null for all.
         topics: Option<Vec<DescribableLogDirTopic>> [1..],
     }
 
     /// One topic.
     DescribableLogDirTopic {
-        /// Its name.
+        /// The topic name.
         topic: String [1..],
-        /// Its partitions' numbers.
+        /// The partition indexes.
         partitions: Vec<i32> [1..],
     }
 
-    /// The directories.
+    /// A DescribeLogDirs response.
     DescribeLogDirsResponse (DescribeLogDirs) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [1..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [3..],
-        /// By directory.
+        /// The results for each directory.
         results: Vec<DescribeLogDirsResult> [1..],
     }
 
-    /// One directory.
+    /// The result for one directory.
     DescribeLogDirsResult {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [1..],
-        /// Its path.
+        /// The directory's path.
         log_dir: String [1..],
-        /// By topic.
+        /// The results for each topic.
         topics: Vec<DescribeLogDirsTopic> [1..],
-        /// Bytes of the volume; −1 if that is not known (KIP-827).
+        /// The size of the volume, in bytes; −1 if unknown (KIP-827).
         total_bytes: i64 [4..] = -1,
-        /// Bytes free; −1 if that is not known.
+        /// The free space on the volume, in bytes; −1 if unknown.
         usable_bytes: i64 [4..] = -1,
     }
 
     /// One topic.
     DescribeLogDirsTopic {
-        /// Its name.
+        /// The topic name.
         name: String [1..],
-        /// By partition.
+        /// The results for each partition.
         partitions: Vec<DescribeLogDirsPartition> [1..],
     }
 
     /// One partition.
     DescribeLogDirsPartition {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [1..],
-        /// Bytes of its segments.
+        /// The total size of the log's segments, in bytes.
         partition_size: i64 [1..],
-        /// How many offsets it lies behind the log it follows or will replace.
+        /// How many offsets this log lags behind the log that it follows or will replace.
         offset_lag: i64 [1..],
-        /// Whether it will replace the log in another directory.
+        /// Whether this is a future log, which will replace the log in another directory.
         is_future_key: bool [1..],
     }
 }

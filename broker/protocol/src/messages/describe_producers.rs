@@ -1,63 +1,63 @@
-//! DescribeProducers (61): who writes to a partition, and in which open transactions (KIP-664).
+//! DescribeProducers (61): lists the producers of partitions and their open transactions (KIP-664).
 
 use crate::message::message;
 
 message! {
-    /// Asks.
+    /// A DescribeProducers request.
     DescribeProducersRequest (DescribeProducers) {
-        /// By topic.
+        /// The topics.
         topics: Vec<TopicRequest> [0..],
     }
 
     /// One topic.
     TopicRequest {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// Its partitions.
+        /// The partition indexes.
         partition_indexes: Vec<i32> [0..],
     }
 
-    /// The producers.
+    /// A DescribeProducers response.
     DescribeProducersResponse (DescribeProducers) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// By topic.
+        /// The results for each topic.
         topics: Vec<TopicResponse> [0..],
     }
 
-    /// One topic.
+    /// The result for one topic.
     TopicResponse {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// By partition.
+        /// The results for each partition.
         partitions: Vec<PartitionResponse> [0..],
     }
 
-    /// One partition.
+    /// The result for one partition.
     PartitionResponse {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
-        /// Its idempotent producers.
+        /// The partition's idempotent producers.
         active_producers: Vec<ProducerState> [0..],
     }
 
-    /// A producer as a partition knows it.
+    /// The state of one producer in a partition.
     ProducerState {
-        /// Its id.
+        /// The producer id.
         producer_id: i64 [0..],
-        /// Its incarnation.
+        /// The producer epoch.
         producer_epoch: i32 [0..],
-        /// The number of its last record; −1 if there is none.
+        /// The sequence number of the producer's last record; −1 if there is none.
         last_sequence: i32 [0..] = -1,
-        /// The time of its last batch, in milliseconds since 1970; −1 if there is none.
+        /// The timestamp of the producer's last batch, in epoch milliseconds; −1 if there is none.
         last_timestamp: i64 [0..] = -1,
-        /// The coordinator's epoch in its last marker.
+        /// The coordinator epoch in the producer's last transaction marker.
         coordinator_epoch: i32 [0..],
-        /// Where its open transaction begins; −1 if none is open.
+        /// The first offset of the producer's open transaction; −1 if none is open.
         current_txn_start_offset: i64 [0..] = -1,
     }
 }

@@ -1,95 +1,94 @@
-//! DescribeQuorum (55): the controllers' quorum, and who follows its log (KIP-595, KIP-836,
-//! KIP-853).
+//! DescribeQuorum (55): describes the controller quorum, its voters and its observers (KIP-595,
+//! KIP-836, KIP-853).
 
 use uuid::Uuid;
 
 use crate::message::message;
 
 message! {
-    /// Which logs to tell of; there is one.
+    /// A DescribeQuorum request. The metadata log is the only partition that can be described.
     DescribeQuorumRequest (DescribeQuorum) {
-        /// By topic.
+        /// The topics.
         topics: Vec<TopicData> [0..],
     }
 
     /// One topic.
     TopicData {
-        /// Its name.
+        /// The topic name.
         topic_name: String [0..],
-        /// By partition.
+        /// The partitions.
         partitions: Vec<PartitionData> [0..],
     }
 
     /// One partition.
     PartitionData {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [0..],
     }
 
-    /// The quorum.
+    /// A DescribeQuorum response.
     DescribeQuorumResponse (DescribeQuorum) {
-        /// The error of the whole answer, or 0.
+        /// The top-level error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [2..],
-        /// By topic.
+        /// The results for each topic.
         topics: Vec<TopicDataResponse> [0..],
-        /// Where they can be reached.
+        /// The endpoints of the quorum's nodes.
         nodes: Vec<Node> [2..],
     }
 
-    /// One topic.
+    /// The result for one topic.
     TopicDataResponse {
-        /// Its name.
+        /// The topic name.
         topic_name: String [0..],
-        /// By partition.
+        /// The results for each partition.
         partitions: Vec<PartitionDataResponse> [0..],
     }
 
-    /// One partition.
+    /// The result for one partition.
     PartitionDataResponse {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [2..],
-        /// Who leads, or −1.
+        /// The leader id, or −1.
         leader_id: i32 [0..],
         /// The leader's epoch.
         leader_epoch: i32 [0..],
-        /// Where what is committed ends.
+        /// The high watermark.
         high_watermark: i64 [0..],
-        /// Who votes.
+        /// The voters.
         current_voters: Vec<ReplicaState> [0..],
-        /// Who only follows.
+        /// The observers, which replicate the log but do not vote.
         observers: Vec<ReplicaState> [0..],
     }
 
-    /// How far one of them is.
+    /// The replication state of a voter or observer.
     ReplicaState {
-        /// Its number.
+        /// The replica id.
         replica_id: i32 [0..],
-        /// The directory its log lies in.
+        /// The id of the replica's log directory.
         replica_directory_id: Uuid [2..],
-        /// Where its log ends, or −1 if nobody knows.
+        /// The replica's log end offset, or −1 if unknown.
         log_end_offset: i64 [0..],
-        /// When it last asked the leader, by the leader's clock; −1 for the leader and where nobody
-        /// knows.
+        /// When the replica last fetched, by the leader's clock; −1 for the leader or if unknown.
         last_fetch_timestamp: i64 [1..] = -1,
-        /// When it last had all the leader had, by the leader's clock; −1 where nobody knows.
+        /// When the replica was last caught up, by the leader's clock; −1 if unknown.
         last_caught_up_timestamp: i64 [1..] = -1,
     }
 
     /// One node.
     Node {
-        /// Its number.
+        /// The node id.
         node_id: i32 [2..],
-        /// Its addresses.
+        /// The node's listeners.
         listeners: Vec<Listener> [2..],
     }
 
-    /// One address.
+    /// One listener.
     Listener {
         /// The listener's name.
         name: String [2..],

@@ -1,27 +1,27 @@
-//! DescribeTopicPartitions (75): Metadata in pages (KIP-966).
+//! DescribeTopicPartitions (75): returns paginated partition metadata (KIP-966).
 
 use uuid::Uuid;
 
 use crate::message::message;
 
 message! {
-    /// Asks for a page of partitions.
+    /// A DescribeTopicPartitions request.
     DescribeTopicPartitionsRequest (DescribeTopicPartitions) {
         /// The topics; empty for all.
         topics: Vec<TopicRequest> [0..],
-        /// The most partitions in the page.
+        /// The maximum number of partitions in the response.
         response_partition_limit: i32 [0..] = 2000,
-        /// Where the page begins; null for the beginning.
+        /// The first partition to return; null for the first page.
         cursor: Option<Cursor> [0..],
     }
 
-    /// One topic asked for.
+    /// One requested topic.
     TopicRequest {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
     }
 
-    /// A place in the sorted list of partitions.
+    /// A position in the sorted list of partitions.
     Cursor {
         /// The topic's name.
         topic_name: String [0..],
@@ -29,55 +29,55 @@ message! {
         partition_index: i32 [0..],
     }
 
-    /// A page of partitions.
+    /// A DescribeTopicPartitions response.
     DescribeTopicPartitionsResponse (DescribeTopicPartitions) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// By topic, sorted by name.
+        /// The topics, sorted by name.
         topics: Vec<DescribeTopicPartitionsResponseTopic> [0..],
-        /// Where the next page begins; null at the end.
+        /// The cursor for the next page; null on the last page.
         next_cursor: Option<CursorResponse> [0..],
     }
 
     /// One topic.
     DescribeTopicPartitionsResponseTopic {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// Its name.
+        /// The topic name.
         name: Option<String> [0..],
-        /// Its id.
+        /// The topic id.
         topic_id: Uuid [0..],
-        /// Whether the cluster keeps it for itself.
+        /// Whether the topic is internal.
         is_internal: bool [0..],
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<DescribeTopicPartitionsResponsePartition> [0..],
-        /// What the client may do with it, as a bit set.
+        /// The client's authorized operations on the topic, as a bit set.
         topic_authorized_operations: i32 [0..] = i32::MIN,
     }
 
     /// One partition.
     DescribeTopicPartitionsResponsePartition {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [0..],
-        /// Its leader, or −1.
+        /// The leader's broker id, or −1.
         leader_id: i32 [0..],
         /// The leader's epoch.
         leader_epoch: i32 [0..] = -1,
-        /// Who holds it, the preferred leader first.
+        /// The replicas, with the preferred leader first.
         replica_nodes: Vec<i32> [0..],
-        /// Who is in sync.
+        /// The in-sync replicas.
         isr_nodes: Vec<i32> [0..],
-        /// Who may lead without loss although not in sync; null if that is not kept.
+        /// The eligible leader replicas (ELR); null if they are not tracked.
         eligible_leader_replicas: Option<Vec<i32>> [0..],
-        /// Who was the last of those; null if that is not kept.
+        /// The last known ELR; null if it is not tracked.
         last_known_elr: Option<Vec<i32>> [0..],
-        /// Which of the replicas are offline.
+        /// The offline replicas.
         offline_replicas: Vec<i32> [0..],
     }
 
-    /// A place in the sorted list of partitions.
+    /// A position in the sorted list of partitions.
     CursorResponse {
         /// The topic's name.
         topic_name: String [0..],

@@ -1,47 +1,47 @@
-//! DescribeTransactions (65): what transactional ids are doing (KIP-664).
+//! DescribeTransactions (65): returns the state of transactional ids (KIP-664).
 
 use crate::message::message;
 
 message! {
-    /// Asks.
+    /// A DescribeTransactions request.
     DescribeTransactionsRequest (DescribeTransactions) {
         /// The transactional ids.
         transactional_ids: Vec<String> [0..],
     }
 
-    /// The transactions.
+    /// A DescribeTransactions response.
     DescribeTransactionsResponse (DescribeTransactions) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// One by one.
+        /// The state of each transactional id.
         transaction_states: Vec<TransactionState> [0..],
     }
 
     /// One transactional id.
     TransactionState {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// Its id.
+        /// The transactional id.
         transactional_id: String [0..],
-        /// What its newest transaction is doing.
+        /// The state of the latest transaction.
         transaction_state: String [0..],
-        /// After how long an open transaction is aborted, in milliseconds.
+        /// The transaction timeout, in milliseconds.
         transaction_timeout_ms: i32 [0..],
-        /// When it began, in milliseconds since 1970; −1 if none is open.
+        /// When the transaction began, in epoch milliseconds; −1 if none is open.
         transaction_start_time_ms: i64 [0..],
-        /// Its producer.
+        /// The producer id.
         producer_id: i64 [0..],
-        /// The producer's incarnation.
+        /// The producer epoch.
         producer_epoch: i16 [0..],
-        /// Where it writes.
+        /// The partitions in the transaction, by topic.
         topics: Vec<TopicData> [0..],
     }
 
     /// One topic.
     TopicData {
-        /// Its name.
+        /// The topic name.
         topic: String [0..],
-        /// Its partitions.
+        /// The partition indexes.
         partitions: Vec<i32> [0..],
     }
 }

@@ -3,7 +3,7 @@
 use crate::message::message;
 
 message! {
-    /// Whose credentials to list.
+    /// A DescribeUserScramCredentials request.
     DescribeUserScramCredentialsRequest (DescribeUserScramCredentials) {
         /// The users; null or empty for all.
         users: Option<Vec<UserName>> [0..],
@@ -15,15 +15,15 @@ message! {
         name: String [0..],
     }
 
-    /// The credentials.
+    /// A DescribeUserScramCredentials response.
     DescribeUserScramCredentialsResponse (DescribeUserScramCredentials) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
-        /// One for each user.
+        /// The results for each user.
         results: Vec<DescribeUserScramCredentialsResult> [0..],
     }
 
@@ -31,17 +31,17 @@ message! {
     DescribeUserScramCredentialsResult {
         /// The user name.
         user: String [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
-        /// One for each mechanism.
+        /// The user's credentials, one for each mechanism.
         credential_infos: Vec<CredentialInfo> [0..],
     }
 
     /// One credential, without its secret.
     CredentialInfo {
-        /// 1 for SCRAM-SHA-256, 2 for SCRAM-SHA-512.
+        /// The mechanism: 1 for SCRAM-SHA-256, 2 for SCRAM-SHA-512.
         mechanism: i8 [0..],
         /// The number of hash iterations.
         iterations: i32 [0..],

@@ -1,51 +1,51 @@
-//! ElectLeaders (43): elects the preferred leader, or any replica at all (KIP-183, KIP-460).
+//! ElectLeaders (43): triggers preferred or unclean leader elections (KIP-183, KIP-460).
 
 use crate::message::message;
 
 message! {
-    /// The elections to hold.
+    /// An ElectLeaders request.
     ElectLeadersRequest (ElectLeaders) {
-        /// 0 preferred, 1 unclean.
+        /// The election type: 0 for preferred, 1 for unclean.
         election_type: i8 [1..],
-        /// By topic; null for all.
+        /// The partitions, by topic; null for all.
         topic_partitions: Option<Vec<TopicPartitions>> [0..],
-        /// How long to wait, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32 [0..] = 60_000,
     }
 
     /// One topic.
     TopicPartitions {
-        /// Its name.
+        /// The topic name.
         topic: String [0..],
-        /// Its partitions' numbers.
+        /// The partition indexes.
         partitions: Vec<i32> [0..],
     }
 
-    /// How they ended.
+    /// An ElectLeaders response.
     ElectLeadersResponse (ElectLeaders) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// The error of the whole answer, or 0.
+        /// The top-level error code, or 0.
         error_code: i16 [1..],
-        /// By topic.
+        /// The results for each topic.
         replica_election_results: Vec<ReplicaElectionResult> [0..],
     }
 
-    /// One topic.
+    /// The result for one topic.
     ReplicaElectionResult {
-        /// Its name.
+        /// The topic name.
         topic: String [0..],
-        /// By partition.
+        /// The results for each partition.
         partition_result: Vec<PartitionResult> [0..],
     }
 
-    /// One partition.
+    /// The result for one partition.
     PartitionResult {
-        /// Its number.
+        /// The partition index.
         partition_id: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
     }
 }

@@ -1,30 +1,30 @@
-//! EndTxn (26): commits or aborts a transaction (KIP-98). Since version 5 the producer goes on with
-//! the epoch in the answer (KIP-890).
+//! EndTxn (26): commits or aborts a transaction (KIP-98). Since version 5 the producer continues
+//! with the epoch in the response (KIP-890).
 
 use crate::message::message;
 
 message! {
-    /// The transaction and its end.
+    /// An EndTxn request.
     EndTxnRequest (EndTxn) {
         /// The transactional id.
         transactional_id: String [0..],
-        /// Its producer.
+        /// The producer id.
         producer_id: i64 [0..],
-        /// The producer's incarnation.
+        /// The producer epoch.
         producer_epoch: i16 [0..],
-        /// Whether it counts, or is given up.
+        /// True to commit, false to abort.
         committed: bool [0..],
     }
 
-    /// Whether that is decided.
+    /// An EndTxn response.
     EndTxnResponse (EndTxn) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The producer that the next transaction has.
+        /// The producer id for the next transaction.
         producer_id: i64 [5..] = -1,
-        /// Its incarnation.
+        /// The producer epoch for the next transaction.
         producer_epoch: i16 [5..] = -1,
     }
 }

@@ -1,4 +1,4 @@
-//! Fetch (1): reads batches, for consumers and for followers alike.
+//! Fetch (1): reads record batches. Used by both consumers and followers.
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -6,9 +6,9 @@ use uuid::Uuid;
 use crate::message::message;
 
 message! {
-    /// What to read.
+    /// A Fetch request.
     FetchRequest (Fetch) {
-        /// The cluster the reader believes to be in.
+        /// The cluster id that the fetcher expects.
         cluster_id: Option<String> [12..] tag 0,
         /// The follower's id; −1 for a consumer.
         replica_id: i32 [..=14] = -1,
@@ -16,164 +16,165 @@ message! {
         replica_state: ReplicaState [15..] tag 1,
         /// How long to wait for `min_bytes`, in milliseconds.
         max_wait_ms: i32 [4..],
-        /// Bytes worth an answer.
+        /// The minimum number of bytes to accumulate before responding.
         min_bytes: i32 [4..],
-        /// Bytes the answer should not exceed; the first batch comes whole in any case (KIP-74).
+        /// The maximum response size. The first batch is returned whole even if it is larger
+        /// (KIP-74).
         max_bytes: i32 [4..] = i32::MAX,
-        /// 0 reads up to the high watermark, 1 up to the last stable offset.
+        /// The isolation level: 0 reads up to the high watermark, 1 up to the last stable offset.
         isolation_level: i8 [4..],
         /// The fetch session; 0 for none (KIP-227).
         session_id: i32 [7..],
         /// The session's epoch; −1 for no session, 0 for a new one.
         session_epoch: i32 [7..] = -1,
-        /// By topic.
+        /// The topics.
         topics: Vec<FetchTopic> [4..],
-        /// What the session shall forget.
+        /// The partitions to remove from the fetch session.
         forgotten_topics_data: Vec<ForgottenTopic> [7..],
-        /// The reader's rack (KIP-392).
+        /// The fetcher's rack (KIP-392).
         rack_id: String [11..],
     }
 
     /// A follower.
     ReplicaState {
-        /// Its id; −1 for a consumer.
+        /// The follower's broker id; −1 for a consumer.
         replica_id: i32 [15..] = -1,
-        /// Its broker epoch.
+        /// The follower's broker epoch.
         replica_epoch: i64 [15..] = -1,
     }
 
-    /// What to read from one topic.
+    /// The partitions to fetch from one topic.
     FetchTopic {
-        /// Its name.
+        /// The topic name.
         topic: String [..=12],
-        /// Its id (KIP-516).
+        /// The topic id (KIP-516).
         topic_id: Uuid [13..],
-        /// By partition.
+        /// The partitions.
         partitions: Vec<FetchPartition> [4..],
     }
 
-    /// What to read from one partition.
+    /// The fetch position and limit for one partition.
     FetchPartition {
-        /// Its number.
+        /// The partition index.
         partition: i32 [4..],
-        /// The leader epoch the reader knows; −1 for none (KIP-320).
+        /// The current leader epoch known to the fetcher; −1 for none (KIP-320).
         current_leader_epoch: i32 [9..] = -1,
-        /// Where to begin.
+        /// The offset to fetch from.
         fetch_offset: i64 [4..],
-        /// The epoch of the reader's last record; −1 for none (KIP-595).
+        /// The leader epoch of the last fetched record; −1 for none (KIP-595).
         last_fetched_epoch: i32 [12..] = -1,
-        /// Where the follower's log begins; −1 for a consumer.
+        /// The follower's log start offset; −1 for a consumer.
         log_start_offset: i64 [5..] = -1,
-        /// Bytes the partition's share should not exceed.
+        /// The maximum number of bytes to fetch from this partition.
         partition_max_bytes: i32 [4..],
-        /// The follower's directory (KIP-853).
+        /// The follower's log directory id (KIP-853).
         replica_directory_id: Uuid [17..] tag 0,
         /// The high watermark the follower knows (KIP-1166).
         high_watermark: i64 [18..] tag 1 = i64::MAX,
     }
 
-    /// Partitions a session shall forget.
+    /// The partitions of one topic to remove from the fetch session.
     ForgottenTopic {
-        /// Their topic's name.
+        /// The topic name.
         topic: String [7..=12],
-        /// Their topic's id.
+        /// The topic id.
         topic_id: Uuid [13..],
-        /// Their numbers.
+        /// The partition indexes.
         partitions: Vec<i32> [7..],
     }
 
-    /// What was read.
+    /// A Fetch response.
     FetchResponse (Fetch) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [4..],
-        /// The error of the whole answer, or 0.
+        /// The top-level error code, or 0.
         error_code: i16 [7..],
         /// The fetch session; 0 for none.
         session_id: i32 [7..],
-        /// By topic.
+        /// The results for each topic.
         responses: Vec<FetchableTopicResponse> [4..],
-        /// Where the leaders named in `current_leader` live (KIP-951).
+        /// The endpoints of the leaders named in `current_leader` (KIP-951).
         node_endpoints: Vec<NodeEndpoint> [16..] tag 0,
     }
 
-    /// What was read from one topic.
+    /// The fetched data of one topic.
     FetchableTopicResponse {
-        /// Its name.
+        /// The topic name.
         topic: String [..=12],
-        /// Its id.
+        /// The topic id.
         topic_id: Uuid [13..],
-        /// By partition.
+        /// The results for each partition.
         partitions: Vec<PartitionData> [4..],
     }
 
-    /// What was read from one partition.
+    /// The fetched data of one partition.
     PartitionData {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [4..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [4..],
-        /// Records below it are committed.
+        /// The high watermark. Records below it are committed.
         high_watermark: i64 [4..],
-        /// Transactions below it are decided.
+        /// The last stable offset. Transactions below it are committed or aborted.
         last_stable_offset: i64 [4..] = -1,
-        /// Where the log begins.
+        /// The log start offset.
         log_start_offset: i64 [5..] = -1,
-        /// Where the reader's log and this one part, if they do (KIP-595).
+        /// Where the fetcher's log diverges from this log, if it does (KIP-595).
         diverging_epoch: EpochEndOffset [12..] tag 0,
-        /// Who leads, if not this broker.
+        /// The current leader, if it is not this broker.
         current_leader: LeaderIdAndEpoch [12..] tag 1,
-        /// The snapshot to fetch instead (KIP-630); only the metadata log of Kafka has them.
+        /// The snapshot to fetch instead (KIP-630). Only Kafka's metadata log has snapshots.
         snapshot_id: SnapshotId [12..] tag 2,
-        /// Transactions whose records are to be skipped; null for readers of everything.
+        /// The aborted transactions, whose records the consumer skips; null for `read_uncommitted`.
         aborted_transactions: Option<Vec<AbortedTransaction>> [4..],
-        /// A nearer replica to read from; −1 for none (KIP-392).
+        /// A closer replica to fetch from; −1 for none (KIP-392).
         preferred_read_replica: i32 [11..] = -1,
-        /// Whole batches, the first of which may begin before the offset asked for; a slice of the
-        /// frame.
+        /// Whole record batches, as a slice of the frame. The first may begin before the fetch
+        /// offset.
         records: Option<Bytes> [4..],
     }
 
-    /// The end of an epoch.
+    /// A leader epoch and its end offset.
     EpochEndOffset {
         /// The epoch.
         epoch: i32 [12..] = -1,
-        /// Its end.
+        /// The end offset of the epoch.
         end_offset: i64 [12..] = -1,
     }
 
     /// A leader.
     LeaderIdAndEpoch {
-        /// Its id; −1 if there is none.
+        /// The leader's broker id; −1 if there is none.
         leader_id: i32 [12..] = -1,
-        /// Its epoch; −1 if it is not known.
+        /// The leader epoch; −1 if unknown.
         leader_epoch: i32 [12..] = -1,
     }
 
-    /// A snapshot.
+    /// Identifies a snapshot.
     SnapshotId {
-        /// The offset it ends at.
+        /// The snapshot's end offset.
         end_offset: i64 [0..] = -1,
-        /// The epoch it ends in.
+        /// The last epoch in the snapshot.
         epoch: i32 [0..] = -1,
     }
 
-    /// A transaction whose records are to be skipped.
+    /// An aborted transaction.
     AbortedTransaction {
-        /// Its producer.
+        /// The producer id.
         producer_id: i64 [4..],
-        /// Its first offset.
+        /// The transaction's first offset.
         first_offset: i64 [4..],
     }
 
-    /// Where a broker lives.
+    /// A broker's endpoint.
     NodeEndpoint {
-        /// Its id.
+        /// The broker id.
         node_id: i32 [16..],
-        /// Its host.
+        /// The broker's host.
         host: String [16..],
-        /// Its port.
+        /// The broker's port.
         port: i32 [16..],
-        /// Its rack.
+        /// The broker's rack.
         rack: Option<String> [16..],
     }
 }

@@ -1,33 +1,33 @@
-//! FindCoordinator (10): who looks after a group or a transactional id.
+//! FindCoordinator (10): finds the coordinator of a group or transactional id.
 
 use crate::message::message;
 
 message! {
-    /// Asks for coordinators.
+    /// A FindCoordinator request.
     FindCoordinatorRequest (FindCoordinator) {
         /// The group or transactional id.
         key: String [..=3],
-        /// 0 group, 1 transaction, 2 share partition.
+        /// The key type: 0 group, 1 transaction, 2 share partition.
         key_type: i8 [1..],
-        /// Several of them at once (KIP-699).
+        /// The keys of a batched request (KIP-699).
         coordinator_keys: Vec<String> [4..],
     }
 
-    /// The coordinators.
+    /// A FindCoordinator response.
     FindCoordinatorResponse (FindCoordinator) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [1..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [..=3],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [1..=3],
         /// The coordinator's id.
         node_id: i32 [..=3],
-        /// Its host.
+        /// The broker's host.
         host: String [..=3],
-        /// Its port.
+        /// The broker's port.
         port: i32 [..=3],
-        /// One per key.
+        /// The coordinator of each key.
         coordinators: Vec<Coordinator> [4..],
     }
 
@@ -37,13 +37,13 @@ message! {
         key: String [4..],
         /// The coordinator's id.
         node_id: i32 [4..],
-        /// Its host.
+        /// The broker's host.
         host: String [4..],
-        /// Its port.
+        /// The broker's port.
         port: i32 [4..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [4..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [4..],
     }
 }

@@ -1,25 +1,25 @@
-//! Heartbeat (12): a member is alive.
+//! Heartbeat (12): keeps a group member's session alive.
 
 use crate::message::message;
 
 message! {
-    /// Says so.
+    /// A Heartbeat request.
     HeartbeatRequest (Heartbeat) {
-        /// The group.
+        /// The group id.
         group_id: String [0..],
-        /// The generation that the member knows.
+        /// The member's current generation.
         generation_id: i32 [0..],
-        /// The member.
+        /// The member id.
         member_id: String [0..],
-        /// The name of a static member (KIP-345).
+        /// The instance id of a static member (KIP-345).
         group_instance_id: Option<String> [3..],
     }
 
-    /// What it has to do.
+    /// A Heartbeat response.
     HeartbeatResponse (Heartbeat) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [1..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
     }
 }

@@ -1,21 +1,21 @@
-//! IncrementalAlterConfigs (44): changes single settings (KIP-339).
+//! IncrementalAlterConfigs (44): changes individual configs (KIP-339).
 
 use crate::message::message;
 
 message! {
-    /// The changes.
+    /// An IncrementalAlterConfigs request.
     IncrementalAlterConfigsRequest (IncrementalAlterConfigs) {
-        /// By resource.
+        /// The resources.
         resources: Vec<AlterConfigsResource> [0..],
-        /// Whether only to say what would happen.
+        /// Whether to validate the request without applying it.
         validate_only: bool [0..],
     }
 
     /// One resource.
     AlterConfigsResource {
-        /// As in DescribeConfigs.
+        /// The resource type, as in DescribeConfigs.
         resource_type: i8 [0..],
-        /// Its name.
+        /// The resource name.
         resource_name: String [0..],
         /// The changes.
         configs: Vec<AlterableConfig> [0..],
@@ -23,31 +23,31 @@ message! {
 
     /// One change.
     AlterableConfig {
-        /// The setting's name.
+        /// The config name.
         name: String [0..],
-        /// 0 set, 1 delete, 2 append, 3 subtract.
+        /// The operation: 0 set, 1 delete, 2 append, 3 subtract.
         config_operation: i8 [0..],
         /// The value; null to delete.
         value: Option<String> [0..],
     }
 
-    /// What became of them.
+    /// An IncrementalAlterConfigs response.
     IncrementalAlterConfigsResponse (IncrementalAlterConfigs) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// By resource.
+        /// The results for each resource.
         responses: Vec<AlterConfigsResourceResponse> [0..],
     }
 
-    /// What became of one resource.
+    /// The result for one resource.
     AlterConfigsResourceResponse {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
-        /// As in the request.
+        /// The resource type.
         resource_type: i8 [0..],
-        /// As in the request.
+        /// The resource name.
         resource_name: String [0..],
     }
 }

@@ -1,67 +1,68 @@
-//! JoinGroup (11): a member takes part in the next generation of its group.
+//! JoinGroup (11): joins the next generation of a group.
 
 use bytes::Bytes;
 
 use crate::message::message;
 
 message! {
-    /// Joins.
+    /// A JoinGroup request.
     JoinGroupRequest (JoinGroup) {
-        /// The group.
+        /// The group id.
         group_id: String [0..],
-        /// A member that was not heard of for so long is dead, in milliseconds.
+        /// How long the member may go without a heartbeat before it is removed, in milliseconds.
         session_timeout_ms: i32 [0..],
-        /// How long the group waits for this member to join again, in milliseconds.
+        /// How long the coordinator waits for this member to rejoin in a rebalance, in
+        /// milliseconds.
         rebalance_timeout_ms: i32 [1..] = -1,
-        /// The id that the coordinator gave; empty at first.
+        /// The member id assigned by the coordinator; empty on the first join.
         member_id: String [0..],
-        /// The name of a static member (KIP-345).
+        /// The instance id of a static member (KIP-345).
         group_instance_id: Option<String> [5..],
-        /// What the members speak among themselves.
+        /// The group's protocol type, such as `consumer`.
         protocol_type: String [0..],
-        /// How this member can share partitions out, best first.
+        /// The assignment protocols that the member supports, in order of preference.
         protocols: Vec<JoinGroupRequestProtocol> [0..],
-        /// Why it joins, for people.
+        /// A human-readable reason for joining.
         reason: Option<String> [8..],
     }
 
-    /// A way to share partitions out.
+    /// An assignment protocol.
     JoinGroupRequestProtocol {
-        /// Its name.
+        /// The protocol name.
         name: String [0..],
-        /// What the member says about itself in it.
+        /// The member's metadata for this protocol.
         metadata: Bytes [0..],
     }
 
-    /// The new generation.
+    /// A JoinGroup response.
     JoinGroupResponse (JoinGroup) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [2..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// Its number.
+        /// The new generation id.
         generation_id: i32 [0..] = -1,
-        /// What the members speak among themselves.
+        /// The group's protocol type, such as `consumer`.
         protocol_type: Option<String> [7..],
-        /// How partitions are shared out.
+        /// The selected assignment protocol.
         protocol_name: Option<String> [0..] null [7..],
-        /// The member that shares them out.
+        /// The member id of the group leader, which computes the assignment.
         leader: String [0..],
-        /// The leader has nothing to share out (KIP-814).
+        /// Whether the leader must skip computing the assignment (KIP-814).
         skip_assignment: bool [9..],
-        /// The id of the member that asked.
+        /// The id of the requesting member.
         member_id: String [0..],
-        /// Everybody, for the leader.
+        /// All members of the group. Sent only to the leader.
         members: Vec<JoinGroupResponseMember> [0..],
     }
 
     /// A member.
     JoinGroupResponseMember {
-        /// Its id.
+        /// The member id.
         member_id: String [0..],
-        /// The name of a static member.
+        /// The instance id of a static member.
         group_instance_id: Option<String> [5..],
-        /// What it says about itself.
+        /// The member's metadata for the selected protocol.
         metadata: Bytes [0..],
     }
 }

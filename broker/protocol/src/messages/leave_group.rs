@@ -1,45 +1,45 @@
-//! LeaveGroup (13): members go, or are removed.
+//! LeaveGroup (13): removes members from a group, at their own or an administrator's request.
 
 use crate::message::message;
 
 message! {
-    /// Says who.
+    /// A LeaveGroup request.
     LeaveGroupRequest (LeaveGroup) {
-        /// The group.
+        /// The group id.
         group_id: String [0..],
-        /// The member.
+        /// The member id.
         member_id: String [..=2],
-        /// Several of them at once (KIP-345).
+        /// The members of a batched request (KIP-345).
         members: Vec<MemberIdentity> [3..],
     }
 
     /// One member.
     MemberIdentity {
-        /// Its id; empty to remove a static member by its name.
+        /// The member id; empty to remove a static member by its instance id.
         member_id: String [3..],
-        /// The name of a static member.
+        /// The instance id of a static member.
         group_instance_id: Option<String> [3..],
-        /// Why it goes, for people.
+        /// A human-readable reason for leaving.
         reason: Option<String> [5..],
     }
 
-    /// What became of it.
+    /// A LeaveGroup response.
     LeaveGroupResponse (LeaveGroup) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [1..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// By member.
+        /// The results for each member.
         members: Vec<MemberResponse> [3..],
     }
 
-    /// One member.
+    /// The result for one member.
     MemberResponse {
-        /// Its id.
+        /// The member id.
         member_id: String [3..],
-        /// The name of a static member.
+        /// The instance id of a static member.
         group_instance_id: Option<String> [3..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [3..],
     }
 }

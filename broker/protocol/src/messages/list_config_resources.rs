@@ -1,19 +1,20 @@
-//! ListConfigResources (74): which resources have settings of their own (KIP-714, KIP-1142).
+//! ListConfigResources (74): lists the resources that have their own configs (KIP-714, KIP-1142).
 
 use crate::message::message;
 
 message! {
-    /// What to tell of.
+    /// A ListConfigResources request.
     ListConfigResourcesRequest (ListConfigResources) {
-        /// The types, as in DescribeConfigs; empty for all. Version 0 knows only client metrics.
+        /// The resource types, as in DescribeConfigs; empty for all. Version 0 lists only client
+        /// metrics.
         resource_types: Vec<i8> [1..],
     }
 
-    /// The resources.
+    /// A ListConfigResources response.
     ListConfigResourcesResponse (ListConfigResources) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
         /// The resources.
         config_resources: Vec<ConfigResource> [0..],
@@ -21,9 +22,9 @@ message! {
 
     /// One resource.
     ConfigResource {
-        /// Its name.
+        /// The resource name.
         resource_name: String [0..],
-        /// Its type, as in DescribeConfigs; client metrics where the version has no such field.
+        /// The resource type, as in DescribeConfigs. Defaults to client metrics in version 0.
         resource_type: i8 [1..] = 16,
     }
 }

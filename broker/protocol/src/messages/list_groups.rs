@@ -1,9 +1,9 @@
-//! ListGroups (16): the groups one broker coordinates.
+//! ListGroups (16): lists the groups that a broker coordinates.
 
 use crate::message::message;
 
 message! {
-    /// Asks for groups.
+    /// A ListGroups request.
     ListGroupsRequest (ListGroups) {
         /// Only groups in these states; empty for all (KIP-518).
         states_filter: Vec<String> [4..],
@@ -11,11 +11,11 @@ message! {
         types_filter: Vec<String> [5..],
     }
 
-    /// The groups.
+    /// A ListGroups response.
     ListGroupsResponse (ListGroups) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [1..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
         /// The groups.
         groups: Vec<ListedGroup> [0..],
@@ -23,13 +23,13 @@ message! {
 
     /// One group.
     ListedGroup {
-        /// Its id.
+        /// The group id.
         group_id: String [0..],
-        /// What its members speak among themselves.
+        /// The group's protocol type, such as `consumer`.
         protocol_type: String [0..],
-        /// Its state.
+        /// The group state.
         group_state: String [4..],
-        /// Its type.
+        /// The group type.
         group_type: String [5..],
     }
 }

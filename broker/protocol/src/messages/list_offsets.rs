@@ -1,77 +1,77 @@
-//! ListOffsets (2): where a log begins and ends, or reaches a time.
+//! ListOffsets (2): looks up the start or end offset of a log, or an offset by timestamp.
 
 use crate::message::message;
 
-/// `timestamp` asking for the end: the high watermark, or the last stable offset for readers of
-/// committed data.
+/// The `timestamp` that requests the latest offset: the high watermark, or the last stable offset
+/// for `read_committed`.
 pub const LATEST: i64 = -1;
-/// `timestamp` asking for the beginning.
+/// The `timestamp` that requests the log start offset.
 pub const EARLIEST: i64 = -2;
-/// `timestamp` asking for the record with the highest timestamp (KIP-734).
+/// The `timestamp` that requests the record with the highest timestamp (KIP-734).
 pub const MAX_TIMESTAMP: i64 = -3;
-/// `timestamp` asking for the beginning of what is on local disks (KIP-405).
+/// The `timestamp` that requests the earliest offset on local disk (KIP-405).
 pub const EARLIEST_LOCAL: i64 = -4;
-/// `timestamp` asking for the end of what is on remote storage (KIP-1005).
+/// The `timestamp` that requests the latest offset in remote storage (KIP-1005).
 pub const LATEST_TIERED: i64 = -5;
 
 message! {
-    /// The places to find.
+    /// A ListOffsets request.
     ListOffsetsRequest (ListOffsets) {
         /// The follower's id; −1 for a consumer.
         replica_id: i32 [1..] = -1,
-        /// 0 reads up to the high watermark, 1 up to the last stable offset.
+        /// The isolation level: 0 reads up to the high watermark, 1 up to the last stable offset.
         isolation_level: i8 [2..],
-        /// By topic.
+        /// The topics.
         topics: Vec<ListOffsetsTopic> [1..],
         /// How long to wait for remote storage, in milliseconds (KIP-1075).
         timeout_ms: i32 [10..],
     }
 
-    /// Places of one topic.
+    /// The lookups for one topic.
     ListOffsetsTopic {
-        /// Its name.
+        /// The topic name.
         name: String [1..],
-        /// By partition.
+        /// The partitions.
         partitions: Vec<ListOffsetsPartition> [1..],
     }
 
-    /// A place of one partition.
+    /// The lookup for one partition.
     ListOffsetsPartition {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [1..],
         /// The leader epoch the client knows; −1 for none (KIP-320).
         current_leader_epoch: i32 [4..] = -1,
-        /// Milliseconds since 1970, or one of the constants.
+        /// The timestamp to look up, in epoch milliseconds, or a special value such as `LATEST`.
         timestamp: i64 [1..],
     }
 
-    /// The places.
+    /// A ListOffsets response.
     ListOffsetsResponse (ListOffsets) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [2..],
-        /// By topic.
+        /// The results for each topic.
         topics: Vec<ListOffsetsTopicResponse> [1..],
     }
 
-    /// Places of one topic.
+    /// The results for one topic.
     ListOffsetsTopicResponse {
-        /// Its name.
+        /// The topic name.
         name: String [1..],
-        /// By partition.
+        /// The results for each partition.
         partitions: Vec<ListOffsetsPartitionResponse> [1..],
     }
 
-    /// A place of one partition.
+    /// The result for one partition.
     ListOffsetsPartitionResponse {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [1..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [1..],
         /// The timestamp of the record found; −1 for none.
         timestamp: i64 [1..] = -1,
-        /// The place; −1 if nothing was found.
+        /// The offset found; −1 for none.
         offset: i64 [1..] = -1,
-        /// The epoch at that place; −1 if it is not known.
+        /// The leader epoch at that offset; −1 if unknown.
         leader_epoch: i32 [4..] = -1,
     }
 }

@@ -1,53 +1,53 @@
-//! ListPartitionReassignments (46): which partitions are on the move (KIP-455).
+//! ListPartitionReassignments (46): lists the reassignments in progress (KIP-455).
 
 use crate::message::message;
 
 message! {
-    /// What to tell of.
+    /// A ListPartitionReassignments request.
     ListPartitionReassignmentsRequest (ListPartitionReassignments) {
-        /// How long to wait, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32 [0..] = 60_000,
-        /// By topic; null for all.
+        /// The partitions, by topic; null for all.
         topics: Option<Vec<ListPartitionReassignmentsTopics>> [0..],
     }
 
     /// One topic.
     ListPartitionReassignmentsTopics {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// Its partitions' numbers.
+        /// The partition indexes.
         partition_indexes: Vec<i32> [0..],
     }
 
-    /// The moves.
+    /// A ListPartitionReassignments response.
     ListPartitionReassignmentsResponse (ListPartitionReassignments) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// The error of the whole answer, or 0.
+        /// The top-level error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
-        /// By topic; only what is on the move.
+        /// The ongoing reassignments, by topic.
         topics: Vec<OngoingTopicReassignment> [0..],
     }
 
     /// One topic.
     OngoingTopicReassignment {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// By partition.
+        /// The partitions.
         partitions: Vec<OngoingPartitionReassignment> [0..],
     }
 
     /// One partition.
     OngoingPartitionReassignment {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [0..],
-        /// Who holds it now.
+        /// The current replicas.
         replicas: Vec<i32> [0..],
-        /// Who is to join.
+        /// The replicas being added.
         adding_replicas: Vec<i32> [0..],
-        /// Who is to leave.
+        /// The replicas being removed.
         removing_replicas: Vec<i32> [0..],
     }
 }

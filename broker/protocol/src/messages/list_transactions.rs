@@ -1,39 +1,39 @@
-//! ListTransactions (66): the transactional ids that one broker coordinates (KIP-664).
+//! ListTransactions (66): lists the transactional ids that a broker coordinates (KIP-664).
 
 use crate::message::message;
 
 message! {
-    /// Asks for transactional ids.
+    /// A ListTransactions request.
     ListTransactionsRequest (ListTransactions) {
-        /// Only those in these states; empty for all.
+        /// Only transactions in these states; empty for all.
         state_filters: Vec<String> [0..],
-        /// Only those of these producers; empty for all.
+        /// Only transactions of these producers; empty for all.
         producer_id_filters: Vec<i64> [0..],
-        /// Only transactions that have been open for longer, in milliseconds; −1 for all (KIP-994).
+        /// Only transactions open for longer than this many milliseconds; −1 for all (KIP-994).
         duration_filter: i64 [1..] = -1,
         /// Only ids that this regular expression matches; null or empty for all (KIP-1152).
         transactional_id_pattern: Option<String> [2..],
     }
 
-    /// The transactional ids.
+    /// A ListTransactions response.
     ListTransactionsResponse (ListTransactions) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// States of the request that this broker does not know.
+        /// The state filters in the request that this broker does not recognize.
         unknown_state_filters: Vec<String> [0..],
-        /// One by one.
+        /// The matching transactional ids.
         transaction_states: Vec<TransactionState> [0..],
     }
 
     /// One transactional id.
     TransactionState {
-        /// Its id.
+        /// The transactional id.
         transactional_id: String [0..],
-        /// Its producer.
+        /// The producer id.
         producer_id: i64 [0..],
-        /// What its newest transaction is doing.
+        /// The state of the latest transaction.
         transaction_state: String [0..],
     }
 }

@@ -1,6 +1,7 @@
-//! The messages, one file per API, in the order of their keys.
-//! Law: struct and field names are those of Kafka's schemas; values are plain. Where a request and
-//! a response of one API use the same struct name, the response's has the suffix `Response`.
+//! Request and response messages, one file per API, listed in API key order.
+//!
+//! Struct and field names follow Kafka's schemas, and fields have plain types. Where the request
+//! and the response of an API share a struct name, the response's struct has the suffix `Response`.
 
 use bytes::Bytes;
 
@@ -18,7 +19,7 @@ macro_rules! apis {
     ($($api:ident: $module:ident::{$request:ident, $response:ident},)+) => {
         $(pub mod $module;)+
 
-        /// Any request this crate can read.
+        /// Any request that this crate can decode.
         #[derive(Clone, Debug, PartialEq)]
         pub enum Request {
             $(
@@ -29,8 +30,8 @@ macro_rules! apis {
 
         impl Request {
             #[allow(unreachable_patterns)] // the apis that are read in their own way stand before their rows
-            /// Reads the body of a request to its last byte; bytes left over are an error, but for
-            /// the ones that [`metadata::decode_request`] knows of.
+            /// Decodes a request body. Trailing bytes are an error, except those that
+            /// [`metadata::decode_request`] tolerates.
             pub fn decode(api: ApiKey, version: i16, body: Bytes) -> Result<Self, WireError> {
                 match api {
                     ApiKey::Metadata => metadata::decode_request(version, body).map(Self::Metadata),
@@ -41,14 +42,14 @@ macro_rules! apis {
                 }
             }
 
-            /// Writes the body; fails as `Message::encode` does.
+            /// Encodes the body. Fails in the same cases as `Message::encode`.
             pub fn encode(&self, version: i16, out: &mut Encoder) -> Result<(), WireError> {
                 match self {
                     $(Self::$api(message) => message.encode(version, out),)+
                 }
             }
 
-            /// Its kind.
+            /// Returns the request's API key.
             pub fn api(&self) -> ApiKey {
                 match self {
                     $(Self::$api(_) => ApiKey::$api,)+
@@ -56,7 +57,7 @@ macro_rules! apis {
             }
         }
 
-        /// Any response this crate can read.
+        /// Any response that this crate can decode.
         #[derive(Clone, Debug, PartialEq)]
         pub enum Response {
             $(
@@ -66,21 +67,21 @@ macro_rules! apis {
         }
 
         impl Response {
-            /// Reads the body of a response to its last byte; bytes left over are an error.
+            /// Decodes a response body. Trailing bytes are an error.
             pub fn decode(api: ApiKey, version: i16, body: Bytes) -> Result<Self, WireError> {
                 match api {
                     $(ApiKey::$api => decode_body(version, body).map(Self::$api),)+
                 }
             }
 
-            /// Writes the body; fails as `Message::encode` does.
+            /// Encodes the body. Fails in the same cases as `Message::encode`.
             pub fn encode(&self, version: i16, out: &mut Encoder) -> Result<(), WireError> {
                 match self {
                     $(Self::$api(message) => message.encode(version, out),)+
                 }
             }
 
-            /// Its kind.
+            /// Returns the response's API key.
             pub fn api(&self) -> ApiKey {
                 match self {
                     $(Self::$api(_) => ApiKey::$api,)+
@@ -94,7 +95,8 @@ macro_rules! apis {
             }
         )+
 
-        /// Shows every message to a visitor, beside the same message of another implementation.
+        /// Calls `visitor` with every message type and its counterpart in the `kafka_protocol`
+        /// crate.
         #[cfg(test)]
         pub(crate) fn for_every_message(visitor: &mut impl tests::Visitor) {
             use kafka_protocol::messages as theirs;

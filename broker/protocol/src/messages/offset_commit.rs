@@ -1,21 +1,22 @@
-//! OffsetCommit (8): a group keeps how far it has read.
+//! OffsetCommit (8): commits a group's offsets.
 
 use uuid::Uuid;
 
 use crate::message::message;
 
 message! {
-    /// Commits offsets.
+    /// An OffsetCommit request.
     OffsetCommitRequest (OffsetCommit) {
-        /// The group.
+        /// The group id.
         group_id: String [0..],
-        /// The member's generation, or epoch (KIP-848); −1 of somebody who is no member.
+        /// The member's generation or member epoch (KIP-848); −1 for a non-member.
         generation_id_or_member_epoch: i32 [1..] = -1,
-        /// The member.
+        /// The member id.
         member_id: String [1..],
-        /// The name of a static member (KIP-345).
+        /// The instance id of a static member (KIP-345).
         group_instance_id: Option<String> [7..],
-        /// How long to keep the offsets, in milliseconds. The broker's setting decides.
+        /// The requested offset retention time, in milliseconds. The broker's setting applies
+        /// instead.
         retention_time_ms: i64 [2..=4] = -1,
         /// The offsets.
         topics: Vec<OffsetCommitRequestTopic> [0..],
@@ -23,49 +24,49 @@ message! {
 
     /// The offsets of one topic.
     OffsetCommitRequestTopic {
-        /// Its name.
+        /// The topic name.
         name: String [..=9],
-        /// Its id (KIP-848).
+        /// The topic id (KIP-848).
         topic_id: Uuid [10..],
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<OffsetCommitRequestPartition> [0..],
     }
 
     /// One offset.
     OffsetCommitRequestPartition {
-        /// The partition.
+        /// The partition index.
         partition_index: i32 [0..],
-        /// The next record to read.
+        /// The offset of the next record to read.
         committed_offset: i64 [0..],
-        /// The leader epoch of the record before it.
+        /// The leader epoch of the record before the committed offset.
         committed_leader_epoch: i32 [6..] = -1,
-        /// The application's note.
+        /// The application's metadata for this offset.
         committed_metadata: Option<String> [0..],
     }
 
-    /// What became of each.
+    /// An OffsetCommit response.
     OffsetCommitResponse (OffsetCommit) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [3..],
-        /// By topic.
+        /// The results for each topic.
         topics: Vec<OffsetCommitResponseTopic> [0..],
     }
 
-    /// One topic.
+    /// The result for one topic.
     OffsetCommitResponseTopic {
-        /// Its name.
+        /// The topic name.
         name: String [..=9],
-        /// Its id (KIP-848).
+        /// The topic id (KIP-848).
         topic_id: Uuid [10..],
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<OffsetCommitResponsePartition> [0..],
     }
 
-    /// One partition.
+    /// The result for one partition.
     OffsetCommitResponsePartition {
-        /// The partition.
+        /// The partition index.
         partition_index: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
     }
 }

@@ -1,11 +1,11 @@
-//! OffsetDelete (47): a group forgets how far it has read topics.
+//! OffsetDelete (47): deletes a group's committed offsets.
 
 use crate::message::message;
 
 message! {
-    /// Says which.
+    /// An OffsetDelete request.
     OffsetDeleteRequest (OffsetDelete) {
-        /// The group.
+        /// The group id.
         group_id: String [0..],
         /// The topics.
         topics: Vec<OffsetDeleteRequestTopic> [0..],
@@ -13,41 +13,41 @@ message! {
 
     /// One topic.
     OffsetDeleteRequestTopic {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<OffsetDeleteRequestPartition> [0..],
     }
 
     /// One partition.
     OffsetDeleteRequestPartition {
-        /// The partition.
+        /// The partition index.
         partition_index: i32 [0..],
     }
 
-    /// What became of them.
+    /// An OffsetDelete response.
     OffsetDeleteResponse (OffsetDelete) {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// By topic.
+        /// The results for each topic.
         topics: Vec<OffsetDeleteResponseTopic> [0..],
     }
 
-    /// One topic.
+    /// The result for one topic.
     OffsetDeleteResponseTopic {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<OffsetDeleteResponsePartition> [0..],
     }
 
-    /// One partition.
+    /// The result for one partition.
     OffsetDeleteResponsePartition {
-        /// The partition.
+        /// The partition index.
         partition_index: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
     }
 }

@@ -1,37 +1,38 @@
-//! OffsetFetch (9): how far groups have read.
+//! OffsetFetch (9): returns the committed offsets of groups.
 
 use uuid::Uuid;
 
 use crate::message::message;
 
 message! {
-    /// Asks for committed offsets.
+    /// An OffsetFetch request.
     OffsetFetchRequest (OffsetFetch) {
-        /// The group.
+        /// The group id.
         group_id: String [..=7],
         /// The partitions; null for all.
         topics: Option<Vec<OffsetFetchRequestTopic>> [..=7] null [2..],
-        /// Several groups at once (KIP-709).
+        /// The groups of a batched request (KIP-709).
         groups: Vec<OffsetFetchRequestGroup> [8..],
-        /// Offsets of open transactions are to be waited for (KIP-447).
+        /// Whether pending transactional offset commits must complete before offsets are returned
+        /// (KIP-447).
         require_stable: bool [7..],
     }
 
     /// One topic.
     OffsetFetchRequestTopic {
-        /// Its name.
+        /// The topic name.
         name: String [..=7],
-        /// Its partitions.
+        /// The partition indexes.
         partition_indexes: Vec<i32> [..=7],
     }
 
     /// One group.
     OffsetFetchRequestGroup {
-        /// The group.
+        /// The group id.
         group_id: String [8..],
-        /// The member that asks (KIP-848).
+        /// The id of the requesting member (KIP-848).
         member_id: Option<String> [9..],
-        /// Its epoch.
+        /// The member epoch.
         member_epoch: i32 [9..] = -1,
         /// The partitions; null for all.
         topics: Option<Vec<OffsetFetchRequestTopics>> [8..],
@@ -39,79 +40,79 @@ message! {
 
     /// One topic of a group.
     OffsetFetchRequestTopics {
-        /// Its name.
+        /// The topic name.
         name: String [8..=9],
-        /// Its id (KIP-848).
+        /// The topic id (KIP-848).
         topic_id: Uuid [10..],
-        /// Its partitions.
+        /// The partition indexes.
         partition_indexes: Vec<i32> [8..],
     }
 
-    /// The offsets.
+    /// An OffsetFetch response.
     OffsetFetchResponse (OffsetFetch) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [3..],
-        /// By topic.
+        /// The results for each topic.
         topics: Vec<OffsetFetchResponseTopic> [..=7],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [2..=7],
-        /// By group.
+        /// The results for each group.
         groups: Vec<OffsetFetchResponseGroup> [8..],
     }
 
-    /// One topic.
+    /// The result for one topic.
     OffsetFetchResponseTopic {
-        /// Its name.
+        /// The topic name.
         name: String [..=7],
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<OffsetFetchResponsePartition> [..=7],
     }
 
-    /// One partition.
+    /// The result for one partition.
     OffsetFetchResponsePartition {
-        /// The partition.
+        /// The partition index.
         partition_index: i32 [..=7],
-        /// The next record to read; −1 if nothing is committed.
+        /// The offset of the next record to read; −1 if nothing is committed.
         committed_offset: i64 [..=7],
-        /// The leader epoch of the record before it.
+        /// The leader epoch of the record before the committed offset.
         committed_leader_epoch: i32 [5..=7] = -1,
-        /// The application's note.
+        /// The application's metadata for this offset.
         metadata: Option<String> [..=7],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [..=7],
     }
 
-    /// One group.
+    /// The result for one group.
     OffsetFetchResponseGroup {
-        /// The group.
+        /// The group id.
         group_id: String [8..],
-        /// By topic.
+        /// The results for each topic.
         topics: Vec<OffsetFetchResponseTopics> [8..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [8..],
     }
 
     /// One topic of a group.
     OffsetFetchResponseTopics {
-        /// Its name.
+        /// The topic name.
         name: String [8..=9],
-        /// Its id (KIP-848).
+        /// The topic id (KIP-848).
         topic_id: Uuid [10..],
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<OffsetFetchResponsePartitions> [8..],
     }
 
     /// One partition of a group.
     OffsetFetchResponsePartitions {
-        /// The partition.
+        /// The partition index.
         partition_index: i32 [8..],
-        /// The next record to read; −1 if nothing is committed.
+        /// The offset of the next record to read; −1 if nothing is committed.
         committed_offset: i64 [8..],
-        /// The leader epoch of the record before it.
+        /// The leader epoch of the record before the committed offset.
         committed_leader_epoch: i32 [8..] = -1,
-        /// The application's note.
+        /// The application's metadata for this offset.
         metadata: Option<String> [8..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [8..],
     }
 }

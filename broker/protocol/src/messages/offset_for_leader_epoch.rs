@@ -1,60 +1,60 @@
-//! OffsetForLeaderEpoch (23): where an epoch ends, to find the place where two logs part (KIP-101,
-//! KIP-320).
+//! OffsetForLeaderEpoch (23): returns the end offset of a leader epoch, to find where two logs
+//! diverge (KIP-101, KIP-320).
 
 use crate::message::message;
 
 message! {
-    /// The epochs asked for.
+    /// An OffsetForLeaderEpoch request.
     OffsetForLeaderEpochRequest (OffsetForLeaderEpoch) {
-        /// The follower's id; −1 for a consumer, −2 where the version has no such field.
+        /// The follower's broker id; −1 for a consumer, −2 in versions without this field.
         replica_id: i32 [3..] = -2,
-        /// By topic.
+        /// The topics.
         topics: Vec<OffsetForLeaderTopic> [2..],
     }
 
     /// One topic.
     OffsetForLeaderTopic {
-        /// Its name.
+        /// The topic name.
         topic: String [2..],
-        /// By partition.
+        /// The partitions.
         partitions: Vec<OffsetForLeaderPartition> [2..],
     }
 
     /// One partition.
     OffsetForLeaderPartition {
-        /// Its number.
+        /// The partition index.
         partition: i32 [2..],
         /// The leader epoch the client knows; −1 for none.
         current_leader_epoch: i32 [2..] = -1,
-        /// The epoch whose end is asked for.
+        /// The leader epoch whose end offset is requested.
         leader_epoch: i32 [2..],
     }
 
-    /// Where the epochs end.
+    /// An OffsetForLeaderEpoch response.
     OffsetForLeaderEpochResponse (OffsetForLeaderEpoch) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [2..],
-        /// By topic.
+        /// The results for each topic.
         topics: Vec<OffsetForLeaderTopicResult> [2..],
     }
 
-    /// One topic.
+    /// The result for one topic.
     OffsetForLeaderTopicResult {
-        /// Its name.
+        /// The topic name.
         topic: String [2..],
-        /// By partition.
+        /// The results for each partition.
         partitions: Vec<EpochEndOffset> [2..],
     }
 
-    /// One partition.
+    /// The result for one partition.
     EpochEndOffset {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [2..],
-        /// Its number.
+        /// The partition index.
         partition: i32 [2..],
-        /// The highest epoch not above the one asked for; −1 if there is none.
+        /// The highest epoch that does not exceed the requested one; −1 if there is none.
         leader_epoch: i32 [2..] = -1,
-        /// Its end; −1 if there is none.
+        /// The end offset of that epoch; −1 if there is none.
         end_offset: i64 [2..] = -1,
     }
 }

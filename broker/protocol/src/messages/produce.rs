@@ -1,5 +1,5 @@
-//! Produce (0): appends batches to partitions. Version 0–2 are advertised for old clients but never
-//! read.
+//! Produce (0): appends record batches to partitions. Versions 0–2 are advertised for old clients
+//! but never decoded.
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -7,103 +7,102 @@ use uuid::Uuid;
 use crate::message::message;
 
 message! {
-    /// Batches to append.
+    /// A Produce request.
     ProduceRequest (Produce) {
         /// The producer's transactional id (KIP-98).
         transactional_id: Option<String> [3..],
-        /// How many must have it before the answer: 0 nobody (no answer at all), 1 the leader, −1
-        /// everybody in sync.
+        /// The required acknowledgements: 0 for none (no response is sent), 1 for the leader, −1
+        /// for the full ISR.
         acks: i16 [3..],
-        /// How long to wait for them, in milliseconds.
+        /// How long to wait for the acknowledgements, in milliseconds.
         timeout_ms: i32 [3..],
-        /// By topic.
+        /// The topics.
         topic_data: Vec<TopicProduceData> [3..],
     }
 
-    /// What goes to one topic.
+    /// The data for one topic.
     TopicProduceData {
-        /// Its name.
+        /// The topic name.
         name: String [..=12],
-        /// Its id (KIP-516).
+        /// The topic id (KIP-516).
         topic_id: Uuid [13..],
-        /// By partition.
+        /// The partitions.
         partition_data: Vec<PartitionProduceData> [3..],
     }
 
-    /// What goes to one partition.
+    /// The data for one partition.
     PartitionProduceData {
-        /// Its number.
+        /// The partition index.
         index: i32 [3..],
-        /// One batch; a slice of the frame.
+        /// One record batch, as a slice of the frame.
         records: Option<Bytes> [3..],
     }
 
-    /// Where the batches went.
+    /// A Produce response.
     ProduceResponse (Produce) {
-        /// By topic.
+        /// The results for each topic.
         responses: Vec<TopicProduceResponse> [3..],
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [3..],
-        /// Where the leaders named in `current_leader` live (KIP-951).
+        /// The endpoints of the leaders named in `current_leader` (KIP-951).
         node_endpoints: Vec<NodeEndpoint> [10..] tag 0,
     }
 
-    /// What became of one topic's batches.
+    /// The results for one topic.
     TopicProduceResponse {
-        /// Its name.
+        /// The topic name.
         name: String [..=12],
-        /// Its id.
+        /// The topic id.
         topic_id: Uuid [13..],
-        /// By partition.
+        /// The results for each partition.
         partition_responses: Vec<PartitionProduceResponse> [3..],
     }
 
-    /// What became of one partition's batch.
+    /// The result for one partition.
     PartitionProduceResponse {
-        /// Its number.
+        /// The partition index.
         index: i32 [3..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [3..],
         /// The offset of the first record.
         base_offset: i64 [3..],
-        /// When it was appended, in milliseconds since 1970; −1 where the producer's timestamps
-        /// count.
+        /// The log append time, in epoch milliseconds; −1 if the topic uses CreateTime.
         log_append_time_ms: i64 [3..] = -1,
-        /// Where the log begins.
+        /// The log start offset.
         log_start_offset: i64 [5..] = -1,
-        /// The records to blame (KIP-467).
+        /// The records that caused the batch to be rejected (KIP-467).
         record_errors: Vec<BatchIndexAndErrorMessage> [8..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [8..],
-        /// Who leads, if not this broker (KIP-951).
+        /// The current leader, if it is not this broker (KIP-951).
         current_leader: LeaderIdAndEpoch [10..] tag 0,
     }
 
-    /// One record to blame.
+    /// A record that caused its batch to be rejected.
     BatchIndexAndErrorMessage {
-        /// Its place in the batch.
+        /// The record's index in the batch.
         batch_index: i32 [8..],
-        /// What is wrong with it.
+        /// Why the record is invalid.
         batch_index_error_message: Option<String> [8..],
     }
 
     /// A leader.
     LeaderIdAndEpoch {
-        /// Its id; −1 if there is none.
+        /// The leader's broker id; −1 if there is none.
         leader_id: i32 [10..] = -1,
-        /// Its epoch; −1 if it is not known.
+        /// The leader epoch; −1 if unknown.
         leader_epoch: i32 [10..] = -1,
     }
 
-    /// Where a broker lives.
+    /// A broker's endpoint.
     NodeEndpoint {
-        /// Its id.
+        /// The broker id.
         node_id: i32 [10..],
-        /// Its host.
+        /// The broker's host.
         host: String [10..],
-        /// Its port.
+        /// The broker's port.
         port: i32 [10..],
-        /// Its rack.
+        /// The broker's rack.
         rack: Option<String> [10..],
     }
 }

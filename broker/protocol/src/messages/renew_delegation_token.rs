@@ -5,21 +5,21 @@ use bytes::Bytes;
 use crate::message::message;
 
 message! {
-    /// The token to renew.
+    /// A RenewDelegationToken request.
     RenewDelegationTokenRequest (RenewDelegationToken) {
         /// The token's HMAC.
         hmac: Bytes [0..],
-        /// For how long.
+        /// The renewal period, in milliseconds.
         renew_period_ms: i64 [0..],
     }
 
-    /// The new expiry.
+    /// A RenewDelegationToken response.
     RenewDelegationTokenResponse (RenewDelegationToken) {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
         /// When the token expires.
         expiry_timestamp_ms: i64 [0..],
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
     }
 }

@@ -1,11 +1,11 @@
-//! Values for tests: any message, at any version, from a seed.
+//! Generates sample messages for tests, at any version, from a seed.
 
 use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::message::{Field, Struct};
 
-/// Numbers from a seed (SplitMix64), the same on every machine.
+/// A seeded random number generator (SplitMix64) that gives identical results on every machine.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(pub(crate) u64);
 
@@ -23,12 +23,12 @@ impl Random {
     }
 }
 
-/// A value that has only the fields of one version.
+/// Generates a random value with only the fields of the given version set.
 pub(crate) trait Sample: Sized {
     fn sample(version: i16, random: &mut Random) -> Self;
 }
 
-/// A field's value; never null where the version forbids it.
+/// Returns a random field value, which is null only if `nullable`.
 pub(crate) fn field<T: Sample + Field>(nullable: bool, version: i16, random: &mut Random) -> T {
     loop {
         let value = T::sample(version, random);
@@ -85,7 +85,7 @@ impl Sample for Uuid {
 
 impl Sample for String {
     fn sample(_: i16, random: &mut Random) -> Self {
-        // Lengths around the place where a compact length takes a second byte are met as well.
+        // Also cover the boundary at which a compact length needs a second byte.
         let length = match random.below(12) {
             0 => 0,
             1 => 120 + random.below(20),

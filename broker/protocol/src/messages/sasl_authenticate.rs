@@ -5,21 +5,21 @@ use bytes::Bytes;
 use crate::message::message;
 
 message! {
-    /// The client's step.
+    /// A SaslAuthenticate request.
     SaslAuthenticateRequest (SaslAuthenticate) {
-        /// As the mechanism defines them.
+        /// The client's SASL bytes, as defined by the mechanism.
         auth_bytes: Bytes [0..],
     }
 
-    /// The broker's step.
+    /// A SaslAuthenticate response.
     SaslAuthenticateResponse (SaslAuthenticate) {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
-        /// As the mechanism defines them.
+        /// The broker's SASL bytes, as defined by the mechanism.
         auth_bytes: Bytes [0..],
-        /// When the client must authenticate again; 0 for never.
+        /// The time until the client must reauthenticate; 0 for never.
         session_lifetime_ms: i64 [1..],
     }
 }

@@ -3,15 +3,15 @@
 use crate::message::message;
 
 message! {
-    /// The mechanism that the client wants.
+    /// A SaslHandshake request.
     SaslHandshakeRequest (SaslHandshake) {
-        /// Its name, such as `PLAIN`.
+        /// The mechanism name, such as `PLAIN`.
         mechanism: String [0..],
     }
 
-    /// Whether the mechanism is accepted.
+    /// A SaslHandshake response.
     SaslHandshakeResponse (SaslHandshake) {
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
         /// The mechanisms that the listener enables.
         mechanisms: Vec<String> [0..],

@@ -1,47 +1,48 @@
-//! SyncGroup (14): a member asks for its assignment; the leader brings everybody's.
+//! SyncGroup (14): returns a member's assignment. The group leader's request carries the
+//! assignments of all members.
 
 use bytes::Bytes;
 
 use crate::message::message;
 
 message! {
-    /// Asks.
+    /// A SyncGroup request.
     SyncGroupRequest (SyncGroup) {
-        /// The group.
+        /// The group id.
         group_id: String [0..],
         /// The generation.
         generation_id: i32 [0..],
-        /// The member.
+        /// The member id.
         member_id: String [0..],
-        /// The name of a static member (KIP-345).
+        /// The instance id of a static member (KIP-345).
         group_instance_id: Option<String> [3..],
-        /// What the members speak among themselves, as this one knows it.
+        /// The protocol type that the member expects.
         protocol_type: Option<String> [5..],
-        /// How partitions are shared out, as this member knows it.
+        /// The assignment protocol that the member expects.
         protocol_name: Option<String> [5..],
-        /// From the leader: what everybody gets.
+        /// The assignments of all members. Sent only by the leader.
         assignments: Vec<SyncGroupRequestAssignment> [0..],
     }
 
-    /// What one member gets.
+    /// The assignment of one member.
     SyncGroupRequestAssignment {
-        /// The member.
+        /// The member id.
         member_id: String [0..],
-        /// Its partitions, in the members' own form.
+        /// The member's assignment, encoded by the group's protocol.
         assignment: Bytes [0..],
     }
 
-    /// The assignment.
+    /// A SyncGroup response.
     SyncGroupResponse (SyncGroup) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [1..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// What the members speak among themselves.
+        /// The group's protocol type, such as `consumer`.
         protocol_type: Option<String> [5..],
-        /// How partitions are shared out.
+        /// The selected assignment protocol.
         protocol_name: Option<String> [5..],
-        /// The partitions, in the members' own form.
+        /// The member's assignment, encoded by the group's protocol.
         assignment: Bytes [0..],
     }
 }

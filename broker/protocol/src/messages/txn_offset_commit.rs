@@ -1,69 +1,69 @@
-//! TxnOffsetCommit (28): how far a group has read, as part of a transaction (KIP-98, KIP-447).
+//! TxnOffsetCommit (28): commits a group's offsets as part of a transaction (KIP-98, KIP-447).
 
 use crate::message::message;
 
 message! {
-    /// The offsets.
+    /// A TxnOffsetCommit request.
     TxnOffsetCommitRequest (TxnOffsetCommit) {
         /// The transactional id.
         transactional_id: String [0..],
-        /// The group.
+        /// The group id.
         group_id: String [0..],
-        /// The transaction's producer.
+        /// The producer id.
         producer_id: i64 [0..],
-        /// The producer's incarnation.
+        /// The producer epoch.
         producer_epoch: i16 [0..],
-        /// The member's generation, or its epoch; −1 from who is no member.
+        /// The member's generation or member epoch; −1 for a non-member.
         generation_id: i32 [3..] = -1,
-        /// The member; empty for who is none.
+        /// The member id; empty for a non-member.
         member_id: String [3..],
-        /// The name of a static member.
+        /// The instance id of a static member.
         group_instance_id: Option<String> [3..],
-        /// By topic.
+        /// The topics.
         topics: Vec<TxnOffsetCommitRequestTopic> [0..],
     }
 
     /// The offsets of one topic.
     TxnOffsetCommitRequestTopic {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// By partition.
+        /// The partitions.
         partitions: Vec<TxnOffsetCommitRequestPartition> [0..],
     }
 
     /// One offset.
     TxnOffsetCommitRequestPartition {
-        /// The partition.
+        /// The partition index.
         partition_index: i32 [0..],
-        /// The next record to read.
+        /// The offset of the next record to read.
         committed_offset: i64 [0..],
-        /// The leader epoch of the record before it.
+        /// The leader epoch of the record before the committed offset.
         committed_leader_epoch: i32 [2..] = -1,
-        /// The application's note.
+        /// The application's metadata for this offset.
         committed_metadata: Option<String> [0..],
     }
 
-    /// What became of each.
+    /// A TxnOffsetCommit response.
     TxnOffsetCommitResponse (TxnOffsetCommit) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// By topic.
+        /// The results for each topic.
         topics: Vec<TxnOffsetCommitResponseTopic> [0..],
     }
 
-    /// One topic.
+    /// The result for one topic.
     TxnOffsetCommitResponseTopic {
-        /// Its name.
+        /// The topic name.
         name: String [0..],
-        /// By partition.
+        /// The results for each partition.
         partitions: Vec<TxnOffsetCommitResponsePartition> [0..],
     }
 
-    /// One partition.
+    /// The result for one partition.
     TxnOffsetCommitResponsePartition {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
     }
 }

@@ -1,21 +1,21 @@
-//! UnregisterBroker (64): forgets a broker that is gone for good.
+//! UnregisterBroker (64): removes the registration of a decommissioned broker.
 
 use crate::message::message;
 
 message! {
-    /// Whom to forget.
+    /// A UnregisterBroker request.
     UnregisterBrokerRequest (UnregisterBroker) {
-        /// Its number.
+        /// The broker id.
         broker_id: i32 [0..],
     }
 
-    /// Whether it is forgotten.
+    /// A UnregisterBroker response.
     UnregisterBrokerResponse (UnregisterBroker) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
     }
 }

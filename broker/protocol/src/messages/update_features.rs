@@ -1,49 +1,49 @@
-//! UpdateFeatures (57): changes the levels that the whole cluster has agreed on (KIP-584, KIP-778).
+//! UpdateFeatures (57): changes the cluster's finalized feature levels (KIP-584, KIP-778).
 
 use crate::message::message;
 
 message! {
-    /// The levels wanted.
+    /// A UpdateFeatures request.
     UpdateFeaturesRequest (UpdateFeatures) {
-        /// How long to wait, in milliseconds.
+        /// The request timeout, in milliseconds.
         timeout_ms: i32 [0..] = 60_000,
-        /// By feature.
+        /// The updates for each feature.
         feature_updates: Vec<FeatureUpdateKey> [0..],
-        /// Whether to say only what would happen.
+        /// Whether to validate the request without applying it.
         validate_only: bool [1..],
     }
 
     /// One feature.
     FeatureUpdateKey {
-        /// Its name.
+        /// The feature name.
         feature: String [0..],
-        /// The level wanted; below 1 takes the feature away.
+        /// The new level. A value below 1 removes the feature.
         max_version_level: i16 [0..],
-        /// Whether the level may fall.
+        /// Whether the level may be lowered.
         allow_downgrade: bool [..=0],
-        /// 1 it rises, 2 it may fall if nothing is lost by that, 3 it may fall.
+        /// The upgrade type: 1 upgrade, 2 safe (lossless) downgrade, 3 unsafe downgrade.
         upgrade_type: i8 [1..] = 1,
     }
 
-    /// What became of it.
+    /// A UpdateFeatures response.
     UpdateFeaturesResponse (UpdateFeatures) {
-        /// How long the client was or should be held back, in milliseconds.
+        /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// The error of the whole answer, or 0.
+        /// The top-level error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
-        /// By feature. Later versions change all or nothing.
+        /// The results for each feature. Later versions apply all updates or none.
         results: Vec<UpdatableFeatureResult> [..=1],
     }
 
-    /// One feature.
+    /// The result for one feature.
     UpdatableFeatureResult {
-        /// Its name.
+        /// The feature name.
         feature: String [0..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [0..],
-        /// The error in words.
+        /// The error message.
         error_message: Option<String> [0..],
     }
 }

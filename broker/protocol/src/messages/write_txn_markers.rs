@@ -1,66 +1,66 @@
-//! WriteTxnMarkers (27): a transaction's coordinator ends it in the partitions that it wrote to
-//! (KIP-98).
+//! WriteTxnMarkers (27): sent by a transaction coordinator to write commit or abort markers to a
+//! transaction's partitions (KIP-98).
 
 use crate::message::message;
 
 message! {
-    /// The ends of transactions.
+    /// A WriteTxnMarkers request.
     WriteTxnMarkersRequest (WriteTxnMarkers) {
-        /// One for each transaction.
+        /// The markers, one for each transaction.
         markers: Vec<WritableTxnMarker> [1..],
     }
 
-    /// The end of one transaction.
+    /// The marker of one transaction.
     WritableTxnMarker {
-        /// The transaction's producer.
+        /// The producer id.
         producer_id: i64 [1..],
-        /// The producer's incarnation.
+        /// The producer epoch.
         producer_epoch: i16 [1..],
-        /// Whether it counts, or is given up.
+        /// True to commit, false to abort.
         transaction_result: bool [1..],
-        /// Where it wrote.
+        /// The partitions in the transaction, by topic.
         topics: Vec<WritableTxnMarkerTopic> [1..],
         /// The leader epoch of the coordinator's partition of `__transaction_state`.
         coordinator_epoch: i32 [1..],
-        /// The `transaction.version` it was made under (KIP-1228); 0 for 1 and below.
+        /// The transaction's `transaction.version` (KIP-1228); 0 for versions 1 and below.
         transaction_version: i8 [2..],
     }
 
     /// One topic.
     WritableTxnMarkerTopic {
-        /// Its name.
+        /// The topic name.
         name: String [1..],
-        /// Its partitions.
+        /// The partition indexes.
         partition_indexes: Vec<i32> [1..],
     }
 
-    /// What became of them.
+    /// A WriteTxnMarkers response.
     WriteTxnMarkersResponse (WriteTxnMarkers) {
-        /// One for each transaction.
+        /// The results for each transaction.
         markers: Vec<WritableTxnMarkerResult> [1..],
     }
 
-    /// One transaction.
+    /// The result for one transaction.
     WritableTxnMarkerResult {
-        /// Its producer.
+        /// The producer id.
         producer_id: i64 [1..],
-        /// By topic.
+        /// The results for each topic.
         topics: Vec<WritableTxnMarkerTopicResult> [1..],
     }
 
-    /// One topic.
+    /// The result for one topic.
     WritableTxnMarkerTopicResult {
-        /// Its name.
+        /// The topic name.
         name: String [1..],
-        /// By partition.
+        /// The results for each partition.
         partitions: Vec<WritableTxnMarkerPartitionResult> [1..],
     }
 
-    /// One partition.
+    /// The result for one partition.
     WritableTxnMarkerPartitionResult {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 [1..],
-        /// The error, or 0.
+        /// The error code, or 0.
         error_code: i16 [1..],
     }
 }

@@ -1,6 +1,7 @@
-//! The header of a record batch, read and patched where it lies.
-//! Law: no copy and no allocation. The base offset, the length, the leader epoch and the magic lie
-//! outside the CRC, so a log can assign offset and epoch without touching the rest.
+//! Reads and patches record batch headers in place.
+//!
+//! Invariant: nothing is copied or allocated. The CRC does not cover the base offset, length,
+//! leader epoch or magic, so a log can assign the offset and epoch without touching the rest.
 
 use std::ops::Range;
 
@@ -12,18 +13,18 @@ use crate::crc::crc32c;
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use crate::time::Timestamp;
 
-/// Bytes before the first record of a batch.
+/// The size of the batch header, which precedes the first record.
 pub const HEADER_SIZE: usize = 61;
-/// Bytes before the part that the length field counts.
+/// The size of the base offset and length fields, which the length does not count.
 pub const LOG_OVERHEAD: usize = 12;
-/// Where the length field stands.
+/// The position of the length field.
 pub const LENGTH_OFFSET: usize = 8;
-/// The only magic that is written or served.
+/// The only magic value (format version) that is written or served.
 pub const MAGIC: i8 = 2;
 
-/// Where the magic stands, in this format and in both older ones.
+/// The position of the magic byte, in this format and in both older ones.
 pub const MAGIC_OFFSET: usize = 16;
-/// Where the part guarded by the CRC begins.
+/// The position of the first byte that the CRC covers.
 pub const CRC_BEGIN: usize = 21;
 
 const BASE_OFFSET: Range<usize> = 0..8;
@@ -43,43 +44,44 @@ const RECORD_COUNT: Range<usize> = 57..HEADER_SIZE;
 pub mod attributes {
     /// Which codec the records are compressed with.
     pub const CODEC_MASK: i16 = 0b111;
-    /// The timestamp is the log's, not the producer's (KIP-32).
+    /// The timestamp type is LogAppendTime instead of CreateTime (KIP-32).
     pub const LOG_APPEND_TIME: i16 = 1 << 3;
     /// The batch belongs to a transaction (KIP-98).
     pub const TRANSACTIONAL: i16 = 1 << 4;
-    /// The batch holds a marker of the broker, no records of a client (KIP-98).
+    /// The batch holds a control record written by the broker instead of client records (KIP-98).
     pub const CONTROL: i16 = 1 << 5;
-    /// The base timestamp is the time from which a compacting log may drop tombstones (KIP-534).
+    /// The base timestamp is the delete horizon, after which compaction may drop tombstones
+    /// (KIP-534).
     pub const DELETE_HORIZON: i16 = 1 << 6;
 }
 
-/// Why bytes do not begin with a batch.
+/// An error from parsing a batch header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BatchError {
-    /// The bytes end before the batch does; more of them may make it whole.
+    /// The input ends before the batch does. More bytes may complete it.
     #[error("the batch needs {needed} bytes and {available} are here")]
     Truncated {
-        /// How many bytes the batch needs, as far as is known.
+        /// The number of bytes that the batch needs, as far as is known.
         needed: usize,
-        /// How many there are.
+        /// The number of bytes available.
         available: usize,
     },
     /// The magic is not 2.
     #[error("magic {0} is not 2")]
     BadMagic(i8),
-    /// The length field cannot be true of a batch of this format.
+    /// The length field is invalid for this format.
     #[error("a batch cannot have the length {0}")]
     BadLength(i32),
 }
 
-/// A fixed number of bytes of a slice that is known to be long enough.
+/// Returns a fixed-size field from a slice that is known to be long enough.
 fn field<const N: usize>(bytes: &[u8], range: Range<usize>) -> [u8; N] {
     bytes[range]
         .try_into()
         .expect("the range of a field has the field's size")
 }
 
-/// One whole batch, read where it lies.
+/// A zero-copy view of one complete batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct BatchView<'a> {
     bytes: &'a [u8],
@@ -99,11 +101,11 @@ impl std::fmt::Debug for BatchView<'_> {
     }
 }
 
-/// The size the batch at the head of `bytes` claims, checked for magic and sense but not for being
-/// all here.
+/// Returns the size that the first batch in `bytes` declares. Validates the magic and the length,
+/// but does not check that the whole batch is present.
 ///
 /// # Errors
-/// `Truncated` if not even the magic is here, `BadMagic`, `BadLength`.
+/// `Truncated` if the input ends before the magic byte, `BadMagic`, or `BadLength`.
 pub fn claimed_size(bytes: &[u8]) -> Result<usize, BatchError> {
     if bytes.len() <= MAGIC_OFFSET {
         return Err(BatchError::Truncated {
@@ -124,10 +126,10 @@ pub fn claimed_size(bytes: &[u8]) -> Result<usize, BatchError> {
 }
 
 impl<'a> BatchView<'a> {
-    /// The first batch of `bytes`; what follows it is left alone. The CRC is not looked at.
+    /// Parses the first batch in `bytes`, ignoring whatever follows it. Does not verify the CRC.
     ///
     /// # Errors
-    /// If the bytes end too early, the magic is not 2, or the length makes no sense.
+    /// If the input is truncated, the magic is not 2, or the length is invalid.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, BatchError> {
         let size = claimed_size(bytes)?;
         match bytes.get(..size) {
@@ -158,22 +160,22 @@ impl<'a> BatchView<'a> {
         Offset(self.last_offset().0.wrapping_add(1))
     }
 
-    /// The length field: bytes after itself.
+    /// The length field: the number of bytes that follow it.
     pub fn batch_length(&self) -> i32 {
         i32::from_be_bytes(field(self.bytes, LENGTH))
     }
 
-    /// Bytes of the whole batch.
+    /// The size of the whole batch, in bytes.
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The epoch of the leader that appended it.
+    /// The epoch of the leader that appended the batch.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         LeaderEpoch(i32::from_be_bytes(field(self.bytes, LEADER_EPOCH)))
     }
 
-    /// The format, always 2.
+    /// The format version, always 2.
     pub fn magic(&self) -> i8 {
         self.bytes[MAGIC_OFFSET] as i8
     }
@@ -183,7 +185,7 @@ impl<'a> BatchView<'a> {
         u32::from_be_bytes(field(self.bytes, CRC))
     }
 
-    /// Whether the CRC is the one of the bytes it guards.
+    /// Whether the stored CRC matches the bytes that it covers.
     pub fn crc_is_valid(&self) -> bool {
         crc32c(&self.bytes[CRC_BEGIN..]) == self.crc()
     }
@@ -193,12 +195,12 @@ impl<'a> BatchView<'a> {
         i16::from_be_bytes(field(self.bytes, ATTRIBUTES))
     }
 
-    /// How the records are compressed. An id that means nothing counts as [`Codec::Unknown`].
+    /// The compression codec. An unrecognized id yields [`Codec::Unknown`].
     pub fn compression(&self) -> Codec {
         Codec::of_attributes(self.attributes())
     }
 
-    /// Whether the timestamps are the log's.
+    /// Whether the timestamp type is LogAppendTime.
     pub fn is_log_append_time(&self) -> bool {
         self.attributes() & attributes::LOG_APPEND_TIME != 0
     }
@@ -208,7 +210,7 @@ impl<'a> BatchView<'a> {
         self.attributes() & attributes::TRANSACTIONAL != 0
     }
 
-    /// Whether the batch is a marker of the broker.
+    /// Whether this is a control batch.
     pub fn is_control(&self) -> bool {
         self.attributes() & attributes::CONTROL != 0
     }
@@ -218,27 +220,27 @@ impl<'a> BatchView<'a> {
         self.attributes() & attributes::DELETE_HORIZON != 0
     }
 
-    /// The last offset less the base offset. It stays when compaction takes the last records away.
+    /// The last offset minus the base offset. Unchanged when compaction removes the last records.
     pub fn last_offset_delta(&self) -> i32 {
         i32::from_be_bytes(field(self.bytes, LAST_OFFSET_DELTA))
     }
 
-    /// The timestamp that those of the records are relative to.
+    /// The timestamp that the records' timestamp deltas are relative to.
     pub fn base_timestamp(&self) -> Timestamp {
         Timestamp(i64::from_be_bytes(field(self.bytes, BASE_TIMESTAMP)))
     }
 
-    /// The highest timestamp of the records, or the log's with LogAppendTime.
+    /// The highest record timestamp, or the append time under LogAppendTime.
     pub fn max_timestamp(&self) -> Timestamp {
         Timestamp(i64::from_be_bytes(field(self.bytes, MAX_TIMESTAMP)))
     }
 
-    /// Who wrote it, or [`ProducerId::NONE`].
+    /// The producer id, or [`ProducerId::NONE`].
     pub fn producer_id(&self) -> ProducerId {
         ProducerId(i64::from_be_bytes(field(self.bytes, PRODUCER_ID)))
     }
 
-    /// The incarnation of who wrote it.
+    /// The producer epoch.
     pub fn producer_epoch(&self) -> ProducerEpoch {
         ProducerEpoch(i16::from_be_bytes(field(self.bytes, PRODUCER_EPOCH)))
     }
@@ -273,7 +275,8 @@ impl<'a> BatchView<'a> {
     }
 }
 
-/// The batches of `bytes`, one after the other. Ends after the last whole one, or with one error.
+/// Iterates over the batches in `bytes`. Ends after the last complete batch or after the first
+/// error.
 pub fn batches(bytes: &[u8]) -> Batches<'_> {
     Batches { rest: bytes }
 }
@@ -285,7 +288,7 @@ pub struct Batches<'a> {
 }
 
 impl<'a> Batches<'a> {
-    /// What has not been read yet.
+    /// Returns the bytes that have not been parsed yet.
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
@@ -311,14 +314,14 @@ impl<'a> Iterator for Batches<'a> {
     }
 }
 
-/// One whole batch that may be patched where it lies.
+/// A mutable view of one complete batch, for patching it in place.
 #[derive(Debug)]
 pub struct BatchMut<'a> {
     bytes: &'a mut [u8],
 }
 
 impl<'a> BatchMut<'a> {
-    /// The first batch of `bytes`.
+    /// Parses the first batch in `bytes`.
     ///
     /// # Errors
     /// As [`BatchView::parse`].
@@ -329,23 +332,23 @@ impl<'a> BatchMut<'a> {
         })
     }
 
-    /// The batch as it stands now.
+    /// Returns a read-only view of the batch.
     pub fn view(&self) -> BatchView<'_> {
         BatchView { bytes: self.bytes }
     }
 
-    /// Gives the first record its offset. The CRC does not cover it.
+    /// Sets the base offset, which the CRC does not cover.
     pub fn set_base_offset(&mut self, offset: Offset) {
         self.bytes[BASE_OFFSET].copy_from_slice(&offset.0.to_be_bytes());
     }
 
-    /// Says which leader appended the batch. The CRC does not cover it.
+    /// Sets the leader epoch, which the CRC does not cover.
     pub fn set_leader_epoch(&mut self, epoch: LeaderEpoch) {
         self.bytes[LEADER_EPOCH].copy_from_slice(&epoch.0.to_be_bytes());
     }
 
-    /// Makes `timestamp` the time of every record (LogAppendTime) and renews the CRC. The records
-    /// stay as they are, compressed or not.
+    /// Switches the batch to LogAppendTime, so that `timestamp` applies to every record, and
+    /// recomputes the CRC. The records are not modified, compressed or not.
     pub fn set_log_append_time(&mut self, timestamp: Timestamp) {
         let attributes = self.view().attributes() | attributes::LOG_APPEND_TIME;
         self.bytes[ATTRIBUTES].copy_from_slice(&attributes.to_be_bytes());
@@ -353,15 +356,14 @@ impl<'a> BatchMut<'a> {
         self.renew_crc();
     }
 
-    /// Says what the highest timestamp of the records is and renews the CRC. The records stay as
-    /// they are.
+    /// Sets the maximum timestamp and recomputes the CRC. The records are not modified.
     pub fn set_max_timestamp(&mut self, timestamp: Timestamp) {
         self.bytes[MAX_TIMESTAMP].copy_from_slice(&timestamp.0.to_be_bytes());
         self.renew_crc();
     }
 
-    /// Renumbers the batch for another incarnation of its producer and renews the CRC. Only its
-    /// producer may do this, and only while no log holds it.
+    /// Sets the producer id, epoch and base sequence, and recomputes the CRC. Only the batch's
+    /// producer may do this, and only while no log holds the batch.
     pub fn set_producer(&mut self, id: ProducerId, epoch: ProducerEpoch, base: Sequence) {
         self.bytes[PRODUCER_ID].copy_from_slice(&id.0.to_be_bytes());
         self.bytes[PRODUCER_EPOCH].copy_from_slice(&epoch.0.to_be_bytes());
@@ -369,14 +371,14 @@ impl<'a> BatchMut<'a> {
         self.renew_crc();
     }
 
-    /// Writes the CRC of the bytes as they are.
+    /// Recomputes and stores the CRC.
     pub fn renew_crc(&mut self) {
         let crc = crc32c(&self.bytes[CRC_BEGIN..]);
         self.bytes[CRC].copy_from_slice(&crc.to_be_bytes());
     }
 }
 
-/// What the header of a new batch says besides its length and CRC.
+/// The header fields that the writer of a new batch supplies. The length and CRC are computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct HeaderFields {
     pub(crate) attributes: i16,
@@ -389,8 +391,8 @@ pub(crate) struct HeaderFields {
     pub(crate) record_count: i32,
 }
 
-/// Fills in the first [`HEADER_SIZE`] bytes of `batch`, which must be a whole batch but for them.
-/// The base offset is 0 and the leader epoch unknown.
+/// Writes the header into the first [`HEADER_SIZE`] bytes of `batch`, whose records must already be
+/// in place. The base offset is 0 and the leader epoch is unknown.
 pub(crate) fn write_header(batch: &mut [u8], fields: &HeaderFields) {
     let length = i32::try_from(batch.len() - LOG_OVERHEAD).expect("a batch is smaller than 2 GiB");
     batch[BASE_OFFSET].copy_from_slice(&0i64.to_be_bytes());
@@ -408,8 +410,8 @@ pub(crate) fn write_header(batch: &mut [u8], fields: &HeaderFields) {
     BatchMut { bytes: batch }.renew_crc();
 }
 
-/// Makes the header that `batch` begins with, another batch's, true of the records behind it, which
-/// are the same and compressed with `codec`.
+/// Updates the length, codec and CRC of a header copied from another batch, after the records have
+/// been recompressed with `codec`.
 ///
 /// # Panics
 /// If the batch is 2 GiB or larger.
@@ -422,9 +424,9 @@ pub(crate) fn amend_header(batch: &mut [u8], codec: Codec) {
     batch.renew_crc();
 }
 
-/// Makes the header that `batch` begins with, another batch's, true of the `count` records behind
-/// it, which are some of its own: the base and the highest time, and whether the base is a delete
-/// horizon from now on.
+/// Updates a header copied from another batch to describe the `count` records that were kept from
+/// it. Sets the base and maximum timestamps and, if `gets_horizon`, marks the base timestamp as a
+/// delete horizon.
 ///
 /// # Panics
 /// If the batch is 2 GiB or larger.

@@ -1,7 +1,8 @@
-//! The four codecs a batch may be compressed with.
-//! Law: what comes out is never larger than the caller's limit. What a producer may send can be
-//! read by librdkafka, the Java client and franz-go alike; the files beside this one say which
-//! options one of them refuses.
+//! The four compression codecs for record batches.
+//!
+//! Invariant: decompressed output never exceeds the caller's limit. Anything accepted from a
+//! producer is readable by librdkafka, the Java client and franz-go. Each codec's module lists the
+//! options that any of them rejects.
 
 mod gzip;
 mod lz4;
@@ -20,23 +21,23 @@ use super::batch::attributes::CODEC_MASK;
 /// How the records of a batch are compressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Codec {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
-    /// RFC 1952.
+    /// Gzip (RFC 1952).
     Gzip,
-    /// Snappy blocks, in the framing of the Xerial library when written; also bare when read.
+    /// Snappy blocks. Written with Xerial framing; read with or without it.
     Snappy,
     /// LZ4 frames.
     Lz4,
     /// Zstandard frames (KIP-110).
     Zstd,
-    /// An id that means nothing.
+    /// An unrecognized codec id.
     Unknown(u8),
 }
 
 impl Codec {
-    /// The codec that the attributes of a batch name.
+    /// Returns the codec selected by a batch's attributes.
     pub fn of_attributes(attributes: i16) -> Self {
         match attributes & CODEC_MASK {
             0 => Self::None,
@@ -48,7 +49,7 @@ impl Codec {
         }
     }
 
-    /// Its number in the attributes.
+    /// Returns the codec's id in the batch attributes.
     pub fn id(self) -> i16 {
         match self {
             Self::None => 0,
@@ -60,7 +61,7 @@ impl Codec {
         }
     }
 
-    /// Its name in `compression.type`.
+    /// Returns the codec's name in `compression.type`.
     pub fn name(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -72,7 +73,7 @@ impl Codec {
         }
     }
 
-    /// The codec of that name, as `compression.type` has it.
+    /// Parses a codec name as used in `compression.type`.
     pub fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "none" | "uncompressed" => Self::None,
@@ -94,10 +95,10 @@ impl std::fmt::Display for Codec {
 /// Why bytes could not be compressed or decompressed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CompressionError {
-    /// The id of the codec means nothing.
+    /// The codec id is not recognized.
     #[error("there is no codec {0}")]
     UnknownCodec(u8),
-    /// The bytes are not what the codec writes, or not every client can read them.
+    /// The data is invalid for the codec, or not every client can read it.
     #[error("the {codec} data cannot be read: {reason}")]
     Malformed {
         /// The codec in question.
@@ -105,25 +106,25 @@ pub enum CompressionError {
         /// What is wrong.
         reason: String,
     },
-    /// More would come out than the caller allows.
+    /// The decompressed data would exceed the caller's limit.
     #[error("decompresses to more than {limit} bytes")]
     TooLarge {
-        /// The limit that was passed.
+        /// The limit that was exceeded.
         limit: usize,
     },
 }
 
-/// A codec and how hard it tries.
+/// A codec and its compression level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compression {
     /// The codec.
     pub codec: Codec,
-    /// Its level, in Kafka's numbers. Snappy has none.
+    /// The compression level, on Kafka's scale. Snappy has no levels.
     pub level: i32,
 }
 
 impl Compression {
-    /// The codec at the level that Kafka takes unless it is told otherwise.
+    /// Returns `codec` at Kafka's default level.
     pub fn of(codec: Codec) -> Self {
         let level = match codec {
             Codec::Gzip => gzip::DEFAULT_LEVEL,
@@ -135,29 +136,29 @@ impl Compression {
     }
 }
 
-/// How much may come out of a decompression.
+/// Limits the size of decompressed data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecompressLimit {
-    /// Never more bytes than this.
+    /// The absolute maximum, in bytes.
     pub max_bytes: usize,
-    /// Not more than this many times the compressed size…
+    /// The maximum ratio of decompressed to compressed size.
     pub max_ratio: usize,
-    /// …but always so much, whatever the ratio.
+    /// Output up to this size is allowed regardless of the ratio.
     pub any_ratio_bytes: usize,
 }
 
 impl DecompressLimit {
-    /// What a broker allows a batch of a client. It reads the batch as a stream, so this bounds
-    /// time and not memory.
+    /// The broker's limit for a produced batch. The broker decompresses it as a stream, so this
+    /// bounds CPU time rather than memory.
     pub const PRODUCED: Self = Self {
         max_bytes: Self::CONSUMED.max_bytes,
         max_ratio: 64,
         any_ratio_bytes: 256 * 1024 * 1024,
     };
-    /// What a consumer allows a batch that a broker has accepted.
+    /// A consumer's limit for a batch that a broker has accepted.
     pub const CONSUMED: Self = Self::bytes(1024 * 1024 * 1024);
 
-    /// The same, and never more than `bytes`.
+    /// Returns this limit capped at `bytes`.
     #[must_use]
     pub fn within(self, bytes: usize) -> Self {
         Self {
@@ -166,7 +167,7 @@ impl DecompressLimit {
         }
     }
 
-    /// A limit in bytes alone.
+    /// Returns a limit on size only, with no maximum ratio.
     pub const fn bytes(max_bytes: usize) -> Self {
         Self {
             max_bytes,
@@ -184,10 +185,10 @@ impl DecompressLimit {
     }
 }
 
-/// Compresses `input` at the codec's usual level.
+/// Compresses `input` at the codec's default level.
 ///
 /// # Errors
-/// If the codec is unknown; the libraries themselves do not fail on memory.
+/// If the codec is unknown. The libraries do not fail when writing to memory.
 pub fn compress(codec: Codec, input: &[u8]) -> Result<Vec<u8>, CompressionError> {
     let mut out = Vec::new();
     compress_into(Compression::of(codec), &mut &*input, input.len(), &mut out)
@@ -195,8 +196,8 @@ pub fn compress(codec: Codec, input: &[u8]) -> Result<Vec<u8>, CompressionError>
     Ok(out)
 }
 
-/// Compresses all of `input`, which holds `size` bytes. An error is one of `input` or `out`, or a
-/// [`CompressionError`].
+/// Compresses all of `input`, which holds `size` bytes. Errors come from `input` or `out`, or wrap
+/// a [`CompressionError`].
 pub(crate) fn compress_into(
     to: Compression,
     input: &mut impl Read,
@@ -213,26 +214,26 @@ pub(crate) fn compress_into(
     }
 }
 
-/// Whether librdkafka, the Java client and franz-go all take the options that `input` was
-/// compressed with. Logs may hold others, from before this was asked, and they can be decompressed
-/// too. That the input is whole and sound only shows when it is.
+/// Checks that librdkafka, the Java client and franz-go all support the options that `input` was
+/// compressed with. Logs written before this check existed may use other options, which can still
+/// be decompressed. Only decompression verifies that the data is complete and valid.
 ///
 /// # Errors
-/// `Malformed` if one of them does not.
+/// `Malformed` if any of these clients would reject the options.
 pub(crate) fn readable_by_all(codec: Codec, input: &[u8]) -> Result<(), CompressionError> {
     let readable = match codec {
         Codec::Gzip => gzip::readable_by_all(input),
         Codec::Lz4 => lz4::readable_by_all(input),
-        // What the others refuse, their readers refuse here.
+        // For these codecs, decompression already rejects whatever the clients reject.
         Codec::None | Codec::Snappy | Codec::Zstd | Codec::Unknown(_) => Ok(()),
     };
     readable.map_err(|reason| CompressionError::malformed(codec, &reason))
 }
 
-/// Decompresses `input`, which must be whole.
+/// Decompresses `input`, which must be complete.
 ///
 /// # Errors
-/// If the input is malformed or cut off, or more than `limit` would come out.
+/// If the input is malformed or truncated, or the output would exceed `limit`.
 pub fn decompress(
     codec: Codec,
     input: &[u8],
@@ -246,7 +247,7 @@ pub fn decompress(
 }
 
 impl CompressionError {
-    /// What an error of a [`Decompressor`] was.
+    /// Converts an I/O error returned by a [`Decompressor`].
     pub(crate) fn of_reading(codec: Codec, error: io::Error) -> Self {
         let malformed = |error: io::Error| Self::malformed(codec, &error);
         error.downcast::<Self>().unwrap_or_else(malformed)
@@ -260,8 +261,8 @@ impl CompressionError {
     }
 }
 
-/// What a library has not read yet of its input. Some stop where what they know ends, and say
-/// nothing of what follows; other libraries refuse it.
+/// The input that a codec library has not consumed yet. Used to detect trailing bytes, which some
+/// libraries silently ignore and others reject.
 #[derive(Clone, Debug)]
 struct Rest<'a>(Rc<Cell<&'a [u8]>>);
 
@@ -284,8 +285,8 @@ impl BufRead for Rest<'_> {
     }
 }
 
-/// What comes out of a decompression, as it is read: in memory are the codec's own buffers and no
-/// more. Its errors are [`CompressionError`]s in an `io::Error`, or the library's.
+/// A streaming decompressor, which holds only the codec's own buffers in memory. Its errors are the
+/// library's, or [`CompressionError`]s wrapped in an `io::Error`.
 pub(crate) struct Decompressor<'a> {
     codec: Codec,
     input: Box<dyn Read + 'a>,
@@ -296,7 +297,7 @@ pub(crate) struct Decompressor<'a> {
 
 impl<'a> Decompressor<'a> {
     /// # Errors
-    /// If the codec means nothing, or its library refuses the input at once.
+    /// If the codec is unknown, or its library rejects the input up front.
     pub(crate) fn new(
         codec: Codec,
         input: &'a [u8],
@@ -309,7 +310,7 @@ impl<'a> Decompressor<'a> {
             Codec::None => Box::new(of_rest),
             Codec::Gzip => Box::new(flate2::bufread::GzDecoder::new(of_rest)),
             Codec::Zstd => Box::new(zstd::reader(of_rest)?),
-            // These two look at the whole input themselves.
+            // The Snappy and LZ4 readers check for trailing bytes themselves.
             Codec::Snappy => {
                 rest.0.set(&[]);
                 Box::new(snappy::Reader::new(input, limit)?)
@@ -329,7 +330,7 @@ impl<'a> Decompressor<'a> {
         })
     }
 
-    /// How much has come out so far.
+    /// Returns the number of bytes decompressed so far.
     pub(crate) fn unpacked(&self) -> usize {
         self.limit - self.left
     }

@@ -1,5 +1,6 @@
-//! Control batches: the markers with which a broker ends a transaction in a log (KIP-98).
-//! Law: a marker occupies one offset, is never compressed, and carries no sequence.
+//! Control batches: the markers that a broker writes to a log to end a transaction (KIP-98).
+//!
+//! Invariant: a marker occupies one offset, is never compressed, and has no sequence number.
 
 use bytes::Bytes;
 
@@ -10,19 +11,19 @@ use super::writer::BatchBuilder;
 use crate::ids::{ProducerEpoch, ProducerId, Sequence};
 use crate::time::Timestamp;
 
-/// What a control record says.
+/// The type of a control record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ControlType {
-    /// The transaction was given up.
+    /// The transaction was aborted.
     Abort,
-    /// The transaction counts.
+    /// The transaction was committed.
     Commit,
-    /// Something newer than this code.
+    /// A type that this version does not recognize.
     Unknown(i16),
 }
 
 impl ControlType {
-    /// The type that the key of a control record names. `None` if the key is too short to name one.
+    /// Parses the type from a control record's key. Returns `None` if the key is too short.
     pub fn of_key(key: &[u8]) -> Option<Self> {
         let kind: [u8; 2] = key.get(2..4)?.try_into().ok()?;
         Some(match i16::from_be_bytes(kind) {
@@ -46,17 +47,18 @@ impl ControlType {
     }
 }
 
-/// What the marker says that ended a transaction.
+/// The contents of a transaction marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndMarker {
-    /// Whether what the transaction wrote counts.
+    /// True for a commit, false for an abort.
     pub committed: bool,
-    /// The epoch of the coordinator that said so.
+    /// The epoch of the coordinator that ended the transaction.
     pub coordinator_epoch: i32,
 }
 
 impl EndMarker {
-    /// Reads it off a whole batch; `None` if that ends no transaction, or cannot be read.
+    /// Parses the marker in a complete batch. Returns `None` if the batch is not a transaction
+    /// marker or is malformed.
     pub fn of(batch: &BatchView<'_>) -> Option<Self> {
         if !batch.is_control() {
             return None;
@@ -76,26 +78,26 @@ impl EndMarker {
     }
 }
 
-/// How a coordinator ends the transaction of a producer, in each of its partitions
-/// (WriteTxnMarkers).
+/// The outcome of a producer's transaction, which the coordinator sends to each of the
+/// transaction's partitions (WriteTxnMarkers).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionEnd {
     pub producer_id: ProducerId,
-    /// What is older than this is fenced.
+    /// Older producer epochs are fenced.
     pub producer_epoch: ProducerEpoch,
-    /// Whether what the transaction wrote counts.
+    /// True for a commit, false for an abort.
     pub committed: bool,
-    /// Which leader of the coordinator's partition says so.
+    /// The leader epoch of the coordinator's partition.
     pub coordinator_epoch: i32,
-    /// From 2 on every transaction ends with an epoch of its own (KIP-890), so that an end that
-    /// comes late is known as one.
+    /// From version 2, every transaction ends with its own producer epoch (KIP-890), so a late
+    /// marker can be recognized.
     pub transaction_version: i8,
 }
 
 impl TransactionEnd {
-    /// Whether this is the end of what a producer does in that epoch. The next transaction may ask
-    /// for something before the marker of this one is everywhere; where each has an epoch of its
-    /// own, that one does not end with it.
+    /// Whether this marker ends the transaction of producer `id` in `epoch`. The next transaction
+    /// may send requests before the marker has reached every partition. With per-transaction
+    /// epochs, the marker does not end that next transaction.
     #[must_use]
     pub fn ends(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         let is_next = self.transaction_version >= 2 && epoch >= self.producer_epoch;
@@ -104,7 +106,7 @@ impl TransactionEnd {
 }
 
 impl TransactionEnd {
-    /// The marker that says so, with base offset 0.
+    /// Builds the marker batch, with base offset 0.
     pub fn marker(&self, timestamp: Timestamp) -> Bytes {
         let kind = match self.committed {
             true => ControlType::Commit,
@@ -115,7 +117,8 @@ impl TransactionEnd {
     }
 }
 
-/// The batch that ends the transaction of a producer in one partition, with base offset 0.
+/// Builds the control batch that ends a producer's transaction in one partition, with base offset
+/// 0.
 pub fn end_marker(
     kind: ControlType,
     producer_id: ProducerId,

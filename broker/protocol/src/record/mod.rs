@@ -1,7 +1,7 @@
-//! Record batches, format 2: the bytes that clients send, logs keep and followers copy, always the
-//! same ones.
-//! Law: pure and bounded. A view never copies; only reading single records of a compressed batch
-//! allocates, and never more than the caller's limit.
+//! Record batches in format version 2, which clients, logs and followers all share.
+//!
+//! Invariant: there is no I/O, and memory is bounded. Views never copy. Reading the records of a
+//! compressed batch allocates no more than the caller's limit.
 
 pub mod batch;
 pub mod compression;

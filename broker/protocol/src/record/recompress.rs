@@ -1,5 +1,6 @@
-//! A batch with its records compressed in another way, as a topic's `compression.type` asks.
-//! Law: the records stay as they are, byte for byte, and so does all that the header says of them.
+//! Recompresses a batch with the codec that the topic's `compression.type` requires.
+//!
+//! Invariant: the uncompressed records, and the header fields that describe them, are unchanged.
 
 use std::io::{self, Write};
 
@@ -9,11 +10,11 @@ use super::batch::{HEADER_SIZE, amend_header};
 use super::compression::{Codec, CompressionError, DecompressLimit, Decompressor, compress_into};
 use super::validate::{InvalidBatch, ProduceLimits, Produced};
 
-/// The batch as the topic keeps it, or `None` if it came like that.
+/// Returns the batch in the topic's codec, or `None` if it needs no recompression.
 ///
 /// # Errors
-/// `TooLargeCompressed` if it would be larger than the topic allows; no more than that is ever in
-/// memory.
+/// `TooLargeCompressed` if the result would exceed the topic's size limit. The output buffer never
+/// grows beyond that limit.
 pub fn recompress(
     produced: &Produced<'_>,
     limits: &ProduceLimits,
@@ -28,7 +29,7 @@ pub fn recompress(
         full: to.codec == Codec::None && HEADER_SIZE + size > limits.max_message_bytes,
     };
     if !out.full {
-        // The batch was opened a moment ago, to exactly so many bytes.
+        // Validation has already decompressed the batch to exactly this size.
         let limit = DecompressLimit::bytes(size);
         let compressed = Decompressor::new(batch.compression(), batch.payload(), limit)
             .map_err(io::Error::other)
@@ -50,7 +51,7 @@ pub fn recompress(
     Ok(Some(out.bytes))
 }
 
-/// Takes bytes until there are more than `max`.
+/// An output buffer that fails any write that would take it beyond `max` bytes.
 struct Bounded {
     bytes: BytesMut,
     max: usize,

@@ -1,6 +1,7 @@
-//! Single records inside a batch.
-//! Law: a record is a slice of its batch (or of the batch's decompressed payload), and what the
-//! bytes cannot hold is an error before it is an allocation.
+//! Decodes the individual records in a batch.
+//!
+//! Invariant: a record's key and value are slices of the batch or its decompressed payload. Lengths
+//! and counts are checked against the input before anything is allocated.
 
 use std::io::{self, BufRead, BufReader};
 
@@ -14,53 +15,53 @@ use super::writer::{nullable_size, write_nullable};
 use crate::ids::Offset;
 use crate::time::Timestamp;
 
-/// What no record is smaller than: its length, attributes, timestamp, offset, key, value and header
-/// count.
+/// The minimum record size: one byte each for the length, attributes, timestamp, offset, key, value
+/// and header count.
 pub const SMALLEST_RECORD: usize = 7;
 
-/// Bytes of the longest number.
+/// The maximum size of a varint, in bytes.
 const LONGEST_VARINT: usize = 10;
 
 const BEYOND_THE_BATCH: &str = "its length points beyond the batch";
 
-/// One record, as an application knows it.
+/// A decoded record, as an application sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
-    /// Its place in the partition.
+    /// The record's offset in the partition.
     pub offset: Offset,
-    /// When it was made, or appended with LogAppendTime.
+    /// The create time, or the append time under LogAppendTime.
     pub timestamp: Timestamp,
-    /// What decides about its partition, if anything.
+    /// The key, which determines the record's partition, if present.
     pub key: Option<Bytes>,
-    /// The content. `None` is a tombstone.
+    /// The value. `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// Notes beside the content, in order; a name may come twice.
+    /// The headers, in order. Names may repeat.
     pub headers: Vec<(String, Option<Bytes>)>,
 }
 
 /// Why the records of a batch cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RecordError {
-    /// The bytes are no batch.
+    /// The input is not a valid batch.
     #[error(transparent)]
     Batch(#[from] BatchError),
     /// The payload cannot be decompressed.
     #[error(transparent)]
     Compression(#[from] CompressionError),
-    /// A record is cut off, or its lengths contradict each other.
+    /// A record is truncated, or its lengths are inconsistent.
     #[error("record {index} is malformed: {reason}")]
     Malformed {
-        /// The record's place in the batch.
+        /// The record's index in the batch.
         index: i32,
         /// What is wrong.
         reason: &'static str,
     },
-    /// The batch ends before the last record its header claims.
+    /// The batch holds fewer records than its header declares.
     #[error("the batch claims {claimed} records and holds {found}")]
     TooFew {
-        /// What the header says.
+        /// The record count in the header.
         claimed: i32,
-        /// How many there are.
+        /// The number of records found.
         found: i32,
     },
     /// Bytes are left after the last record.
@@ -68,12 +69,12 @@ pub enum RecordError {
     TrailingBytes(usize),
 }
 
-/// One record as it lies in the payload: nothing copied, headers not yet taken apart.
+/// A zero-copy view of one record in a payload. Its headers are not decoded yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RawRecord<'a> {
-    /// Its timestamp less the batch's base timestamp.
+    /// The record's timestamp minus the batch's base timestamp.
     pub timestamp_delta: i64,
-    /// Its offset less the batch's base offset.
+    /// The record's offset minus the batch's base offset.
     pub offset_delta: i32,
     /// The key.
     pub key: Option<&'a [u8]>,
@@ -83,7 +84,7 @@ pub struct RawRecord<'a> {
     headers: &'a [u8],
 }
 
-/// Takes `length` bytes, or nothing for −1, from the head of `input`.
+/// Reads a length-prefixed byte string from the start of `input`. A length of −1 means null.
 #[inline]
 fn take_nullable<'a>(input: &mut &'a [u8]) -> Result<Option<&'a [u8]>, &'static str> {
     let length = read_int(input).ok_or("a length is cut off")?;
@@ -99,8 +100,8 @@ fn take_nullable<'a>(input: &mut &'a [u8]) -> Result<Option<&'a [u8]>, &'static 
 }
 
 impl<'a> RawRecord<'a> {
-    /// Reads one record from the head of `payload` and moves it on. Everything but the UTF-8 of
-    /// header names is checked.
+    /// Reads one record from the start of `payload` and advances past it. Validates everything
+    /// except that header names are UTF-8.
     #[inline]
     pub(crate) fn read(payload: &mut &'a [u8]) -> Result<Self, &'static str> {
         let length = read_int(payload).ok_or("its length is cut off")?;
@@ -111,7 +112,7 @@ impl<'a> RawRecord<'a> {
         Ok(record)
     }
 
-    /// Reads a record that is all of `body`, which its length does not belong to.
+    /// Parses a record from `body`, which is the whole record without its length prefix.
     #[inline]
     fn of_body(mut body: &'a [u8]) -> Result<Self, &'static str> {
         let (_attributes, after) = body.split_first().ok_or("its attributes are cut off")?;
@@ -143,7 +144,7 @@ impl<'a> RawRecord<'a> {
         })
     }
 
-    /// Appends it as it lies in a payload, with another time.
+    /// Appends the encoded record to `out`, with a new timestamp delta.
     pub(crate) fn write(&self, timestamp_delta: i64, out: &mut Vec<u8>) {
         let (offset_delta, headers) = (self.offset_delta.into(), self.header_count.into());
         let body = 1
@@ -164,10 +165,10 @@ impl<'a> RawRecord<'a> {
         out.extend_from_slice(self.headers);
     }
 
-    /// Its headers, in order. A name that is not UTF-8 is kept with replacement characters.
+    /// Decodes the headers, in order. Invalid UTF-8 in a name becomes replacement characters.
     fn owned_headers(&self, source: &Bytes) -> Vec<(String, Option<Bytes>)> {
-        // The walk in `read` has proved that so many headers fit into the bytes, two at least for
-        // each.
+        // `read` has verified that this many headers, of at least two bytes each, fit in the input,
+        // so the allocation is bounded.
         let mut headers = Vec::with_capacity(self.header_count as usize);
         let mut walk = self.headers;
         for _ in 0..self.header_count {
@@ -182,7 +183,7 @@ impl<'a> RawRecord<'a> {
     }
 }
 
-/// The records of a payload that is not compressed (any more), as they lie there.
+/// A zero-copy iterator over the records of an uncompressed or decompressed payload.
 #[derive(Clone, Debug)]
 pub struct RawRecords<'a> {
     rest: &'a [u8],
@@ -192,7 +193,7 @@ pub struct RawRecords<'a> {
 }
 
 impl<'a> RawRecords<'a> {
-    /// `count` records out of `payload`; more or fewer are an error.
+    /// Iterates over `count` records in `payload`. Yields an error if it holds more or fewer.
     pub fn new(payload: &'a [u8], count: i32) -> Self {
         Self {
             rest: payload,
@@ -233,7 +234,7 @@ impl<'a> Iterator for RawRecords<'a> {
     }
 }
 
-/// What can be said of a record without keeping it.
+/// The fields of a record that are available without keeping its contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordHead {
     pub(crate) timestamp_delta: i64,
@@ -241,8 +242,8 @@ pub(crate) struct RecordHead {
     pub(crate) has_key: bool,
 }
 
-/// Looks at all records of a batch in turn and keeps none of them, compressed or not. After an
-/// error there is nothing more to be had.
+/// Iterates over the `RecordHead` of every record in a batch, compressed or not, without keeping
+/// the records. Callers must stop at the first error.
 pub(crate) enum RecordHeads<'a> {
     Plain(RawRecords<'a>),
     Compressed(StreamedRecords<'a>),
@@ -250,7 +251,7 @@ pub(crate) enum RecordHeads<'a> {
 
 impl<'a> RecordHeads<'a> {
     /// # Errors
-    /// If the codec refuses the payload at once.
+    /// If the codec rejects the payload up front.
     pub(crate) fn new(batch: &BatchView<'a>, limit: DecompressLimit) -> Result<Self, RecordError> {
         let (payload, count) = (batch.payload(), batch.record_count());
         Ok(match batch.compression() {
@@ -293,10 +294,10 @@ impl Iterator for RecordHeads<'_> {
     }
 }
 
-/// The first record of a batch that `matches`: its timestamp and its offset.
+/// Returns the timestamp and offset of the first record in `batch` for which `matches` is true.
 ///
 /// # Errors
-/// If a record before it cannot be read.
+/// If a record before the match cannot be read.
 pub fn find_record(
     batch: &BatchView<'_>,
     limit: DecompressLimit,
@@ -315,11 +316,11 @@ pub fn find_record(
     Ok(None)
 }
 
-/// A header may have two bytes only and costs whoever reads it far more: it counts as so many
-/// decompressed ones.
+/// The number of decompressed bytes that each record header counts as. A header can be as small as
+/// two bytes, but costs a reader far more.
 const HEADER_COST: usize = 256;
 
-/// The records of a compressed batch. However large one is, none is ever in memory.
+/// Streams the records of a compressed batch without ever holding a whole record in memory.
 pub(crate) struct StreamedRecords<'a> {
     codec: Codec,
     input: BufReader<Decompressor<'a>>,
@@ -330,7 +331,7 @@ pub(crate) struct StreamedRecords<'a> {
 }
 
 impl StreamedRecords<'_> {
-    /// The next record, or `None` after the last one that the header claims.
+    /// Returns the next record, or `None` after the last one that the header declares.
     fn read_next(&mut self) -> Result<Option<RecordHead>, RecordError> {
         let (codec, index) = (self.codec, self.index);
         let broken = |error: io::Error| CompressionError::of_reading(codec, error);
@@ -410,7 +411,7 @@ impl From<io::Error> for Unread {
     }
 }
 
-/// What is left of a record that is read as a stream.
+/// The unread remainder of a streamed record.
 struct Body<'r, R> {
     input: &'r mut R,
     left: usize,
@@ -439,7 +440,7 @@ impl<R: BufRead> Body<'_, R> {
         Err(cut_off.into())
     }
 
-    /// Whether there was anything but null.
+    /// Skips a nullable byte string. Returns whether it was non-null.
     fn skip_nullable(&mut self) -> Result<bool, Unread> {
         let length = self.number(read_int, "a length is cut off")?;
         if length == -1 {
@@ -460,7 +461,7 @@ impl<R: BufRead> Body<'_, R> {
     }
 }
 
-/// The records of one batch, ready for an application. After an error it ends.
+/// Iterates over the decoded records of one batch. Ends after the first error.
 #[derive(Clone, Debug)]
 pub struct RecordsReader {
     payload: Bytes,
@@ -474,11 +475,11 @@ pub struct RecordsReader {
 }
 
 impl RecordsReader {
-    /// The records of the first batch in `bytes`, which they keep alive: without compression
-    /// nothing is copied. The CRC is the caller's business.
+    /// Reads the records of the first batch in `bytes`. Uncompressed records are not copied, so
+    /// they keep `bytes` alive. The caller is responsible for verifying the CRC.
     ///
     /// # Errors
-    /// If the bytes are no batch or cannot be decompressed within `limit`.
+    /// If `bytes` is not a valid batch or cannot be decompressed within `limit`.
     pub fn new(bytes: &Bytes, limit: DecompressLimit) -> Result<Self, RecordError> {
         let batch = BatchView::parse(bytes)?;
         let payload = match batch.compression() {
@@ -488,10 +489,10 @@ impl RecordsReader {
         Ok(Self::over(&batch, payload))
     }
 
-    /// The same for a batch that is only borrowed; its payload is copied once.
+    /// Reads the records of a borrowed batch, copying its payload once.
     ///
     /// # Errors
-    /// If it cannot be decompressed within `limit`.
+    /// If the payload cannot be decompressed within `limit`.
     pub fn copying(batch: &BatchView<'_>, limit: DecompressLimit) -> Result<Self, RecordError> {
         let payload = decompress(batch.compression(), batch.payload(), limit)?;
         Ok(Self::over(batch, payload))

@@ -1,6 +1,7 @@
-//! A batch without some of its records, as compaction leaves it.
-//! Law: what stays keeps its offset and its time, and the batch covers the offsets that it always
-//! did.
+//! Removes records from a batch, for log compaction.
+//!
+//! Invariant: retained records keep their offsets and timestamps, and the batch keeps its offset
+//! range.
 
 use std::borrow::Cow;
 
@@ -10,18 +11,18 @@ use super::record::{RawRecord, RawRecords, RecordError};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use crate::time::Timestamp;
 
-/// What is left of a batch.
+/// The result of filtering a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Retained {
-    /// All of it, as it was.
+    /// The batch needs no change.
     Unchanged,
-    /// This.
+    /// The batch was rewritten to these bytes.
     Rewritten(Vec<u8>),
-    /// No record.
+    /// No record was retained.
     Nothing,
 }
 
-/// The records of a batch, not compressed.
+/// Returns the uncompressed records of a batch.
 fn payload<'a>(batch: &BatchView<'a>) -> Result<Cow<'a, [u8]>, RecordError> {
     Ok(match batch.compression() {
         Codec::None => Cow::Borrowed(batch.payload()),
@@ -32,7 +33,7 @@ fn payload<'a>(batch: &BatchView<'a>) -> Result<Cow<'a, [u8]>, RecordError> {
     })
 }
 
-/// Shows every record with its offset to `look`.
+/// Calls `look` with every record and its offset.
 ///
 /// # Errors
 /// If the records cannot be read.
@@ -50,8 +51,9 @@ pub fn look_at_records(
     Ok(())
 }
 
-/// Keeps the records that `keep` says. A tombstone or a marker that stays for the first time gives
-/// the batch its `horizon`: the time from which it may go (KIP-534).
+/// Retains the records for which `keep` returns true. The first time that a tombstone or marker is
+/// retained, the batch gets `horizon` as its delete horizon, after which they may be removed
+/// (KIP-534).
 ///
 /// # Errors
 /// If the records cannot be read.
@@ -104,7 +106,8 @@ pub fn retain(
     Ok(Retained::Rewritten(bytes))
 }
 
-/// A batch without any record that still tells what its producer wrote last.
+/// Returns the batch without its records. The header preserves the producer's last epoch and
+/// sequence.
 pub fn without_records(batch: &BatchView<'_>) -> Vec<u8> {
     let mut bytes = batch.as_bytes()[..HEADER_SIZE].to_vec();
     let times = (Timestamp::NONE, batch.max_timestamp());
@@ -112,11 +115,11 @@ pub fn without_records(batch: &BatchView<'_>) -> Vec<u8> {
     bytes
 }
 
-/// A batch without records from `base` to before `next`, in the place of batches that are gone, so
-/// that a log has no gaps.
+/// Builds an empty batch that covers the offsets `base..next`. It replaces removed batches, so that
+/// the log has no gaps.
 ///
 /// # Panics
-/// If those are no offsets, or more than a batch can cover.
+/// If the range is empty or larger than a batch can cover.
 pub fn filler(base: Offset, next: Offset, epoch: LeaderEpoch) -> Vec<u8> {
     let mut bytes = vec![0; HEADER_SIZE];
     let delta = i32::try_from(next.0 - base.0 - 1).expect("no more offsets than a batch covers");
@@ -140,8 +143,8 @@ pub fn filler(base: Offset, next: Offset, epoch: LeaderEpoch) -> Vec<u8> {
     bytes
 }
 
-/// Whether a batch only stands for offsets that are gone: [`filler`] can be made anew for any part
-/// of them.
+/// Whether a batch is only a placeholder for removed offsets, so that [`filler`] can recreate any
+/// part of its range.
 pub fn is_filler(batch: &BatchView<'_>) -> bool {
     batch.record_count() == 0 && batch.producer_id() == ProducerId::NONE
 }

@@ -1,6 +1,7 @@
-//! What a broker checks of a batch before it appends it for a producer.
-//! Law: pure; the order of the checks is Kafka's, so that a batch with two faults gets the answer
-//! clients know.
+//! Validates a produced batch before the broker appends it.
+//!
+//! Invariant: the checks have no side effects and run in Kafka's order, so a batch with several
+//! faults gets the error that clients expect.
 
 use thiserror::Error;
 
@@ -11,41 +12,42 @@ use crate::error_code::ErrorCode;
 use crate::ids::{Offset, ProducerEpoch, ProducerId, Sequence};
 use crate::time::Timestamp;
 
-/// Whose timestamp a topic keeps (`message.timestamp.type`).
+/// Which timestamp a topic stores (`message.timestamp.type`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer's.
+    /// The timestamp set by the producer.
     #[default]
     CreateTime,
-    /// The leader's, when it appends.
+    /// The leader's time at append.
     LogAppendTime,
 }
 
-/// What a topic and a request allow.
+/// The limits that the topic's config and the request place on a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProduceLimits {
-    /// `max.message.bytes`: the size of a batch, compressed.
+    /// `max.message.bytes`: the maximum size of a batch after compression.
     pub max_message_bytes: usize,
     /// The version of the Produce request; zstd needs 7 (KIP-110).
     pub produce_version: i16,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
-    /// What the clock says.
+    /// The current wall-clock time.
     pub now: Timestamp,
     /// `message.timestamp.before.max.ms`: how old a record may be.
     pub timestamp_before_max_ms: i64,
-    /// `message.timestamp.after.max.ms`: how far in the future a record may lie.
+    /// `message.timestamp.after.max.ms`: how far in the future a timestamp may be.
     pub timestamp_after_max_ms: i64,
     /// `cleanup.policy` contains `compact`: every record needs a key.
     pub compacted: bool,
-    /// How much a compressed batch may decompress to.
+    /// The limit on the decompressed size of a batch.
     pub decompress: DecompressLimit,
-    /// `compression.type`: how batches are kept. `None` keeps them as they come.
+    /// `compression.type`: the codec that batches are stored with. `None` keeps the producer's
+    /// codec.
     pub compression: Option<Compression>,
 }
 
 impl Default for ProduceLimits {
-    /// Kafka's defaults, with a clock that has not begun and therefore no bound on timestamps.
+    /// Kafka's defaults, with `now` set to the maximum, so that timestamps are unbounded.
     fn default() -> Self {
         Self {
             max_message_bytes: 1_048_588,
@@ -62,64 +64,63 @@ impl Default for ProduceLimits {
 }
 
 impl ProduceLimits {
-    /// How the records of `batch` are to be compressed, unless it came like that. One of the right
-    /// codec stays, whatever its level.
+    /// Returns the compression to convert `batch` to, or `None` if it can be stored as it is. A
+    /// batch that has the right codec is kept, whatever its level.
     pub fn recompresses(&self, batch: &BatchView<'_>) -> Option<Compression> {
         self.compression
             .filter(|to| to.codec != batch.compression())
     }
 }
 
-/// So many records to blame are named at most.
+/// The maximum number of invalid records listed in an error.
 const NAMED_AT_MOST: usize = 1_000;
 
-/// A batch that may be appended.
+/// A batch that passed validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Produced<'a> {
     /// The batch.
     pub batch: BatchView<'a>,
-    /// The highest timestamp of its records, whatever its header says; `Timestamp::NONE` if none is
-    /// higher.
+    /// The highest record timestamp found, regardless of the header. At least `Timestamp::NONE`.
     pub max_timestamp: Timestamp,
-    /// Bytes of its records, not compressed.
+    /// The uncompressed size of the records, in bytes.
     pub records_size: usize,
 }
 
-/// Why a produced batch is refused. The display is what the producer gets to read.
+/// Why a produced batch was rejected. The `Display` text is sent to the producer.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum InvalidBatch {
-    /// No whole batch is there.
+    /// The data does not contain a complete batch.
     #[error("the request holds no whole record batch for this partition")]
     NoBatch,
-    /// A batch of another format than 2. A later one, which Kafka calls corrupt, is refused alike:
-    /// sent again it would be no better.
+    /// The magic is not 2. Kafka reports a higher magic as corruption, but it gets this error too,
+    /// because a retry would not help.
     #[error("record format {0} is not accepted: format 2 is needed")]
     Magic(i8),
     /// Bytes follow the batch.
     #[error("a partition takes exactly one record batch in a request")]
     SeveralBatches,
-    /// Not a batch at all, or damaged on the way. The producer may send it again.
+    /// The data is not a batch, or was damaged in transit. The producer may retry.
     #[error("the record batch is corrupt: {0}")]
     Corrupt(&'static str),
-    /// zstd in a request that is too old for it.
+    /// The batch uses zstd, but the request version is too old for it.
     #[error("zstd needs version 7 or later of the Produce request")]
     ZstdTooOld,
-    /// The codec id means nothing.
+    /// The codec id is not recognized.
     #[error("there is no codec {0}")]
     UnknownCodec(u8),
-    /// The base offset is the log's to assign.
+    /// The base offset is not 0. Only the log assigns offsets.
     #[error("the base offset is {0} and must be 0")]
     BaseOffset(i64),
     /// The batch is larger than the topic allows.
     #[error("the record batch has {size} bytes and max.message.bytes is {max}")]
     TooLarge {
-        /// Its size.
+        /// The batch size, in bytes.
         size: usize,
         /// The topic's limit.
         max: usize,
     },
-    /// It fits as its producer compressed it, and no longer as the topic's `compression.type` has
-    /// it.
+    /// The batch fits as produced, but is too large after recompression to the topic's
+    /// `compression.type`.
     #[error(
         "compressed as the topic's compression.type asks, {codec}, the record batch has more than {max} bytes, which is max.message.bytes"
     )]
@@ -129,7 +130,7 @@ pub enum InvalidBatch {
         /// The topic's limit.
         max: usize,
     },
-    /// The header's numbers contradict each other.
+    /// The header's record count is invalid or inconsistent with its last offset delta.
     #[error("the header claims {count} records and a last offset delta of {last_offset_delta}")]
     Count {
         /// The claimed number of records.
@@ -137,45 +138,45 @@ pub enum InvalidBatch {
         /// The claimed last offset delta.
         last_offset_delta: i32,
     },
-    /// Markers are the broker's.
+    /// The batch is a control batch, which only brokers may write.
     #[error("a client may not write control batches")]
     Control,
-    /// Either nobody in particular wrote it (−1, −1), or a producer in one of its epochs.
+    /// The producer id is below −1, or a valid producer id has a negative epoch.
     #[error("a batch cannot be of the producer id {0} in epoch {1}")]
     Producer(ProducerId, ProducerEpoch),
-    /// An idempotent producer numbers its batches.
+    /// The batch has a producer id but no sequence number.
     #[error("a batch with producer id {0} needs a sequence")]
     NoSequence(ProducerId),
-    /// LogAppendTime is the log's to set.
+    /// The batch has the LogAppendTime flag, which only the broker may set.
     #[error("a client may not set LogAppendTime")]
     LogAppendTime,
-    /// A record is not what the format asks for.
+    /// A record is malformed.
     #[error("{0}")]
     Records(RecordError),
-    /// The offset delta of a record is not its place.
+    /// A record's offset delta differs from its index in the batch.
     #[error("record {index} has the offset delta {found}")]
     OffsetDelta {
-        /// Its place.
+        /// The record's index.
         index: i32,
-        /// What it says.
+        /// The record's offset delta.
         found: i32,
     },
     /// Timestamps outside what the topic allows.
     #[error("timestamps of {} records are outside the range the topic allows", .indexes.len())]
     TimestampOutOfRange {
-        /// Which records, the first thousand of them.
+        /// The indexes of the invalid records, up to 1,000.
         indexes: Vec<i32>,
     },
-    /// A compacted topic needs keys.
+    /// The topic is compacted, and some records have no key.
     #[error("the topic is compacted, and needs a key for each record; records without one: {}", .indexes.len())]
     KeyMissing {
-        /// Which records, the first thousand of them.
+        /// The indexes of the invalid records, up to 1,000.
         indexes: Vec<i32>,
     },
 }
 
 impl InvalidBatch {
-    /// The records that are to blame, if single ones are (`record_errors`, KIP-467).
+    /// Returns the indexes of the records that caused the error, if any (`record_errors`, KIP-467).
     pub fn record_errors(&self) -> &[i32] {
         match self {
             Self::TimestampOutOfRange { indexes } | Self::KeyMissing { indexes } => indexes,
@@ -183,7 +184,7 @@ impl InvalidBatch {
         }
     }
 
-    /// Whether it decompresses to more than was allowed.
+    /// Whether the batch exceeded the decompression limit.
     pub fn is_decompressed_too_large(&self) -> bool {
         let Self::Records(RecordError::Compression(error)) = self else {
             return false;
@@ -196,7 +197,7 @@ impl From<&InvalidBatch> for ErrorCode {
     fn from(error: &InvalidBatch) -> Self {
         match error {
             InvalidBatch::Corrupt(_) => Self::CorruptMessage,
-            // A producer that knows how to sends it again in smaller ones (KIP-126).
+            // Producers that support it respond by splitting the batch and retrying (KIP-126).
             InvalidBatch::TooLarge { .. }
             | InvalidBatch::TooLargeCompressed { .. }
             | InvalidBatch::Records(RecordError::Compression(CompressionError::TooLarge {
@@ -224,13 +225,13 @@ impl From<&InvalidBatch> for ErrorCode {
     }
 }
 
-/// Checks the bytes that a Produce request holds for one partition: rows 3 to 5 and 7 to 17 of
-/// Kafka's checks, but for leadership. Every record is looked at, in compressed batches too: what
-/// is acknowledged can be read. Kafka puts the highest timestamp it finds into the header; so
-/// should the caller.
+/// Validates one partition's data in a Produce request. Applies Kafka's batch and record checks,
+/// but does not check leadership. Every record is parsed, even in compressed batches, so that
+/// acknowledged data is always readable. The caller should write the highest timestamp found into
+/// the header, as Kafka does.
 ///
 /// # Errors
-/// The first fault in Kafka's order.
+/// The first failed check, in Kafka's order.
 pub fn validate_produced<'a>(
     bytes: &'a [u8],
     limits: &ProduceLimits,
@@ -239,11 +240,11 @@ pub fn validate_produced<'a>(
     validate_within(bytes, limits, &mut room)
 }
 
-/// The same for one of several batches that may decompress to no more than `room` together, which
-/// is lowered by what this one took.
+/// Validates one of several batches that share a decompression budget of `room` bytes, and
+/// subtracts this batch's usage from it.
 ///
 /// # Errors
-/// As [`validate_produced`]; too large if there is no room left.
+/// As [`validate_produced`]. Exceeding `room` is reported as too large.
 pub fn validate_within<'a>(
     bytes: &'a [u8],
     limits: &ProduceLimits,
@@ -282,7 +283,7 @@ pub fn validate_within<'a>(
     })
 }
 
-/// Rows 3, 4 and the size of row 9: one whole batch of format 2 and nothing else.
+/// Checks that `bytes` is exactly one complete batch of format 2.
 fn exactly_one(bytes: &[u8]) -> Result<BatchView<'_>, InvalidBatch> {
     if let Some(&magic) = bytes.get(MAGIC_OFFSET)
         && magic as i8 != MAGIC
@@ -300,13 +301,13 @@ fn exactly_one(bytes: &[u8]) -> Result<BatchView<'_>, InvalidBatch> {
     }
 }
 
-/// Rows 10 to 14.
+/// Checks the header: the codec, record count, control flag, producer fields and timestamp type.
 fn header(batch: &BatchView<'_>, limits: &ProduceLimits) -> Result<(), InvalidBatch> {
     if let Codec::Unknown(id) = batch.compression() {
         return Err(InvalidBatch::UnknownCodec(id));
     }
     let (count, last_offset_delta) = (batch.record_count(), batch.last_offset_delta());
-    // Nothing is unpacked to look for more records than it may hold at most.
+    // Reject a count that cannot fit within the limit before decompressing anything.
     let room = limits.decompress.for_input(batch.payload().len());
     let fits = usize::try_from(count).is_ok_and(|count| count <= room / SMALLEST_RECORD);
     if last_offset_delta < 0 || count <= 0 || count - 1 != last_offset_delta || !fits {
@@ -331,14 +332,14 @@ fn header(batch: &BatchView<'_>, limits: &ProduceLimits) -> Result<(), InvalidBa
     Ok(())
 }
 
-/// Rows 15 to 17. Answers with the highest timestamp.
+/// Checks every record's offset delta, timestamp and key. Returns the highest timestamp.
 fn records(
     batch: &BatchView<'_>,
     limits: &ProduceLimits,
     heads: &mut RecordHeads<'_>,
 ) -> Result<Timestamp, InvalidBatch> {
     let check_time = limits.timestamp_type == TimestampType::CreateTime;
-    // The default means "however old", and a timestamp may even be negative.
+    // The default means no age limit, which admits even negative timestamps.
     let earliest = match limits.timestamp_before_max_ms {
         i64::MAX => i64::MIN,
         before => limits.now.0.saturating_sub(before),
@@ -367,8 +368,8 @@ fn records(
             no_key.push(index);
         }
     }
-    // Kafka reports the faults of single records by the first kind it meets; a missing key is
-    // looked at first.
+    // Kafka reports the first kind of record error that it finds, and checks for a missing key
+    // first.
     if !no_key.is_empty() {
         return Err(InvalidBatch::KeyMissing { indexes: no_key });
     }

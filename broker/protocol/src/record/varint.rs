@@ -1,8 +1,9 @@
-//! Variable-length integers, zig-zag encoded, as records use them.
-//! Law: a number that is longer than its type is an error, and so is one that the bytes cut off.
+//! The zig-zag encoded variable-length integers used in records.
+//!
+//! Invariant: a varint that is truncated or overflows its type is an error.
 
-/// Reads a signed 64-bit number from the head of `input` and moves it on. `None` if it is cut off
-/// or too long.
+/// Reads a signed 64-bit varint from the start of `input` and advances past it. Returns `None` if
+/// it is truncated or too long.
 #[inline]
 pub fn read_long(input: &mut &[u8]) -> Option<i64> {
     let mut value = 0u64;
@@ -19,8 +20,8 @@ pub fn read_long(input: &mut &[u8]) -> Option<i64> {
     None
 }
 
-/// Reads a signed 32-bit number from the head of `input` and moves it on. `None` if it is cut off
-/// or too long.
+/// Reads a signed 32-bit varint from the start of `input` and advances past it. Returns `None` if
+/// it is truncated or too long.
 #[inline]
 pub fn read_int(input: &mut &[u8]) -> Option<i32> {
     let mut value = 0u32;
@@ -37,7 +38,7 @@ pub fn read_int(input: &mut &[u8]) -> Option<i32> {
     None
 }
 
-/// Appends a signed number; a 32-bit one has the same bytes.
+/// Appends a signed varint. 32-bit values use this encoding too.
 #[inline]
 pub fn write_long(out: &mut Vec<u8>, value: i64) {
     let mut rest = ((value << 1) ^ (value >> 63)) as u64;

@@ -1,5 +1,7 @@
-//! Making batches.
-//! Law: what is built here passes every check of [`validate_produced`](super::validate_produced).
+//! Builds record batches.
+//!
+//! Invariant: the batches are well-formed, as checked by
+//! [`validate_produced`](super::validate_produced).
 
 use bytes::Bytes;
 
@@ -9,10 +11,10 @@ use super::varint::{long_size, write_long};
 use crate::ids::{ProducerEpoch, ProducerId, Sequence};
 use crate::time::Timestamp;
 
-/// A header as it is written: a name and a value, which may be absent.
+/// A record header: a name and an optional value.
 pub type Header = (String, Option<Bytes>);
 
-/// Collects records and makes one batch of them, with base offset 0.
+/// Builds one batch from records, with base offset 0.
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
     codec: Codec,
@@ -23,12 +25,12 @@ pub struct BatchBuilder {
     base_timestamp: Timestamp,
     max_timestamp: Timestamp,
     count: i32,
-    /// Room for the header, then the records, not compressed.
+    /// Space for the header, followed by the uncompressed records.
     bytes: Vec<u8>,
 }
 
 impl BatchBuilder {
-    /// An empty batch that will be compressed with `codec`.
+    /// Creates an empty batch that will be compressed with `codec`.
     pub fn new(codec: Codec) -> Self {
         Self {
             codec,
@@ -43,35 +45,36 @@ impl BatchBuilder {
         }
     }
 
-    /// Makes it the batch of an idempotent producer (KIP-98).
+    /// Sets the id, epoch and base sequence of an idempotent producer (KIP-98).
     #[must_use]
     pub fn producer(mut self, id: ProducerId, epoch: ProducerEpoch, base: Sequence) -> Self {
         self.set_producer(id, epoch, base);
         self
     }
 
-    /// As [`producer`](Self::producer), when the batch is already being filled.
+    /// Like [`producer`](Self::producer), but by mutable reference.
     pub fn set_producer(&mut self, id: ProducerId, epoch: ProducerEpoch, base: Sequence) {
         self.producer_id = id;
         self.producer_epoch = epoch;
         self.base_sequence = base;
     }
 
-    /// Makes it part of a transaction.
+    /// Marks the batch as transactional.
     #[must_use]
     pub fn transactional(mut self) -> Self {
         self.attributes |= attributes::TRANSACTIONAL;
         self
     }
 
-    /// Makes it a control batch; only a broker may write one.
+    /// Marks the batch as a control batch, which only a broker may write.
     #[must_use]
     pub(crate) fn control(mut self) -> Self {
         self.attributes |= attributes::CONTROL;
         self
     }
 
-    /// Makes room for a [`size`](Self::size), so that records are not moved while it fills.
+    /// Reserves capacity for a total [`size`](Self::size), to avoid reallocating while records are
+    /// added.
     #[must_use]
     pub fn with_capacity(mut self, size: usize) -> Self {
         self.bytes.reserve_exact(size.saturating_sub(self.size()));
@@ -91,7 +94,7 @@ impl BatchBuilder {
         self
     }
 
-    /// As [`push`](Self::push), by reference.
+    /// Like [`push`](Self::push), but by mutable reference.
     pub fn append(
         &mut self,
         timestamp: Timestamp,
@@ -123,22 +126,22 @@ impl BatchBuilder {
         self.count += 1;
     }
 
-    /// How many records it holds.
+    /// Returns the number of records.
     pub fn count(&self) -> i32 {
         self.count
     }
 
-    /// Whether it holds nothing.
+    /// Whether the batch has no records.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// How large the batch would be now, were it not compressed.
+    /// Returns the current uncompressed size of the batch, in bytes.
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// How many bytes a record adds at most, whatever the batch already holds.
+    /// Returns an upper bound on the bytes that a record adds to any batch.
     pub fn record_size_bound(
         key: Option<&[u8]>,
         value: Option<&[u8]>,
@@ -147,10 +150,10 @@ impl BatchBuilder {
         5 + body_size(i64::MIN, i64::from(i32::MIN), key, value, headers)
     }
 
-    /// The batch.
+    /// Compresses the records, writes the header and returns the batch.
     ///
     /// # Panics
-    /// If it holds no record, is 2 GiB or larger, or its codec is unknown: the caller's mistakes.
+    /// If the batch is empty, is 2 GiB or larger, or has an unknown codec.
     pub fn build(mut self) -> Bytes {
         assert!(self.count > 0, "a batch has at least one record");
         if self.codec != Codec::None {
@@ -176,7 +179,7 @@ impl BatchBuilder {
     }
 }
 
-/// Bytes of a record after its length.
+/// Returns the encoded size of a record, excluding its length prefix.
 fn body_size(
     timestamp_delta: i64,
     offset_delta: i64,

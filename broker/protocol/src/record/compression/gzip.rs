@@ -1,4 +1,4 @@
-//! RFC 1952, one member.
+//! Gzip (RFC 1952), limited to a single member. The table shows which readers accept each option.
 //!
 //! | option | Java | librdkafka | franz-go | here |
 //! |---|---|---|---|---|
@@ -14,14 +14,14 @@ use std::io::{self, Read, Write};
 use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
 
-/// Zlib's own choice, which is 6.
+/// Selects zlib's default level, which is 6.
 pub(super) const DEFAULT_LEVEL: i32 = -1;
 
-/// With the zero that ends it, a text fills 512 bytes at most.
+/// The longest name or comment in a header: 512 bytes including the terminating zero.
 const LONGEST_TEXT: usize = 511;
 
-/// Whether every client takes the header's options. One that is malformed is told when the member
-/// is read.
+/// Checks that every client accepts the header's options. A malformed header is reported later,
+/// during decompression.
 pub(super) fn readable_by_all(input: &[u8]) -> Result<(), &'static str> {
     let decoder = GzDecoder::new(input);
     let Some(header) = decoder.header() else {

@@ -1,5 +1,5 @@
-//! One LZ4 frame of independent blocks. The library is the one that librdkafka and the Java client
-//! use.
+//! LZ4, limited to one frame of independent blocks. Uses the same library as librdkafka and the
+//! Java client. The table shows which readers accept each option.
 //!
 //! | option | Java | librdkafka | franz-go | here |
 //! |---|---|---|---|---|
@@ -20,7 +20,7 @@ use ::lz4::{BlockMode, BlockSize, ContentChecksum, Decoder, EncoderBuilder};
 
 use super::{Codec, CompressionError};
 
-/// Kafka's number for the fast compressor; every other one means the thorough one.
+/// In Kafka this level selects the fast compressor, and every other level selects high compression.
 pub(super) const DEFAULT_LEVEL: i32 = 9;
 
 const MAGIC: u32 = 0x184D_2204;
@@ -40,7 +40,7 @@ pub(super) fn reader(input: &[u8]) -> Result<Decoder<&[u8]>, CompressionError> {
     Decoder::new(input).map_err(|error| CompressionError::of_reading(Codec::Lz4, error))
 }
 
-/// Whether every client takes the frame's options.
+/// Checks that every client accepts the frame's options.
 pub(super) fn readable_by_all(input: &[u8]) -> Result<(), &'static str> {
     let frame = Frame::of(input)?;
     if frame.has(HAS_DICTIONARY) {
@@ -75,8 +75,8 @@ impl Frame {
         self.flags & flag != 0
     }
 
-    /// The one frame that all of `input` must be, from its magic to its end. Checksums and the
-    /// insides of blocks are the library's to check.
+    /// Parses the frame structure of `input`, which must be exactly one frame. The library verifies
+    /// the checksums and block contents.
     fn of(input: &[u8]) -> Result<Self, &'static str> {
         const CUT_OFF: &str = "the frame is cut off";
         fn word(rest: &mut &[u8]) -> Result<u32, &'static str> {
@@ -96,7 +96,7 @@ impl Frame {
             block_size,
             has_empty_block: false,
         };
-        // Flags, block size, what they announce, and the header's checksum.
+        // Skip the flags, the block size, the optional fields and the header checksum.
         let header = 3
             + 8 * usize::from(frame.has(HAS_CONTENT_SIZE))
             + 4 * usize::from(frame.has(HAS_DICTIONARY));
@@ -108,7 +108,7 @@ impl Frame {
                 break;
             }
             let size = (head & !IS_UNCOMPRESSED) as usize;
-            // One compressed byte has room to say that no literals follow, and for nothing else.
+            // A one-byte compressed block can only encode zero literals, so it is empty too.
             frame.has_empty_block |= size == 0 || head == 1;
             rest = rest.get(size + checksum..).ok_or(CUT_OFF)?;
         }
@@ -122,7 +122,7 @@ impl Frame {
 }
 
 pub(super) fn compress(level: i32, input: &mut impl Read, out: &mut impl Write) -> io::Result<()> {
-    // The library's 0 is its fast compressor.
+    // Level 0 selects the library's fast compressor.
     let level = match level {
         DEFAULT_LEVEL => 0,
         level => u32::try_from(level).unwrap_or(0),

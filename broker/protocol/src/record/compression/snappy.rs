@@ -1,5 +1,5 @@
-//! Snappy blocks: one that is bare, or several in the framing of the Xerial library, which the Java
-//! client puts around them: a header of 16 bytes, then blocks, each behind its size.
+//! Snappy: either one bare block, or several blocks in the Xerial framing that the Java client uses
+//! (a 16-byte header, then size-prefixed blocks). The table shows which readers accept each option.
 //!
 //! | option | Java | librdkafka | franz-go | here |
 //! |---|---|---|---|---|
@@ -39,7 +39,7 @@ pub(super) fn compress(input: &mut impl Read, out: &mut impl Write) -> io::Resul
     }
 }
 
-/// The compressed blocks of an input.
+/// Splits the input into its compressed blocks.
 struct Blocks<'a> {
     rest: &'a [u8],
     framed: bool,
@@ -47,8 +47,8 @@ struct Blocks<'a> {
 
 impl<'a> Blocks<'a> {
     fn new(input: &'a [u8]) -> Result<Self, CompressionError> {
-        // A bare block cannot be mistaken: one that began like the magic would be a block whose
-        // first element copies from before its beginning, which no block may.
+        // A bare block cannot begin with the magic: its first element would then copy from before
+        // the start of the block, which is invalid.
         let framed = input.starts_with(&MAGIC);
         let begin = if framed { HEADER } else { 0 };
         let rest = input
@@ -80,7 +80,7 @@ impl<'a> Blocks<'a> {
     }
 }
 
-/// Reads one block after the other, each in the same buffer.
+/// Decompresses one block at a time into a reused buffer.
 pub(super) struct Reader<'a> {
     blocks: Blocks<'a>,
     limit: usize,
@@ -89,7 +89,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// No block may hold more than `limit`.
+    /// Creates a reader that rejects any block that decompresses to more than `limit` bytes.
     pub(super) fn new(input: &'a [u8], limit: usize) -> Result<Self, CompressionError> {
         Ok(Self {
             blocks: Blocks::new(input)?,
@@ -104,8 +104,8 @@ impl<'a> Reader<'a> {
         if claimed > self.limit {
             return Err(CompressionError::TooLarge { limit: self.limit });
         }
-        // No element of snappy yields more than 64 bytes for two of input (a copy), so a larger
-        // claim is a lie.
+        // A snappy element yields at most 64 bytes for two bytes of input (a copy), so a larger
+        // declared size must be invalid.
         if claimed > input.len().saturating_mul(64) {
             return Err(malformed(&"the block claims more than its bytes can hold"));
         }

@@ -1,4 +1,4 @@
-//! Zstandard frames (KIP-110).
+//! Zstandard frames (KIP-110). The table shows which readers accept each option.
 //!
 //! | option | Java | librdkafka | franz-go | here |
 //! |---|---|---|---|---|
@@ -15,8 +15,8 @@ use ::zstd::stream::write::Encoder;
 
 use super::{Codec, CompressionError};
 
-/// The base-2 logarithm of the largest window that the library, and with it the Java client, takes
-/// as a stream.
+/// The base-2 logarithm of the largest window that the zstd library, and therefore the Java client,
+/// accepts when streaming.
 const LARGEST_WINDOW_LOG: u32 = 27;
 
 pub(super) fn reader<'a, R: BufRead + 'a>(input: R) -> Result<Decoder<'a, R>, CompressionError> {
@@ -28,8 +28,8 @@ pub(super) fn reader<'a, R: BufRead + 'a>(input: R) -> Result<Decoder<'a, R>, Co
     Ok(decoder)
 }
 
-/// The size of the input goes into the frame: librdkafka then allocates once, and the library no
-/// more than it needs.
+/// Compresses `input` and records its size in the frame, so that librdkafka allocates only once and
+/// the zstd library allocates no more than it needs.
 pub(super) fn compress(
     level: i32,
     input: &mut impl Read,
