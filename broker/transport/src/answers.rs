@@ -1,5 +1,7 @@
-//! The answers that a connection owes, in the order of their requests.
-//! Law: none overtakes another, and those that are ready together leave together.
+//! The queue of outstanding responses on a connection.
+//!
+//! Invariant: responses are sent in request order. Consecutive responses that are ready are sent
+//! together.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -9,10 +11,10 @@ use std::task::{Context, Poll};
 use crate::response::Response;
 use crate::server::Outcome;
 
-/// No further answer is made once so many bytes are ready to leave.
+/// Stop polling further responses once this many bytes are ready to send.
 const TOGETHER: usize = 64 * 1024;
 
-/// Each with the bytes that it counts for.
+/// Outstanding responses, each with the size that it contributes to the queue's byte count.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
     owed: VecDeque<(Outcome, usize)>,
@@ -24,7 +26,8 @@ impl Answers {
         self.owed.len()
     }
 
-    /// Of the answers that are made, and of the requests whose answers are not.
+    /// Returns the queue's byte count: the response size for requests that completed immediately,
+    /// and the request size for deferred ones.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -39,11 +42,12 @@ impl Answers {
         self.owed.push_back((outcome, bytes));
     }
 
-    /// Waits for the first answer, for ever if none is owed, and takes it with those that are ready
-    /// behind it. Dropping the future loses nothing.
+    /// Waits for the first response, and returns it together with the ready responses that follow
+    /// it. Never completes if the queue is empty. Cancel safe.
     ///
     /// # Errors
-    /// Why the connection must end, once that is first in the order.
+    /// The reason for closing the connection, once an `Outcome::Close` reaches the front of the
+    /// queue.
     pub(crate) async fn next(&mut self) -> Result<Response, String> {
         poll_fn(|context| self.poll_next(context)).await
     }
@@ -91,7 +95,8 @@ mod tests {
 
     use super::*;
 
-    /// Letters are replies: lower case at once, upper case later. `.` never comes, `!` closes.
+    /// Letters are replies: lower case immediate, upper case deferred. `.` never completes, `!`
+    /// closes.
     fn outcome(what: char) -> Outcome {
         match what {
             '.' => Outcome::Later(Box::pin(pending())),

@@ -1,10 +1,11 @@
-//! How long to wait before the next try: twice as long each time, up to a limit, with a little
-//! chance so that many who fail together do not come back together.
-//! Law: pure; the caller brings the randomness.
+//! Exponential retry backoff with an upper limit. Jitter keeps clients that fail together from
+//! retrying together.
+//!
+//! Invariant: the delays are deterministic, because the caller supplies the randomness.
 
 use std::time::Duration;
 
-/// An exponential backoff with jitter of ±20 %, as Kafka's clients keep it (KIP-580).
+/// An exponential backoff with ±20% jitter, as in Kafka's clients (KIP-580).
 #[derive(Clone, Debug)]
 pub struct Backoff {
     first: Duration,
@@ -13,7 +14,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Waits of `first`, 2 × `first`, 4 × `first` … never more than `max`.
+    /// Creates a backoff whose delay starts at `first` and doubles up to `max`.
     pub fn new(first: Duration, max: Duration) -> Self {
         Self {
             first,
@@ -22,7 +23,7 @@ impl Backoff {
         }
     }
 
-    /// The next wait. `random` decides where in the ±20 % it falls.
+    /// Returns the next delay. `random` selects the jitter.
     pub fn next_wait(&mut self, random: u64) -> Duration {
         let factor = 1_u32 << self.tries.min(20);
         self.tries = self.tries.saturating_add(1);
@@ -31,12 +32,12 @@ impl Backoff {
         plain.mul_f64(share).min(self.max)
     }
 
-    /// It worked: the next failure waits `first` again.
+    /// Resets the delay to `first` after a success.
     pub fn reset(&mut self) {
         self.tries = 0;
     }
 
-    /// How many waits were handed out since the last success.
+    /// Returns the number of delays issued since the last reset.
     pub fn tries(&self) -> u32 {
         self.tries
     }

@@ -1,6 +1,7 @@
-//! The one door to time and randomness of the shells.
-//! Law: pure code is handed a [`Now`]; only a shell asks for one, here. With [`Clock::seeded`]
-//! under a paused runtime the same seed gives the same readings.
+//! The single source of time and randomness for I/O code.
+//!
+//! Invariant: pure code never reads a clock; its caller passes in a [`Now`] obtained here. With
+//! [`Clock::seeded`] under a paused runtime, readings are reproducible from the seed.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -31,19 +32,19 @@ struct Inner {
 
 #[derive(Debug)]
 enum Wall {
-    /// What the machine says.
+    /// The system clock.
     System,
-    /// A fixed beginning, moved only by the monotonic clock and by order.
+    /// A fixed start time, advanced only by the monotonic clock and by `move_wall`.
     Fixed(AtomicI64),
 }
 
 impl Clock {
-    /// The machine's clock, with randomness nobody can foretell.
+    /// Returns the system clock, with an unpredictable random seed.
     pub fn system() -> Self {
         Self::new(Wall::System, rand::random())
     }
 
-    /// A clock for tests: wall time begins at a fixed moment, randomness follows the seed.
+    /// Returns a clock for tests, with a fixed initial wall time and seeded randomness.
     pub fn seeded(seed: u64) -> Self {
         Self::new(Wall::Fixed(AtomicI64::new(SEEDED_WALL_START)), seed)
     }
@@ -60,7 +61,7 @@ impl Clock {
         }
     }
 
-    /// What time it is.
+    /// Returns the current monotonic and wall time.
     pub fn now(&self) -> Now {
         Now {
             monotonic: Monotonic(self.inner.start.elapsed()),
@@ -68,7 +69,7 @@ impl Clock {
         }
     }
 
-    /// The wall time alone, which costs half as much.
+    /// Returns only the wall time, at half the cost of `now`.
     pub fn wall(&self) -> Timestamp {
         let elapsed = || self.inner.start.elapsed();
         let wall = match &self.inner.wall {
@@ -82,15 +83,15 @@ impl Clock {
         Timestamp(wall)
     }
 
-    /// Moves a seeded clock's wall time, as a step of the machine's clock would. Deadlines must not
-    /// notice. The machine's own clock is left alone.
+    /// Steps a seeded clock's wall time, to simulate a system clock adjustment. Deadlines must be
+    /// unaffected. Does nothing on the system clock.
     pub fn move_wall(&self, millis: i64) {
         if let Wall::Fixed(start) = &self.inner.wall {
             start.fetch_add(millis, Ordering::Relaxed);
         }
     }
 
-    /// The runtime's name for a moment of this clock.
+    /// Converts a monotonic time of this clock to a tokio `Instant`.
     pub fn instant(&self, at: Monotonic) -> Instant {
         self.inner.start + at.0
     }
@@ -105,17 +106,17 @@ impl Clock {
         tokio::time::sleep(duration).await;
     }
 
-    /// A random number of 64 bits.
+    /// Returns a random `u64`.
     pub fn random(&self) -> u64 {
         self.with_random(|random| random.next_u64())
     }
 
-    /// A random 128 bits, for ids.
+    /// Returns a random `u128`, for ids.
     pub fn random_u128(&self) -> u128 {
         self.with_random(|random| random.random())
     }
 
-    /// A random number of `0..bound`; 0 if `bound` is 0.
+    /// Returns a random number in `0..bound`, or 0 if `bound` is 0.
     pub fn random_below(&self, bound: u64) -> u64 {
         if bound == 0 {
             return 0;
@@ -124,7 +125,7 @@ impl Clock {
     }
 
     fn with_random<R>(&self, take: impl FnOnce(&mut StdRng) -> R) -> R {
-        // A panic while holding the generator cannot leave it half-made.
+        // Ignore poisoning: a panic cannot leave the generator inconsistent.
         take(
             &mut self
                 .inner
@@ -135,8 +136,8 @@ impl Clock {
     }
 }
 
-/// The wall clock of the chaos build jumps by as many milliseconds as the file `clock-offset-ms` of
-/// `KUORUM_CHAOS_DIR` says. Deadlines and sessions must not notice.
+/// In chaos builds, offsets the wall clock by the milliseconds in the file `clock-offset-ms` in
+/// `KUORUM_CHAOS_DIR`. Deadlines and sessions must be unaffected.
 #[cfg(feature = "chaos")]
 mod jump {
     use std::path::PathBuf;

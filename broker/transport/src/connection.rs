@@ -1,7 +1,8 @@
-//! The outbound side: one connection on which many requests are under way at once, told apart by
+//! An outbound connection that carries many concurrent requests, matched to their responses by
 //! correlation id.
-//! Law: one task owns the socket; every call has a deadline, or a bound for the silence of the
-//! other side; a call that gives up leaves the connection usable.
+//!
+//! Invariant: one task owns the socket. Every call has a deadline or an inactivity timeout. A call
+//! that times out or is cancelled leaves the connection usable.
 
 use std::collections::HashMap;
 use std::io;
@@ -24,41 +25,41 @@ use tokio_util::sync::CancellationToken;
 use crate::framed::{FrameError, FrameReader, write_all};
 use crate::tcp;
 
-/// Requests that wait to be written; more make their callers wait.
+/// The maximum number of requests queued for writing. Further callers wait.
 const WRITE_QUEUE: usize = 64;
 
-/// Requests that wait for their answers; more are refused.
+/// The maximum number of requests awaiting a response. Further calls are rejected.
 const MAX_IN_FLIGHT: usize = 4096;
 
-/// The shortest answer: a correlation id.
+/// The minimum response size: just a correlation id.
 const LEAST_RESPONSE: usize = 4;
 
-/// The longest answer accepted: what the length field can say, for nobody knows how large the
-/// largest record is. Memory follows the bytes that come.
+/// The maximum response size. This is the length field's limit, because the largest record size is
+/// unknown. Memory is allocated only as bytes arrive.
 const MAX_RESPONSE: usize = i32::MAX as usize;
 
 /// A request in parts, so that its records need not be copied.
 type Frame = Vec<Bytes>;
 
-/// Why a call has no answer.
+/// Why a call failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CallError {
-    /// The request may have been carried out.
+    /// The call timed out. The request may have been processed.
     #[error("no answer in time")]
     TimedOut,
-    /// The connection is gone. The request may have been carried out.
+    /// The connection closed. The request may have been processed.
     #[error("the connection is closed: {0}")]
     Closed(Arc<str>),
-    /// The request was not sent.
+    /// Connecting failed, so the request was not sent.
     #[error("cannot connect: {0}")]
     Connect(Arc<io::Error>),
-    /// The request was not sent: too many are under way.
+    /// The request was not sent because too many are in flight.
     #[error("too many requests are under way on one connection")]
     Busy,
-    /// The request was not sent: this version cannot say it.
+    /// The request was not sent because it cannot be encoded at this version.
     #[error("cannot encode the request: {0}")]
     Encode(Arc<str>),
-    /// The answer makes no sense.
+    /// The response could not be decoded.
     #[error("cannot decode the answer: {0}")]
     Decode(Arc<str>),
 }
@@ -69,12 +70,12 @@ pub struct Connection {
     shared: Arc<Shared>,
 }
 
-/// Tells whether a connection is broken that somebody else holds.
+/// A weak handle for checking whether a connection has failed.
 #[derive(Clone, Debug)]
 pub struct Watch(Weak<Shared>);
 
 impl Watch {
-    /// Whether it has broken. One that nobody holds any more has not: it was let go.
+    /// Whether the connection has failed. Returns false once all its handles have been dropped.
     pub fn is_broken(&self) -> bool {
         let held = self.0.upgrade();
         held.is_some_and(|shared| lock(&shared.waiting).closed.is_some())
@@ -99,24 +100,25 @@ impl Drop for Shared {
 struct Waiting {
     next_correlation_id: i32,
     callers: HashMap<i32, oneshot::Sender<Bytes>>,
-    /// Once set, nobody waits any more.
+    /// Why the connection closed. Once this is set, no callers are waiting.
     closed: Option<CallError>,
-    /// When the last bytes came.
+    /// When bytes were last received.
     heard: Option<Instant>,
-    /// The connection ends when more bytes than this have come without completing an answer.
+    /// The connection is closed when an incomplete response exceeds this many bytes.
     answer_limit: Option<usize>,
 }
 
-/// How long a call waits for its answer.
+/// The timeouts of one call.
 #[derive(Clone, Copy, Debug)]
 struct Patience {
-    /// By when it must be here, or have begun to come if there is a silence.
+    /// The deadline for the whole response or, if `silence` is set, for its first bytes.
     deadline: Instant,
-    /// Once bytes come, they may go on coming for as long as they never cease for so long.
+    /// The inactivity timeout. The call outlasts `deadline` while bytes keep arriving at least this
+    /// often.
     silence: Option<Duration>,
 }
 
-/// Takes a caller off the list when its call ends, however it ends.
+/// A guard that deregisters a caller when its call ends for any reason.
 struct Place<'a> {
     waiting: &'a Mutex<Waiting>,
     correlation_id: i32,
@@ -143,8 +145,8 @@ impl Connection {
         Ok(Self::over(from, to, client_id))
     }
 
-    /// A connection over a socket that is open already, given as its two directions, which are used
-    /// at the same time.
+    /// Creates a connection from the read and write halves of an open socket, which are used
+    /// concurrently.
     pub fn over<R, W>(from: R, to: W, client_id: Option<&str>) -> Self
     where
         R: AsyncRead + Unpin + Send + 'static,
@@ -164,7 +166,7 @@ impl Connection {
         }
     }
 
-    /// Gives up on an answer, and on the connection, once more than `bytes` of it have come.
+    /// Closes the connection if an incomplete response exceeds `bytes`.
     pub fn limit_answers(&self, bytes: usize) {
         lock(&self.shared.waiting).answer_limit = Some(bytes);
     }
@@ -174,17 +176,17 @@ impl Connection {
         lock(&self.shared.waiting).closed.is_some()
     }
 
-    /// Looks at this connection without keeping it open.
+    /// Returns a handle that observes this connection without keeping it open.
     pub fn watch(&self) -> Watch {
         Watch(Arc::downgrade(&self.shared))
     }
 
-    /// Ends the connection now; calls under way fail.
+    /// Closes the connection immediately. In-flight calls fail.
     pub fn close(&self) {
         self.shared.stop.cancel();
     }
 
-    /// Asks `request` in the form of `version`, and waits for the answer.
+    /// Sends `request` at `version` and waits for the response.
     pub async fn call<Q: RequestMessage>(
         &self,
         version: i16,
@@ -198,9 +200,9 @@ impl Connection {
         self.ask(version, request, patience).await
     }
 
-    /// As [`Self::call`], for an answer of any size over a link of any speed: it must begin to come
-    /// by `deadline`, and after that only a silence of that length ends the wait. Any bytes count,
-    /// so no other call should be under way.
+    /// Like [`Self::call`], but tolerates large responses and slow links. The response must start
+    /// arriving by `deadline`; after that, the call times out only if no bytes arrive for
+    /// `silence`. Any received bytes count, so no other call should be in flight.
     pub async fn call_while_heard<Q: RequestMessage>(
         &self,
         version: i16,
@@ -229,7 +231,7 @@ impl Connection {
         frame::decode_body(version, answer).map_err(unreadable)
     }
 
-    /// Sends a request that has no answer: Produce with acks=0.
+    /// Sends a request that has no response: Produce with acks=0.
     pub async fn tell<Q: RequestMessage>(
         &self,
         version: i16,
@@ -241,8 +243,8 @@ impl Connection {
             .await
     }
 
-    /// Asks which versions the other side serves. One that does not know version 3 says so in
-    /// version 0 (KIP-511).
+    /// Requests the API versions that the peer supports. A peer that does not support ApiVersions
+    /// version 3 responds in version 0 (KIP-511).
     pub async fn api_versions(
         &self,
         request: &ApiVersionsRequest,
@@ -278,8 +280,8 @@ impl Connection {
             .map_err(|error| CallError::Encode(error.to_string().into()))
     }
 
-    /// Sends the frame that `encode` makes for a correlation id (length field included), and waits
-    /// for the answer to it: a frame without its length, from the correlation id on.
+    /// Sends the frame that `encode` builds for a correlation id, which must include the length
+    /// prefix. Returns the response frame, starting at its correlation id.
     pub async fn exchange(
         &self,
         encode: impl FnOnce(i32) -> Result<Bytes, CallError>,
@@ -333,8 +335,8 @@ impl Connection {
         }
     }
 
-    /// Sends a frame that has no answer (Produce with acks=0). Returns when it waits its turn to be
-    /// written.
+    /// Sends a frame that has no response (Produce with acks=0). Returns once it is queued for
+    /// writing.
     pub async fn post(
         &self,
         encode: impl FnOnce(i32) -> Result<Bytes, CallError>,
@@ -344,7 +346,7 @@ impl Connection {
         self.enqueue(vec![encode(correlation_id)?], deadline).await
     }
 
-    /// What every request's header says of its sender.
+    /// Returns the client id sent in every request header.
     pub fn client_id(&self) -> Option<&str> {
         self.shared.client_id.as_deref()
     }
@@ -372,11 +374,11 @@ impl Waiting {
 }
 
 fn lock(waiting: &Mutex<Waiting>) -> MutexGuard<'_, Waiting> {
-    // A panic while the list is held cannot leave it half-changed.
+    // Ignore poisoning: a panic cannot leave this state inconsistent.
     waiting.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Carries frames both ways until the socket breaks or the connection is dropped.
+/// Reads and writes frames until the socket fails or the connection is dropped.
 async fn carry(
     from: impl AsyncRead + Unpin,
     to: impl AsyncWrite + Unpin,
@@ -391,7 +393,7 @@ async fn carry(
     };
     let mut waiting = lock(&waiting);
     waiting.closed = Some(why);
-    // Dropping the senders tells every caller.
+    // Dropping the senders wakes every waiting caller.
     waiting.callers.clear();
 }
 
@@ -405,10 +407,10 @@ async fn write_frames(mut to: impl AsyncWrite + Unpin, mut queue: mpsc::Receiver
     "closed on this side".to_owned()
 }
 
-/// Notes when something comes.
+/// A reader that records when bytes arrive and enforces the response size limit.
 struct Heard<'a, R> {
     from: R,
-    /// Bytes that have come of the next answer.
+    /// The bytes received so far of the next response.
     pending: usize,
     waiting: &'a Mutex<Waiting>,
 }
@@ -446,7 +448,7 @@ async fn read_frames(from: impl AsyncRead + Unpin, waiting: &Mutex<Waiting>) -> 
             Ok(Some(frame)) => {
                 from.pending = reader.buffered();
                 let correlation_id = frame.clone().get_i32();
-                // Nobody waits for an answer that came after its deadline.
+                // A response that arrives after its deadline has no caller and is dropped.
                 if let Some(caller) = lock(waiting).callers.remove(&correlation_id) {
                     let _ = caller.send(frame);
                 }
@@ -507,8 +509,8 @@ mod tests {
         assert!(!watch.is_broken());
     }
 
-    /// A call whose answer has `length` bytes, of which ten come every second until `comes` of them
-    /// are here.
+    /// Makes a call whose response has `length` bytes. They arrive at ten bytes per second and stop
+    /// after `comes` bytes.
     async fn over_a_slow_link(length: i32, comes: usize) -> Result<Bytes, CallError> {
         let (near, mut far) = tokio::io::duplex(64);
         let (from, to) = tokio::io::split(near);

@@ -1,13 +1,14 @@
-//! File descriptors: as many as the system allows this process.
-//! Law: connections never take those that files need. A client that opens too many is turned away,
-//! and no disk is taken for broken.
+//! Raises the process's file descriptor limit and divides it between connections and replicas.
+//!
+//! Invariant: connections never use the descriptors that files need, so a client that opens too
+//! many connections cannot make a disk appear to have failed.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Below this a broker carries few replicas.
+/// A limit below this allows few replicas, and causes a warning.
 const FEW: u64 = 16_384;
 
-/// Raises the limit of this process to the highest that it may have, and says so if that is little.
+/// Raises the soft limit on open files to the hard limit, and warns if that is low.
 pub fn raise() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let wanted = Rlimit {
@@ -27,13 +28,13 @@ pub fn raise() {
     }
 }
 
-/// How many connections all listeners together may hold: half of what may be open.
+/// Returns the maximum number of connections across all listeners: half of the open file limit.
 pub fn for_connections() -> usize {
     usize::try_from(limit() / 2).unwrap_or(usize::MAX)
 }
 
-/// How many replicas a broker can carry. Only those in use hold files open, and of those the ones
-/// used last.
+/// Returns the maximum number of replicas that a broker can host. Only the most recently used
+/// replicas keep files open.
 pub fn for_replicas() -> u32 {
     u32::try_from(limit() / 2).unwrap_or(u32::MAX)
 }

@@ -1,25 +1,26 @@
-//! Frames: four bytes that say how long, then that many bytes.
-//! Law: memory follows the bytes that came, never the length that was announced; a reader at rest
-//! holds no buffer, unless it is [reusing](FrameReader::reusing) that of its last frame.
+//! Reads and writes frames, which have a four-byte length prefix.
+//!
+//! Invariant: memory grows with the bytes received, never with the declared length. An idle reader
+//! holds no buffer, unless it is [reusing](FrameReader::reusing) the buffer of its last frame.
 
 use std::io;
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// The most room a read asks for before the bytes have begun to come.
+/// The maximum buffer space reserved for a frame until more of it has arrived.
 const FIRST_READ: usize = 64 * 1024;
 
-/// What a reader at rest can take in one read: most requests but Produce are no longer.
+/// The size of an idle reader's first read. Most requests other than Produce fit in it.
 const SMALL: usize = 256;
 
-/// The length field before each frame.
+/// The size of the length prefix of each frame.
 const LENGTH_SIZE: usize = 4;
 
 /// Why no further frame can be read.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
-    /// The length is outside what this side accepts.
+    /// The declared length is outside the accepted range.
     #[error("announced a frame of {length} bytes, {least} to {most} are accepted{}", spoken(*looks_like))]
     Length {
         length: i32,
@@ -27,7 +28,7 @@ pub enum FrameError {
         most: usize,
         looks_like: Option<&'static str>,
     },
-    /// The other side went away in the middle of a frame.
+    /// The peer disconnected in the middle of a frame.
     #[error("left after {received} of {expected} bytes of a frame")]
     Truncated { received: usize, expected: usize },
     #[error("{0}")]
@@ -38,11 +39,11 @@ fn spoken(looks_like: Option<&'static str>) -> String {
     looks_like.map_or_else(String::new, |what| format!("; it speaks {what}"))
 }
 
-/// Cuts what a socket brings into frames.
+/// Splits a byte stream into frames.
 #[derive(Debug)]
 pub struct FrameReader {
     buffer: BytesMut,
-    /// Empty, but shares the last frame's memory.
+    /// An empty buffer that shares the last frame's allocation, kept for reuse.
     spare: Option<BytesMut>,
     reuses: bool,
     least: usize,
@@ -50,7 +51,7 @@ pub struct FrameReader {
 }
 
 impl FrameReader {
-    /// Accepts frames of `least..=most` bytes, the length field not counted.
+    /// Creates a reader that accepts frames of `least..=most` bytes, excluding the length prefix.
     pub fn new(least: usize, most: usize) -> Self {
         Self {
             buffer: BytesMut::new(),
@@ -61,8 +62,9 @@ impl FrameReader {
         }
     }
 
-    /// Reads a large frame into the memory of the one before, if that has been dropped. Fresh
-    /// memory costs page faults, and copies while it grows. A small frame frees what was kept.
+    /// Enables reading a large frame into the previous frame's allocation, if that frame has been
+    /// dropped. This avoids page faults and copying while a new buffer grows. A small frame
+    /// releases the retained allocation.
     #[must_use]
     pub fn reusing(self) -> Self {
         Self {
@@ -71,8 +73,8 @@ impl FrameReader {
         }
     }
 
-    /// The next frame without its length, or `None` when the other side has ended in good order.
-    /// Dropping the future loses nothing: what was read stays here.
+    /// Returns the next frame without its length prefix, or `None` if the peer closed the
+    /// connection between frames. Cancel safe: bytes already read stay buffered.
     pub async fn next<R: AsyncRead + Unpin>(
         &mut self,
         from: &mut R,
@@ -82,8 +84,8 @@ impl FrameReader {
                 return Ok(Some(frame));
             }
             if self.buffer.is_empty() {
-                // At rest: a few bytes of the future wait for the next frame, no buffer on the
-                // heap. Small requests come whole.
+                // While idle, read into a small array inside the future instead of a heap buffer.
+                // Small requests fit in it entirely.
                 let mut first = [0_u8; SMALL];
                 let read = from.read(&mut first).await?;
                 if read == 0 {
@@ -104,12 +106,12 @@ impl FrameReader {
         }
     }
 
-    /// How many bytes of the next frame are here already.
+    /// Returns the number of buffered bytes of the next frame.
     pub fn buffered(&self) -> usize {
         self.buffer.len()
     }
 
-    /// How much memory the reader holds.
+    /// Returns the capacity of the reader's buffer, in bytes.
     pub fn capacity(&self) -> usize {
         self.buffer.capacity()
     }
@@ -120,7 +122,7 @@ impl FrameReader {
             .map(|length| i32::from_be_bytes(*length))
     }
 
-    /// The size of the next frame with its length field, as far as it is known.
+    /// Returns the size of the next frame including its length prefix, as far as it is known.
     fn expected(&self) -> usize {
         self.announced().unwrap_or(0).max(0) as usize + LENGTH_SIZE
     }
@@ -145,7 +147,7 @@ impl FrameReader {
         self.buffer.advance(LENGTH_SIZE);
         let frame = self.buffer.split_to(size).freeze();
         if self.buffer.is_empty() {
-            // The frame keeps the memory for as long as it lives.
+            // Release the buffer. The frame keeps the allocation alive.
             let rest = std::mem::take(&mut self.buffer);
             self.spare = (self.reuses && size > FIRST_READ).then_some(rest);
         }
@@ -164,9 +166,10 @@ impl FrameReader {
         }
     }
 
-    /// Room grows with what has come, so a lie about the length costs the liar: what is reserved
-    /// beyond it is never touched. A step is sixteenfold at most, so a large frame is moved once or
-    /// twice while it grows, and little of it.
+    /// Returns how much more space to reserve. This is proportional to the bytes received, so a
+    /// peer cannot claim memory by declaring a false length, and unused space is never touched. The
+    /// buffer grows at most sixteenfold per step, so a large frame is moved only once or twice,
+    /// while little of it has arrived.
     fn room_wanted(&self) -> usize {
         let missing = match self.announced() {
             Some(length) => {
@@ -178,21 +181,21 @@ impl FrameReader {
     }
 }
 
-/// What somebody who does not speak Kafka speaks, by the first four bytes. As lengths of frames
-/// these are a few odd ones, all of hundreds of megabytes.
+/// Identifies a non-Kafka protocol from the first four bytes. Read as frame lengths, these patterns
+/// are all hundreds of megabytes or more.
 fn recognise(first: &[u8; LENGTH_SIZE]) -> Option<&'static str> {
     match first {
         b"GET " | b"POST" | b"PUT " | b"HEAD" | b"DELE" | b"OPTI" | b"PATC" | b"HTTP" | b"PRI " => {
             Some("HTTP")
         }
-        // The beginning of a handshake, or of an alert.
+        // The start of a TLS handshake or alert record.
         [0x15 | 0x16, 0x03, ..] => Some("TLS"),
         b"SSH-" => Some("SSH"),
         _ => None,
     }
 }
 
-/// Writes all of `parts`, in one system call where the socket takes it.
+/// Writes all of `parts`, in one vectored write if the socket accepts that much.
 pub async fn write_all<W: AsyncWrite + Unpin>(
     to: &mut W,
     parts: impl IntoIterator<Item = Bytes>,
@@ -206,7 +209,7 @@ pub async fn write_all<W: AsyncWrite + Unpin>(
     to.flush().await
 }
 
-/// Several byte strings read as one, none of them copied.
+/// Presents several byte strings as one buffer, without copying them.
 struct Chain(std::collections::VecDeque<Bytes>);
 
 impl Buf for Chain {

@@ -1,6 +1,8 @@
-//! HTTP servers that a flood does not bring down, in controllers and brokers.
-//! Law: connections are counted, and one that asks nothing for ten seconds, or moves no byte for a
-//! minute, is closed; bodies and times are bounded by the routers.
+//! The HTTP server for controllers and brokers, protected against connection floods.
+//!
+//! Invariant: the number of connections is limited. A connection is closed if it sends nothing in
+//! its first ten seconds, or transfers nothing for a minute. The routers limit body sizes and
+//! request durations.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,14 +23,14 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::Clock;
 use crate::tcp::Accepting;
 
-/// How long a connection may do nothing.
+/// The idle timeout of a connection.
 const IDLE: Duration = Duration::from_secs(60);
-/// How long a new connection may take to ask for something.
+/// How long a new connection may take to send its first bytes.
 const FIRST: Duration = Duration::from_secs(10);
-/// How long requests get to end when the process goes down.
+/// How long in-flight requests may take to finish at shutdown.
 const DRAIN: Duration = Duration::from_secs(2);
 
-/// Serves a router until the process goes down, then lets requests end for a moment.
+/// Serves a router until shutdown, then briefly waits for in-flight requests to finish.
 pub async fn serve<L: Accepting>(
     listener: L,
     max_connections: usize,
@@ -58,8 +60,8 @@ pub async fn serve<L: Accepting>(
     }
 }
 
-/// How readiness is asked for: `?verbose` names each check, `?exclude=` leaves some out, by their
-/// names and commas.
+/// The query parameters of a readiness probe. `?verbose` lists each check, and `?exclude=` takes a
+/// comma-separated list of checks to ignore.
 #[derive(Debug, Default, Deserialize)]
 pub struct ReadyQuery {
     verbose: Option<String>,
@@ -67,7 +69,8 @@ pub struct ReadyQuery {
 }
 
 impl ReadyQuery {
-    /// 200 if every check holds that is not left out, else 503 with the names of all.
+    /// Responds with 200 if all checks that are not excluded pass, and otherwise with 503 and a
+    /// list of all checks.
     pub fn answer(&self, checks: &[(&str, bool)]) -> Response {
         let excluded = self.exclude.as_deref().unwrap_or("");
         let is_excluded = |name: &str| excluded.split(',').any(|excluded| excluded == name);
@@ -89,8 +92,8 @@ impl ReadyQuery {
     }
 }
 
-/// A listener that has only so many connections open at once; the next one waits in the kernel's
-/// queue.
+/// A listener that limits the number of open connections. Further ones wait in the kernel's
+/// backlog.
 #[derive(Debug)]
 struct Bounded<L> {
     listener: L,
@@ -121,7 +124,8 @@ impl<L: Accepting> Listener for Bounded<L> {
                     );
                 }
                 Err(error) => {
-                    // Out of descriptors, mostly: wait for some to be returned.
+                    // Usually the process is out of file descriptors, so wait for some to be
+                    // closed.
                     tracing::warn!("cannot accept a connection: {error}");
                     self.clock.sleep(Duration::from_millis(200)).await;
                 }
@@ -134,7 +138,7 @@ impl<L: Accepting> Listener for Bounded<L> {
     }
 }
 
-/// A connection with a deadline that every byte renews.
+/// A connection with an idle deadline that every read or write resets.
 #[derive(Debug)]
 struct Watched<S> {
     stream: S,

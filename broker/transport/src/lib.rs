@@ -1,6 +1,7 @@
-//! Frames over TCP, in both directions, and the clock they are timed by.
-//! Law: knows no request's meaning. Everything that can grow has a bound, everything that waits has
-//! a deadline.
+//! Framed TCP clients and servers, and the clock that times them.
+//!
+//! Invariant: this crate does not interpret requests. Every buffer and queue is bounded, and every
+//! wait has a deadline.
 
 mod answers;
 pub mod backoff;

@@ -1,6 +1,8 @@
-//! The log of a broker or controller: its filter, its format, and the folding of repeated warnings.
-//! Law: the first occurrence of a line is written at once. Only exact repetitions are held back,
-//! and their number is reported.
+//! Logging for brokers and controllers: filtering, formatting and the suppression of repeated
+//! warnings.
+//!
+//! Invariant: the first occurrence of a line is written immediately. Only exact repetitions are
+//! suppressed, and their count is reported.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -23,11 +25,11 @@ static REPEATS: Mutex<Repeats> = Mutex::new(Repeats(BTreeMap::new()));
 /// Replaces the filter of the running log.
 pub type SetFilter = Box<dyn Fn(EnvFilter) + Send + Sync>;
 
-/// Starts logging to stderr, at the levels of `KUORUM_LOG` or else `default`. Returns the levels in
-/// force, and a way to change them. Call [`flush`] before the process ends.
+/// Starts logging to stderr, with the filter in `KUORUM_LOG` or else `default`. Returns the active
+/// filter and a function that replaces it. Call [`flush`] before the process exits.
 ///
 /// # Errors
-/// If the system gives no thread.
+/// If the background thread cannot be spawned.
 pub fn start(default: &str, json: bool) -> io::Result<(String, SetFilter)> {
     let requested = std::env::var("KUORUM_LOG").unwrap_or_default();
     let invalid = EnvFilter::try_new(&requested).err();
@@ -63,7 +65,7 @@ pub fn start(default: &str, json: bool) -> io::Result<(String, SetFilter)> {
     Ok((levels, set_filter))
 }
 
-/// Reports the repetitions that have been held back.
+/// Logs the counts of suppressed repetitions.
 pub fn flush() {
     let summary = repeats().summarize();
     // There is nowhere to report a failure of stderr.
@@ -74,7 +76,7 @@ fn repeats() -> MutexGuard<'static, Repeats> {
     REPEATS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Receives each formatted event in one write.
+/// A stderr writer that receives each formatted event in one write.
 #[derive(Clone, Copy)]
 struct Stderr {
     folds: bool,
@@ -107,7 +109,7 @@ impl Write for Stderr {
     }
 }
 
-/// Recent warnings by their text after the timestamp.
+/// Recent warnings, keyed by their text after the timestamp.
 #[derive(Debug, Default)]
 struct Repeats(BTreeMap<String, Repeat>);
 
@@ -118,7 +120,7 @@ struct Repeat {
 }
 
 impl Repeats {
-    /// Whether to write a line now. Otherwise it is counted.
+    /// Returns whether to write `line` now. If not, counts it as a repetition.
     fn admit(&mut self, line: &str) -> bool {
         // In both formats the timestamp comes first.
         let (timestamp, text) = line.split_at(line.find([' ', ',']).unwrap_or(0));
@@ -133,8 +135,8 @@ impl Repeats {
         true
     }
 
-    /// The last occurrence of each repeated line, with a field `repeated`. Lines that were not
-    /// repeated are forgotten.
+    /// Returns the last occurrence of each repeated line, with a `repeated` field added. Forgets
+    /// lines that were not repeated.
     fn summarize(&mut self) -> String {
         self.0.retain(|_, repeat| repeat.count > 0);
         let lines = self.0.iter_mut().map(|(text, repeat)| {

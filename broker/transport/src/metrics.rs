@@ -1,12 +1,14 @@
-//! Content negotiation for `/metrics`.
-//! Law: Prometheus text unless the request prefers OpenMetrics; both have the same series.
+//! Content negotiation for `/metrics`. Serves Prometheus text unless the request prefers
+//! OpenMetrics.
+//!
+//! Invariant: both formats expose identical series.
 
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use prometheus_client::encoding::{prometheus_text, text};
 use prometheus_client::registry::Registry;
 
-/// How metrics are written.
+/// A metrics exposition format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricsFormat {
     /// The text format 0.0.4, which every scraper reads.
@@ -40,7 +42,7 @@ impl MetricsFormat {
         body
     }
 
-    /// The response that carries a body in this format.
+    /// Builds the HTTP response for a body in this format.
     #[must_use]
     pub fn response(self, body: String) -> Response {
         let content_type = match self {
@@ -55,7 +57,7 @@ impl MetricsFormat {
     }
 }
 
-/// The highest `q` with which the request lists a media range.
+/// Returns the highest `q` value that the `Accept` headers give a media range.
 fn quality(headers: &HeaderMap, range: &str) -> Option<f32> {
     let values = headers.get_all(header::ACCEPT).into_iter();
     let entries = values.flat_map(|value| value.to_str().unwrap_or_default().split(','));

@@ -1,33 +1,31 @@
-//! What the kernel says of this process, for its metrics.
-//! Law: only read; where the kernel says nothing there is a zero.
+//! Reads this process's resource usage from `/proc`, for metrics. Unavailable values are zero.
 
 use std::fs::{read_dir, read_to_string};
 
-/// The kernel counts time for programs in hundredths of a second on every Linux, whatever it does
-/// inside.
+/// Linux reports process times in hundredths of a second, regardless of its internal tick rate.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// What the kernel says of this process.
+/// A snapshot of this process's resource usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Process {
     pub resident_bytes: i64,
     pub virtual_bytes: i64,
-    /// Processor time used since it began, in seconds.
+    /// The CPU time used since the process started, in seconds.
     pub cpu_seconds: f64,
     pub open_files: i64,
     /// How many files may be open.
     pub max_files: i64,
     pub threads: i64,
-    /// When it began, in seconds since 1970.
+    /// When the process started, in seconds since 1970.
     pub start_seconds: f64,
 }
 
 impl Process {
-    /// Looks now.
+    /// Reads the current values.
     #[must_use]
     pub fn look() -> Self {
         let stat = read_to_string("/proc/self/stat").unwrap_or_default();
-        // The second field is the program's name in brackets and may hold anything.
+        // The second field is the program name in parentheses, which may contain any character.
         let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
         let fields: Vec<&str> = after_name.split_whitespace().collect();
         let number = |place: usize| {

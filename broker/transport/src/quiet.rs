@@ -1,6 +1,6 @@
-//! One line where many would say the same: who misbehaves is named, and how often it was left
-//! unsaid.
-//! Law: memory is fixed, whoever comes.
+//! Rate-limits log lines about misbehaving peers, and counts the suppressed lines.
+//!
+//! Invariant: memory use is constant, regardless of the number of peers.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Addresses and reasons share this many slots, so one noisy address does not hush the others, and
-/// no crowd makes this grow.
+/// The number of slots that (address, reason) pairs are hashed into. Separate slots keep one noisy
+/// address from suppressing the others, and the fixed count bounds memory.
 const SLOTS: usize = 256;
 
-/// Lets one line through per address, reason and interval.
+/// Allows one log line per address, reason and interval.
 #[derive(Debug)]
 pub(crate) struct Quiet {
     interval: Duration,
@@ -34,8 +34,8 @@ impl Quiet {
         }
     }
 
-    /// Whether to say `why` about `who` now; if so, how many such lines were left unsaid since the
-    /// last one. Reasons that differ only in their numbers are the same.
+    /// Returns `Some` if `why` may be logged for `who` now, with the number of lines suppressed
+    /// since the last one. Reasons that differ only in their digits count as equal.
     pub(crate) fn may_speak(&self, who: IpAddr, why: &str, now: Instant) -> Option<u64> {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         let slot = &mut slots[slot_of(who, why)];
@@ -70,7 +70,7 @@ mod tests {
         let (one, two) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
-        // who, why, when ⇒ how many were left unsaid before it, if it may be said
+        // (address, reason, time, suppressed count if the line may be logged)
         let rows = [
             (one, "8 bytes too many", 0, Some(0)),
             (one, "9 bytes too many", 9, None),

@@ -1,5 +1,6 @@
-//! An answer on its way to the socket: bytes in memory, and between them ranges of files.
-//! Law: an answer that cannot be sent whole ends its connection.
+//! An encoded response, made of in-memory bytes interleaved with file ranges.
+//!
+//! Invariant: if a response cannot be sent completely, its connection is closed.
 
 use std::fmt::Debug;
 use std::io;
@@ -11,21 +12,21 @@ use tokio::io::Interest;
 use crate::framed::write_all;
 use crate::tcp::{Accepting, TcpStream};
 
-/// Bytes of a file that the kernel sends without a copy.
+/// A file range that the kernel sends without copying.
 pub trait FilePart: Debug + Send + Sync {
-    /// How many there are.
+    /// Returns the size of the range, in bytes.
     fn size(&self) -> usize;
 
-    /// Sends as many as the socket takes of those after the first `sent`; 0 if the file has ended.
+    /// Sends as many bytes as the socket accepts, skipping the first `sent`. Returns the number
+    /// sent, or 0 at end of file.
     fn send(&self, to: BorrowedFd<'_>, sent: usize) -> io::Result<usize>;
 }
 
-/// An answer as it goes on the wire, its length field included, in as many pieces as it was made
-/// of.
+/// An encoded response, including its length prefix, in one or more parts.
 #[derive(Debug, Default)]
 pub struct Response {
     pub parts: Vec<Bytes>,
-    /// What follows `parts`: ranges of files, each with the bytes after it.
+    /// The file ranges that follow `parts`, each paired with the bytes that follow it.
     pub files: Vec<(Box<dyn FilePart>, Vec<Bytes>)>,
 }
 
@@ -43,7 +44,7 @@ impl From<Vec<Bytes>> for Response {
 }
 
 impl Response {
-    /// In bytes on the wire.
+    /// Returns the size on the wire, in bytes.
     pub(crate) fn size(&self) -> usize {
         let size = |parts: &[Bytes]| parts.iter().map(Bytes::len).sum::<usize>();
         let files = self.files.iter();
@@ -51,7 +52,7 @@ impl Response {
         size(&self.parts) + rest.sum::<usize>()
     }
 
-    /// Adds the next answer, so that both leave together.
+    /// Appends the next response, so that both are sent together.
     pub(crate) fn append(&mut self, next: Self) {
         let last = self
             .files
@@ -66,7 +67,7 @@ impl Response {
             return write_all(to, self.parts).await;
         }
         let to = L::as_tcp(to).ok_or(io::ErrorKind::Unsupported)?;
-        // Uncorked, each small piece would be a packet of its own and wake the reader.
+        // Without corking, each small part would be a separate packet and wake the reader.
         cork(to, true)?;
         write_all(to, self.parts).await?;
         for (file, after) in self.files {
@@ -94,7 +95,7 @@ fn cork(socket: &TcpStream, corked: bool) -> io::Result<()> {
     Ok(rustix::net::sockopt::set_tcp_cork(socket, corked)?)
 }
 
-/// Clients use this crate on other systems too.
+/// Does nothing: `TCP_CORK` is Linux-only, but clients use this crate on other systems too.
 #[cfg(not(target_os = "linux"))]
 fn cork(_: &TcpStream, _: bool) -> io::Result<()> {
     Ok(())

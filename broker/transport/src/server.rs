@@ -1,7 +1,8 @@
-//! The inbound side: accepts connections within a limit, and on each of them lets requests begin in
-//! order and answers leave in order. Only what a handler says may be waited for later (a Produce's
-//! wait for replication) overlaps what follows.
-//! Law: one task owns a connection, from its first byte to its last.
+//! The server side: accepts a limited number of connections and, on each, handles requests and
+//! sends responses in order. Only work that a handler defers, such as a Produce waiting for
+//! replication, overlaps with later requests.
+//!
+//! Invariant: one task owns a connection for its whole lifetime.
 //!
 //! ```text
 //! socket → frame → handle (one at a time) ─┬─ Reply ──→ ┌───────────────────┐
@@ -30,36 +31,35 @@ use crate::quiet::Quiet;
 pub use crate::response::Response;
 use crate::tcp::{Accepting, TcpListener};
 
-/// The shortest request: api key, version and correlation id.
+/// The minimum request size: API key, version and correlation id.
 const LEAST_REQUEST: usize = 8;
 
-/// How long an accept loop rests when the process has run out of file descriptors.
+/// How long the accept loop pauses after an error, such as running out of file descriptors.
 const ACCEPT_REST: Duration = Duration::from_millis(100);
 
 /// How long a rejected client's remaining input is discarded before its socket is closed.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// A line about the same address is said once in this time.
+/// The minimum interval between repeated log lines about one address.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What answers requests.
+/// Handles the requests of a server.
 pub trait Service: Send + Sync + 'static {
-    /// What the service keeps about one connection.
+    /// The service's per-connection state.
     type Session: Send + 'static;
 
-    /// A connection was accepted.
+    /// Called when a connection is accepted.
     fn connected(&self, peer: &Peer) -> Self::Session;
 
-    /// Handles one frame, the length field not included. The next frame of this connection waits
-    /// until this is done.
+    /// Handles one frame, without its length prefix. The connection's next frame is not handled
+    /// until this completes.
     fn handle(
         &self,
         session: &mut Self::Session,
         frame: Bytes,
     ) -> impl Future<Output = Outcome> + Send;
 
-    /// How long the client may be silent after what it has asked so far, if not for as long as any
-    /// other.
+    /// Returns a shorter idle timeout for this session, or `None` to use the server's `max_idle`.
     fn patience(&self, _session: &Self::Session) -> Option<Duration> {
         None
     }
@@ -70,36 +70,36 @@ pub trait Service: Send + Sync + 'static {
         std::future::pending()
     }
 
-    /// A connection has ended.
+    /// Called when a connection has closed.
     fn disconnected(&self, session: Self::Session) {
         drop(session);
     }
 }
 
-/// Who is on the other side, and through which listener it came.
+/// A connection's remote address and the listener that accepted it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub address: SocketAddr,
     /// The listener's name: `CLIENT` or `INTERNAL`.
     pub listener: Arc<str>,
-    /// The how manieth connection this is. A client that gives one up for another gets a higher
+    /// The connection's sequence number on this listener. A client that reconnects gets a higher
     /// number.
     pub number: u64,
 }
 
-/// An answer that is still being waited for.
+/// A response that is not ready yet.
 pub type Pending = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 
-/// What became of a request.
+/// The result of handling a request.
 pub enum Outcome {
-    /// The answer.
+    /// The response is ready.
     Reply(Response),
-    /// The request has begun and has its place in the order; its answer comes later. May not end in
-    /// another `Later`.
+    /// The response will be ready later, and keeps its position in the order. The future must not
+    /// resolve to another `Later`.
     Later(Pending),
-    /// No answer is expected (acks=0).
+    /// No response is expected (acks=0).
     Silent,
-    /// The connection must end. Says why, for the log, in a phrase.
+    /// The connection must be closed. Holds a short reason for the log.
     Close(String),
 }
 
@@ -114,30 +114,31 @@ impl std::fmt::Debug for Outcome {
     }
 }
 
-/// The bounds of a server.
+/// The limits and timeouts of a server.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
     /// The listener's name.
     pub listener: Arc<str>,
     /// Connections beyond this wait to be accepted.
     pub max_connections: usize,
-    /// What raises that limit, for the log.
+    /// Advice on raising `max_connections`, logged when the limit is reached.
     pub max_connections_advice: &'static str,
     /// The longest request, in bytes (`socket.request.max.bytes`).
     pub max_request_bytes: usize,
-    /// A connection on which nothing happens for this long is closed (`connections.max.idle.ms`).
+    /// The idle timeout of a connection (`connections.max.idle.ms`).
     pub max_idle: Duration,
-    /// How many answers may be outstanding on one connection. The more small writes wait at once,
-    /// the more of them share a flush and a follower's fetch.
+    /// The maximum number of outstanding responses on one connection. A higher limit lets more
+    /// small writes share a flush and a follower fetch.
     pub max_parked: usize,
-    /// And of how many bytes: their own once they are made, their requests' until then.
+    /// The maximum size of the outstanding responses on one connection, in bytes. A deferred
+    /// response counts with the size of its request.
     pub max_parked_bytes: usize,
-    /// How long connections may go on finishing what they began once the server shuts down.
+    /// How long connections may take to finish in-flight requests at shutdown.
     pub drain: Duration,
 }
 
 impl ServerConfig {
-    /// Kafka's defaults.
+    /// Returns a config with Kafka's defaults.
     pub fn new(listener: &str) -> Self {
         Self {
             listener: listener.into(),
@@ -167,7 +168,8 @@ struct Shared<S> {
 }
 
 impl<S: Service, L: Accepting> Server<S, L> {
-    /// Serves `socket`, which the caller has bound: a port in use is for the caller to explain.
+    /// Creates a server for `socket`. The caller binds it, so that the caller can explain a port
+    /// that is already in use.
     pub fn new(socket: L, config: ServerConfig, service: S) -> Self {
         Self {
             socket,
@@ -179,13 +181,13 @@ impl<S: Service, L: Accepting> Server<S, L> {
         }
     }
 
-    /// Where it listens.
+    /// Returns the address that the server listens on.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }
 
-    /// Accepts until `shutdown`, then lets connections finish what they began for at most `drain`,
-    /// and returns when the last one is gone.
+    /// Accepts connections until `shutdown`, then gives in-flight requests up to `drain` to finish.
+    /// Returns once all connections have closed.
     pub async fn run(self, shutdown: CancellationToken) {
         let connections = TaskTracker::new();
         let limit = Arc::new(Semaphore::new(self.shared.config.max_connections));
@@ -239,7 +241,8 @@ impl<S: Service, L: Accepting> Server<S, L> {
     }
 }
 
-/// The next connection, once the limit has room for it. Later ones wait in the socket's backlog.
+/// Accepts the next connection and waits until the connection limit admits it. Later ones wait in
+/// the socket's backlog.
 async fn accept<S, L: Accepting>(
     socket: &L,
     limit: &Arc<Semaphore>,
@@ -296,16 +299,16 @@ async fn serve<S: Service, L: Accepting>(
     let _ = timeout(LINGER, linger(stream)).await;
 }
 
-/// Ends the output and waits for the client to end its own. Closing a socket with unread input
-/// would reset it, which discards the responses that are still in its send buffer.
+/// Shuts down the write side and waits for the client to do so too. Closing a socket with unread
+/// input would reset it, which discards the responses that are still in its send buffer.
 async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<u64> {
     stream.shutdown().await?;
     tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
 }
 
-/// Why a conversation ended.
+/// Why a connection ended.
 enum End {
-    /// In good order, theirs or ours.
+    /// Either side closed it normally.
     Left,
     Idle,
     Socket(io::Error),
@@ -323,7 +326,7 @@ async fn converse<S: Service, L: Accepting>(
     let mut reader = FrameReader::new(LEAST_REQUEST, config.max_request_bytes);
     let mut answers = Answers::default();
     let end = 'requests: loop {
-        // Phase one: nothing is being handled. Read the next frame while answers at the front
+        // Phase one: no handler is running. Read the next frame, and send earlier responses as they
         // become ready.
         let patience = shared.service.patience(session);
         let patience = patience.unwrap_or(config.max_idle).min(config.max_idle);
@@ -349,7 +352,7 @@ async fn converse<S: Service, L: Accepting>(
                 () = shared.service.evicted(session), if is_idle => return Err(End::Left),
             }
         };
-        // Phase two: one request is being handled; answers before it leave as they become ready.
+        // Phase two: run the handler, and keep sending earlier responses as they become ready.
         let request_bytes = frame.len();
         let mut handling = std::pin::pin!(shared.service.handle(session, frame));
         let outcome = loop {

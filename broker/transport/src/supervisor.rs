@@ -1,6 +1,7 @@
-//! Who owns the tasks without which a process is none, and ends the process with them.
-//! Law: an essential task or thread that ends before the process goes down is reported by name; the
-//! first report counts, and whoever runs the process waits for it and leaves.
+//! Supervises the essential tasks of a process, and signals that it must exit if one of them stops.
+//!
+//! Invariant: an essential task or thread that ends before shutdown is reported by name. Only the
+//! first report is kept; the code that runs the process waits for it and exits.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -11,17 +12,17 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Why a process cannot go on.
+/// Why the process must exit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ended {
-    /// What happened.
+    /// A description of the failure.
     pub what: String,
-    /// Nothing is wrong with what it stands on: a new process on the same directory goes on.
+    /// Whether the stored state is sound, so that a new process can continue on the same directory.
     pub starts_anew: bool,
 }
 
 impl Ended {
-    /// Somebody has to look.
+    /// Creates a failure that needs an operator's attention.
     #[must_use]
     pub fn for_good(what: String) -> Self {
         Self {
@@ -31,7 +32,7 @@ impl Ended {
     }
 }
 
-/// The owner of a process's essential tasks. Clones are the same one.
+/// The owner of a process's essential tasks. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct Supervisor {
     inner: Arc<Inner>,
@@ -42,12 +43,13 @@ struct Inner {
     tasks: TaskTracker,
     going_down: CancellationToken,
     report: watch::Sender<Option<Ended>>,
-    /// What a test wants to panic.
+    /// The name of a task that a test wants to panic.
     #[cfg(debug_assertions)]
     doomed: Option<String>,
 }
 
-/// Held by an essential task or thread for as long as it works.
+/// A guard that an essential task or thread holds while it runs. Dropping it early reports a
+/// failure.
 #[derive(Debug)]
 pub struct Essential {
     what: &'static str,
@@ -56,7 +58,7 @@ pub struct Essential {
 }
 
 impl Essential {
-    /// It has come to its end, and nobody will miss it.
+    /// Marks the task as finished normally, so that its end is not reported.
     pub fn done(mut self) {
         self.is_done = true;
     }
@@ -77,14 +79,14 @@ impl Drop for Essential {
 }
 
 impl Supervisor {
-    /// Owns nothing yet.
+    /// Creates a supervisor with no tasks.
     #[must_use]
     pub fn new() -> Self {
         Self::dooming(std::env::var("KUORUM_PANIC").ok())
     }
 
-    /// One whose task of that name panics as soon as it begins. Only programs with assertions on
-    /// can be told so, as those of tests are; shipped ones are built without this.
+    /// Creates a supervisor that makes the task named `doomed` panic when it starts. This works
+    /// only with debug assertions, as in tests; release builds ignore it.
     #[must_use]
     pub fn dooming(doomed: Option<String>) -> Self {
         #[cfg(not(debug_assertions))]
@@ -100,7 +102,7 @@ impl Supervisor {
         }
     }
 
-    /// Runs a task that works for as long as the process does: until it is going down.
+    /// Spawns a task that must run until shutdown.
     pub fn spawn(
         &self,
         what: &'static str,
@@ -109,7 +111,7 @@ impl Supervisor {
         self.spawn_on(what, task, &Handle::current())
     }
 
-    /// [`Self::spawn`], on that runtime.
+    /// Like [`Self::spawn`], but on the given runtime.
     pub fn spawn_on(
         &self,
         what: &'static str,
@@ -124,7 +126,7 @@ impl Supervisor {
         self.inner.tasks.spawn_on(watched, runtime)
     }
 
-    /// Runs a task that would never end, and drops it when the process is going down.
+    /// Spawns a task that never ends by itself, and cancels it at shutdown.
     pub fn spawn_until_down(
         &self,
         what: &'static str,
@@ -139,7 +141,7 @@ impl Supervisor {
         })
     }
 
-    /// Runs a task that comes to its end by itself, and must not panic before.
+    /// Spawns a task that may finish at any time. Only a panic is reported.
     pub fn spawn_errand(
         &self,
         what: &'static str,
@@ -153,7 +155,7 @@ impl Supervisor {
         })
     }
 
-    /// For a thread, which keeps what is returned for as long as it works.
+    /// Returns a guard for an essential thread, which must hold it while it runs.
     #[must_use]
     pub fn watch(&self, what: &'static str) -> Essential {
         let essential = Essential {
@@ -165,7 +167,7 @@ impl Supervisor {
         essential
     }
 
-    /// For what lives inside of somebody else's task, and may end with that: only its panic is
+    /// Returns a guard for work that runs inside another task and may end with it. Only a panic is
     /// reported.
     #[must_use]
     pub fn watch_errand(&self, what: &'static str) -> Essential {
@@ -176,7 +178,7 @@ impl Supervisor {
         }
     }
 
-    /// Panics if a test wants `what` to. Never does in a program that is shipped.
+    /// Panics if a test has selected `what` to fail. Does nothing in release builds.
     #[inline]
     pub fn panic_if_doomed(&self, what: &str) {
         #[cfg(debug_assertions)]
@@ -188,30 +190,30 @@ impl Supervisor {
         let _ = what;
     }
 
-    /// From now on tasks may end.
+    /// Starts shutdown. From now on, tasks may end without being reported.
     pub fn go_down(&self) {
         self.inner.going_down.cancel();
     }
 
-    /// Is cancelled when the process is going down.
+    /// Returns a token that is cancelled when shutdown starts.
     #[must_use]
     pub fn going_down(&self) -> CancellationToken {
         self.inner.going_down.clone()
     }
 
-    /// Waits until every task has ended, which somebody must have told them to.
+    /// Waits until every task has ended. Does not itself ask them to stop.
     pub async fn all_ended(&self) {
         self.inner.tasks.close();
         self.inner.tasks.wait().await;
     }
 
-    /// Says what happened, and that somebody has to look.
+    /// Logs and reports a failure that needs an operator's attention.
     pub fn report(&self, what: String) {
         tracing::error!("{what}");
         self.end(Ended::for_good(what));
     }
 
-    /// Says what happened, and that a new process will do.
+    /// Logs and reports a failure that a restart will fix.
     pub fn report_passing(&self, what: String) {
         tracing::warn!("{what}");
         self.end(Ended {
@@ -251,7 +253,7 @@ mod tests {
 
     use super::*;
 
-    /// What is said first, if anything is by the time that every task has ended.
+    /// Waits for all tasks to end and returns the first report, if any.
     async fn said(supervisor: &Supervisor) -> Option<String> {
         supervisor.all_ended().await;
         let first = supervisor.inner.report.borrow().clone();

@@ -1,7 +1,8 @@
-//! The one door to the network: every socket of the house comes from here, or from whoever hands in
-//! another [`Network`].
-//! Law: no other file of the house names `tokio::net`. What is done with a connection is compiled
-//! for its kind of socket, so that the choice costs nothing for each byte.
+//! Network access for brokers and controllers. Every socket comes from here, or from another
+//! [`Network`] that the caller supplies. Connection handling is generic over the socket type, so
+//! the abstraction has no per-byte cost.
+//!
+//! Invariant: no other broker or controller code uses `tokio::net` directly.
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -18,16 +19,17 @@ use crate::connection::{CallError, Connection};
 
 /// A listening socket: the system's, or a simulated one.
 pub trait Accepting: Send + Sync + 'static {
-    /// A connection.
+    /// The type of an accepted connection.
     type Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static;
 
     /// Waits for the next connection.
     fn accept(&self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
 
-    /// Where it listens.
+    /// Returns the address that the socket listens on.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 
-    /// A connection as the system's socket, if it is one. Files can be sent to no other.
+    /// Returns the connection as a system TCP socket, if it is one. File ranges can only be sent to
+    /// those.
     fn as_tcp(_stream: &mut Self::Stream) -> Option<&mut TcpStream> {
         None
     }
@@ -38,7 +40,7 @@ impl Accepting for TcpListener {
 
     async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let (stream, address) = Self::accept(self).await?;
-        // A small answer is not held back for company; without it only latency is lost.
+        // Disable Nagle's algorithm for small responses. A failure only costs latency.
         let _ = stream.set_nodelay(true);
         Ok((stream, address))
     }
@@ -55,7 +57,7 @@ impl Accepting for TcpListener {
 /// A connection that is being opened.
 pub type Dialed<'a> = Pin<Box<dyn Future<Output = Result<Connection, CallError>> + Send + 'a>>;
 
-/// Opens connections to others: over the system's network, or a simulated one.
+/// Opens outbound connections, over the system's network or a simulated one.
 pub trait Dialing: Debug + Send + Sync + 'static {
     /// Connects to `host:port`, as [`Connection::connect`] does.
     fn dial<'a>(
@@ -66,16 +68,16 @@ pub trait Dialing: Debug + Send + Sync + 'static {
     ) -> Dialed<'a>;
 }
 
-/// A network to live in: the system's, or a simulated one.
+/// A network that supports both listening and connecting: the system's, or a simulated one.
 pub trait Network: Dialing {
-    /// Its listening sockets.
+    /// The type of a listening socket.
     type Listener: Accepting;
 
     /// Opens a listening socket on `host:port`.
     fn listen(&self, address: &str) -> impl Future<Output = io::Result<Self::Listener>> + Send;
 }
 
-/// The network of the machine.
+/// The operating system's network.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemNetwork;
 
@@ -103,9 +105,9 @@ pub async fn listen(address: &str) -> io::Result<TcpListener> {
     TcpListener::bind(address).await
 }
 
-/// Opens a connection to `host:port`, trying each address the name has, IPv4 first: `localhost` is
-/// often served only there. Small requests are not held back for company (TCP_NODELAY). "Connection
-/// refused" is told only if each of them refused.
+/// Connects to `host:port` with `TCP_NODELAY`. Tries each resolved address, IPv4 first, because
+/// `localhost` is often served only over IPv4. Returns "connection refused" only if every address
+/// refused.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let mut candidates: Vec<SocketAddr> = lookup_host(address).await?.collect();
     candidates.sort_by_key(SocketAddr::is_ipv6);
