@@ -1,4 +1,4 @@
-//! A broker as the controllers know it.
+//! Brokers, as seen by the controllers.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -8,47 +8,49 @@ use utoipa::ToSchema;
 pub struct Broker {
     pub id: i32,
     pub state: BrokerState,
-    /// For how many milliseconds it has been silent, if it counts as alive and should have been heard from: it may have died a
-    /// moment ago. Absent otherwise.
+    /// Milliseconds since the broker was last heard from. Present only if it is overdue but still
+    /// considered alive, in which case it may have just failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<u64>,
-    /// Leadership is kept away from it until `POST /brokers/{id}/undrain`, whatever its state.
+    /// Whether the broker is draining. Leadership is kept off it, in any state, until `POST
+    /// /brokers/{id}/undrain`.
     #[serde(default)]
     pub draining: bool,
-    /// The metadata offset of its registration (KIP-631).
+    /// The metadata log offset of the broker's registration (KIP-631).
     pub broker_epoch: i64,
-    /// Which run of the process this is.
+    /// Identifies this run of the broker process.
     pub incarnation_id: String,
     pub rack: Option<String>,
     pub listeners: Vec<ListenerAddress>,
-    /// Where it serves health and metrics: host:port.
+    /// The `host:port` of the broker's health and metrics endpoints.
     pub http: String,
-    /// Its online log directories.
+    /// The broker's online log directories.
     pub directories: Vec<String>,
-    /// The version of its software.
+    /// The broker's software version.
     pub version: String,
-    /// How many partitions it leads.
+    /// The number of partitions that the broker leads.
     pub leaders: usize,
-    /// How many replicas are assigned to it.
+    /// The number of replicas assigned to the broker.
     pub replicas: usize,
-    /// How many it can carry: half of the files that its process may open. Absent if it does not say.
+    /// The maximum number of replicas that the broker can host: half of its open file limit. Absent
+    /// if the broker does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica_limit: Option<u32>,
-    /// How many of these are in sync.
+    /// The number of the broker's replicas that are in sync.
     pub in_sync: usize,
 }
 
-/// What a broker is doing.
+/// The state of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BrokerState {
     /// Registered and serving.
     Active,
-    /// Serving as a follower: leadership was taken from it, and only comes to it where nobody else could lead.
+    /// Serving as a follower. The broker leads a partition only if no other replica can.
     Draining,
-    /// Registered, but not heard from, or not caught up yet: it leads nothing.
+    /// Registered, but missing heartbeats or not caught up yet. The broker leads no partitions.
     Fenced,
-    /// Handing over its leaderships before it stops.
+    /// Handing over leadership before it stops.
     ShuttingDown,
 }
 

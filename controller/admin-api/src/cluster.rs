@@ -1,44 +1,45 @@
-//! Whether the cluster is well, and if not, why.
-//! Law: `healthy` is false exactly when there is a reason; a reason says how often, where, why and
-//! what to do. A note is chosen, not wrong, and makes nothing unhealthy.
+//! Cluster health.
+//!
+//! Invariant: `healthy` is false exactly when `reasons` is not empty. Each reason gives a count,
+//! examples, a cause and a remedy. Notes describe deliberate settings and do not affect `healthy`.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The state of the whole cluster.
+/// The health of the whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Health {
     pub healthy: bool,
     pub reasons: Vec<HealthReason>,
-    /// What others should know although nothing is wrong.
+    /// Informational notes, which do not indicate a problem.
     #[serde(default)]
     pub notes: Vec<HealthNote>,
 }
 
-/// One thing that is wrong.
+/// One reason why the cluster is unhealthy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HealthReason {
-    /// Stable, in capitals: `LEADERLESS_PARTITIONS`.
+    /// A stable upper-case code, such as `LEADERLESS_PARTITIONS`.
     pub code: String,
-    /// How many things are affected, all of them counted.
+    /// The total number of affected items.
     pub count: usize,
-    /// The first few of them.
+    /// The first few affected items.
     pub sample: Vec<String>,
-    /// What brings this about.
+    /// The cause of the problem.
     pub cause: String,
-    /// What to do.
+    /// How to fix the problem.
     pub cure: String,
 }
 
-/// One thing that is as somebody wants it, and worth knowing.
+/// A deliberate setting or state that is worth knowing about.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HealthNote {
-    /// Stable, in capitals: `PAGE_CACHE_DURABILITY`.
+    /// A stable upper-case code, such as `PAGE_CACHE_DURABILITY`.
     pub code: String,
-    /// How many things it is about, all of them counted.
+    /// The total number of items that the note applies to.
     pub count: usize,
-    /// The first few of them.
+    /// The first few items that the note applies to.
     pub sample: Vec<String>,
-    /// What it means.
+    /// An explanation of the note.
     pub meaning: String,
 }

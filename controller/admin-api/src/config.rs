@@ -1,29 +1,29 @@
-//! Configuration values.
+//! Reading and changing configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// One effective value.
+/// A configuration key and its effective value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConfigEntry {
     pub name: String,
     pub value: Option<String>,
     /// Where the value comes from.
     pub source: ConfigSource,
-    /// What it would be if nobody had said anything.
+    /// The built-in default.
     pub default: Option<String>,
-    /// What it would be if this topic, or the cluster's default, said nothing: what unsetting it goes back to.
+    /// The value that applies if this topic override or cluster default is unset.
     #[serde(default)]
     pub fallback: Option<String>,
     pub read_only: bool,
-    /// What the key does.
+    /// A description of the key.
     #[serde(default)]
     pub doc: String,
 }
 
-/// Where an effective value comes from, the strongest first.
+/// The source of an effective value, in order of precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ConfigSource {
@@ -31,26 +31,26 @@ pub enum ConfigSource {
     Topic,
     /// The group's own override.
     Group,
-    /// A live value of one broker.
+    /// A dynamic override for one broker.
     Broker,
-    /// The cluster's default, changed live.
+    /// A dynamic cluster-wide default.
     ClusterDefault,
-    /// The value in the controllers' file, as recorded in the metadata log.
+    /// The value in the controllers' configuration file, as recorded in the metadata log.
     ControllerFile,
-    /// Built in.
+    /// The built-in default.
     Default,
 }
 
-/// A change: `{"set":{"retention.ms":"1000"},"unset":["cleanup.policy"]}`.
+/// A configuration change, such as `{"set":{"retention.ms":"1000"},"unset":["cleanup.policy"]}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ConfigPatch {
     #[serde(default)]
     pub set: BTreeMap<String, String>,
-    /// Keys that go back to their default.
+    /// The keys to reset to their defaults.
     #[serde(default)]
     pub unset: BTreeSet<String>,
-    /// Only check, change nothing.
+    /// Validate the change without applying it.
     #[serde(default)]
     pub dry_run: bool,
 }

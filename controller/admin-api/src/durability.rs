@@ -1,21 +1,21 @@
-//! What an acknowledged record survives, in the words that the CLI, health and the documentation
-//! share.
-//! Law: one sentence for each value of `acks.durability`; docs/operations.md says it too, and a
-//! test compares.
+//! Describes which failures an acknowledged record survives. The CLI, health reports and
+//! documentation share this wording.
+//!
+//! Invariant: each value of `acks.durability` has one description, and a test checks that
+//! docs/operations.md matches it.
 
-/// The topic key that chooses.
+/// The topic config that selects the durability level.
 pub const ACKS_DURABILITY: &str = "acks.durability";
 
-/// The value that promises the disk of every in-sync replica; the default.
+/// Acknowledges a record once it is on disk on every in-sync replica. The default.
 pub const FLUSHED: &str = "flushed";
 
-/// The value that promises the memory of every in-sync replica's machine.
+/// Acknowledges a record once it is in the page cache of every in-sync replica.
 pub const PAGE_CACHE: &str = "page.cache";
 
-/// What a record that `acks=all` has acknowledged survives; `None` for a `durability` that is no
-/// value of `acks.durability`. `min_isr` is how many replicas must be in sync for the
-/// acknowledgement, the leader among them; `unclean`, whether one that lacks the record may be
-/// elected.
+/// Describes the failures that a record acknowledged with `acks=all` survives. Returns `None` if
+/// `durability` is not a valid `acks.durability`. `min_isr` is the required number of in-sync
+/// replicas, including the leader, and `unclean` is whether unclean leader election is enabled.
 #[must_use]
 pub fn survives(durability: &str, min_isr: usize, unclean: bool) -> Option<String> {
     let mut text = match durability {

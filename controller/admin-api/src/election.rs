@@ -1,18 +1,20 @@
-//! Electing leaders on demand.
+//! Manually triggered leader elections.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// `POST /elections`.
+/// The body of `POST /elections`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ElectionRequest {
     #[serde(rename = "type")]
     pub kind: ElectionType,
-    /// Which partitions; all of the cluster's when left out (preferred elections only).
+    /// The partitions to elect leaders for. Omit to select all partitions (preferred elections
+    /// only).
     #[serde(default)]
     pub partitions: Option<Vec<TopicPartition>>,
-    /// An unclean election may lose acknowledged records: the topic's name, repeated, says that this is understood.
+    /// For an unclean election, repeat the topic name here to confirm that acknowledged records may
+    /// be lost.
     #[serde(default)]
     pub confirm: Option<String>,
 }
@@ -23,11 +25,11 @@ pub struct ElectionRequest {
 pub enum ElectionType {
     /// The first replica of the assignment, if it is in sync.
     Preferred,
-    /// Any live replica, for partitions of one topic that have no leader.
+    /// Any live replica. Applies to leaderless partitions of a single topic.
     Unclean,
 }
 
-/// A partition by name.
+/// A topic name and partition index.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TopicPartition {
@@ -35,47 +37,48 @@ pub struct TopicPartition {
     pub partition: i32,
 }
 
-/// What became of each partition; the status is 200 if any was elected or needed none.
+/// The election results. The status is 200 if any partition elected a leader or needed no election.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ElectionReport {
     pub items: Vec<ElectionOutcome>,
 }
 
-/// What became of one partition.
+/// The election result for one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ElectionOutcome {
     pub topic: String,
     pub partition: i32,
     pub elected: bool,
-    /// `null`, or Kafka's name of why not: `ELECTION_NOT_NEEDED`.
+    /// Kafka's name for the error, such as `ELECTION_NOT_NEEDED`, or `null`.
     pub error: Option<String>,
     pub message: Option<String>,
-    /// Who leads now, if this election changed that.
+    /// The new leader, if this election changed it.
     #[serde(default)]
     pub leader: Option<i32>,
     #[serde(default)]
     pub leader_epoch: Option<i32>,
-    /// After an unclean election: what is known to be lost.
+    /// The known data loss, after an unclean election.
     #[serde(default)]
     pub loss: Option<Loss>,
 }
 
-/// What an unclean election cost, as far as the controllers know. What the leader before had written since it was last
-/// asked is not in these numbers.
+/// The data loss from an unclean election, as far as the controllers know. Excludes anything that
+/// the previous leader wrote after its last report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Loss {
-    /// Where the log of the new leader ended when it was elected: its first record gets this offset.
+    /// The new leader's log end offset at the election, which is the offset of the next record.
     pub elected_end_offset: Option<i64>,
-    /// Where the log of the leader before ended when it was last asked.
+    /// The previous leader's log end offset at its last report.
     pub known_end_offset: Option<i64>,
-    /// Where its high watermark was then: records below were visible, and acknowledged with acks=all.
+    /// The previous leader's high watermark at its last report. Records below it were visible to
+    /// consumers and acknowledged with `acks=all`.
     pub known_high_watermark: Option<i64>,
-    /// How long ago that was.
+    /// The age of the previous leader's last report, in milliseconds.
     pub known_ms_ago: Option<u64>,
-    /// Records known to have been written that the new leader lacks.
+    /// The number of known records that the new leader lacks.
     pub records: Option<i64>,
-    /// How many of them were below the known high watermark.
+    /// The number of lost records that were below the known high watermark.
     pub acknowledged: Option<i64>,
-    /// The same in words.
+    /// A human-readable summary of the loss.
     pub summary: String,
 }

@@ -1,33 +1,35 @@
-//! What happened in the cluster, and who led a partition when.
-//! Law: an id only grows, and every controller knows an event by the same one.
+//! The cluster's event history and the leader history of partitions.
+//!
+//! Invariant: event ids only increase, and are identical on every controller.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::{IntoParams, ToSchema};
 
-/// Something that happened.
+/// An event in the cluster's history.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Event {
-    /// Its place in the history of the cluster; ids have gaps.
+    /// The event's position in the history. Ids increase but have gaps.
     pub id: i64,
-    /// When the controllers decided or recorded it, in milliseconds since 1970 by the clock of the active one; −1 if unknown.
+    /// When the event was decided or recorded, in epoch milliseconds by the active controller's
+    /// clock; −1 if unknown.
     pub at_ms: i64,
-    /// What kind of thing: `leader_changed`.
+    /// The event type, such as `leader_changed`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The topic it is about; `null` also if the topic was gone by then.
+    /// The affected topic; `null` if there is none or it had already been deleted.
     pub topic: Option<String>,
     pub topic_id: Option<String>,
     pub partition: Option<i32>,
-    /// The broker it is about.
+    /// The affected broker.
     pub broker: Option<i32>,
-    /// Why it happened.
+    /// The cause of the event.
     pub cause: String,
-    /// It in one sentence, for people.
+    /// A one-sentence, human-readable description.
     pub message: String,
-    /// The offset of the entry of the metadata log that says so.
+    /// The offset of the corresponding metadata log entry.
     pub metadata_offset: i64,
-    /// What is special to its kind: the new leader, the ISR before and after.
+    /// Type-specific details, such as the new leader or the ISR before and after.
     #[schema(value_type = Object)]
     pub details: Map<String, Value>,
 }
@@ -37,50 +39,51 @@ pub struct Event {
 pub struct EventPage {
     pub items: Vec<Event>,
     pub next_page_token: Option<String>,
-    /// Events up to this id are no longer kept; 0 while all are.
+    /// Events up to this id are no longer retained; 0 if all are retained.
     pub dropped_through: i64,
 }
 
-/// Which events are asked for.
+/// Filters and paging for events.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct EventQuery {
-    /// From 1 to 1000; 1000 when left out. Lists only.
+    /// The page size, from 1 to 1000. Defaults to 1000. Does not apply to streams.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 1, maximum = 1000)]
     pub page_size: Option<usize>,
-    /// The `next_page_token` of the page before. Lists only.
+    /// The `next_page_token` of the previous page. Does not apply to streams.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_token: Option<String>,
-    /// Oldest first when left out. Lists only.
+    /// The sort order. Defaults to oldest first. Does not apply to streams.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(inline)]
     pub order: Option<EventOrder>,
-    /// Kinds, separated by commas.
+    /// A comma-separated list of event types.
     #[serde(default, rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
-    /// With `topic`.
+    /// Only events of this partition. Use with `topic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<i32>,
-    /// Events about this broker, and those it had a part in: it led, joined, left.
+    /// Only events about this broker or involving it, for example as a leader or a replica that
+    /// joined or left.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broker: Option<i32>,
-    /// Events of this consumer group.
+    /// Only events of this consumer group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
-    /// Not before this moment, in milliseconds since 1970 (seconds are understood too).
+    /// Only events at or after this time, in epoch milliseconds. Seconds are also accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<i64>,
-    /// Only events after this id. A stream's `Last-Event-ID` wins over it.
+    /// Only events after this id. On a stream, `Last-Event-ID` takes precedence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 0)]
     pub after: Option<i64>,
 }
 
-/// In which order events are listed.
+/// The sort order of events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum EventOrder {
@@ -93,28 +96,30 @@ pub enum EventOrder {
 /// A page of a partition's leader epochs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EpochPage {
-    /// Oldest first.
+    /// The epochs, oldest first.
     pub items: Vec<Epoch>,
     pub next_page_token: Option<String>,
-    /// The leader, if it was asked for the offsets and did not answer in time.
+    /// Contains the leader if it did not respond in time to the request for offsets.
     pub unreachable_brokers: Vec<i32>,
 }
 
-/// One leader epoch: who led, from where and when, and why.
+/// One leader epoch of a partition: its leader, offsets, start time and cause.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Epoch {
     pub epoch: i32,
-    /// Who led. `null` with `since_ms`: nobody did; without: it is no longer known.
+    /// The leader. `null` means no leader if `since_ms` is set, and otherwise that the leader is no
+    /// longer known.
     pub leader: Option<i32>,
-    /// The first offset of the epoch in the present leader's log; `null` if it has no record of it, or was not reached.
+    /// The epoch's first offset in the current leader's log; `null` if that log has no record from
+    /// the epoch or the leader was unreachable.
     pub start_offset: Option<i64>,
-    /// Where its records end (exclusive).
+    /// The epoch's end offset (exclusive).
     pub end_offset: Option<i64>,
-    /// When it began, in milliseconds since 1970; `null` if the event is no longer kept.
+    /// When the epoch began, in epoch milliseconds; `null` if the event is no longer retained.
     pub since_ms: Option<i64>,
     pub cause: Option<String>,
-    /// Whether its leader was elected uncleanly; `null` if the event is no longer kept.
+    /// Whether the leader was elected uncleanly; `null` if the event is no longer retained.
     pub unclean: Option<bool>,
-    /// The event that says so.
+    /// The id of the event that began the epoch.
     pub event_id: Option<i64>,
 }

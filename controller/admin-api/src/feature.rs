@@ -1,4 +1,4 @@
-//! Feature levels: which formats and behaviours the whole cluster has agreed to use.
+//! Feature levels, which select the formats and behaviours that the whole cluster uses.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub struct Features {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Feature {
     pub name: String,
-    /// The level in force.
+    /// The current finalized level.
     pub level: i16,
     /// The highest level that the active controller supports.
     pub max_level: i16,
@@ -27,7 +27,7 @@ pub struct Feature {
 pub struct FeatureUpgrade {
     /// The new level of each feature, by name.
     pub levels: BTreeMap<String, i16>,
-    /// Only check, change nothing.
+    /// Validate the upgrade without applying it.
     #[serde(default)]
     pub dry_run: bool,
 }

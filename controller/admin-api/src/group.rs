@@ -1,59 +1,63 @@
-//! Consumer groups, with what their coordinators say of them.
-//! Law: what nobody could be asked about is `null`, and the answer names who did not answer: it is
-//! never taken for "no groups".
+//! Consumer groups, as reported by their coordinators.
+//!
+//! Invariant: data that could not be fetched is `null`, and the response lists the unreachable
+//! brokers, so that an outage is never mistaken for "no groups".
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::PageQuery;
 
-/// A page of groups, by name.
+/// A page of groups, sorted by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupPage {
     pub items: Vec<Group>,
     pub next_page_token: Option<String>,
-    /// Brokers that were asked and did not answer in time: coordinators, whose groups are missing then, and leaders of what groups read.
+    /// Brokers that did not respond in time: coordinators, whose groups are then missing, and
+    /// leaders of consumed partitions.
     pub unreachable_brokers: Vec<i32>,
-    /// Partitions of `__consumer_offsets` whose groups are missing here: nobody coordinates them, or whoever does did not answer, or is
-    /// still reading them.
+    /// Partitions of `__consumer_offsets` whose groups are missing, because the coordinator is
+    /// absent, did not respond or is still loading.
     pub missing_partitions: Vec<i32>,
 }
 
-/// A consumer group. What is said of its lag is a few seconds old at most.
+/// A consumer group. The lag figures are at most a few seconds old.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Group {
     pub name: String,
-    /// Kafka's name of it: `Stable`, `Empty`, `PreparingRebalance`.
+    /// Kafka's name for the group state, such as `Stable`, `Empty` or `PreparingRebalance`.
     pub state: String,
-    /// The broker that coordinates it.
+    /// The broker id of the group's coordinator.
     #[serde(default)]
     pub coordinator: Option<i32>,
-    /// Which of Kafka's group protocols it speaks: `classic`, or `consumer` (KIP-848). A group that never had members is kept as a
-    /// classic one; `null` if its coordinator is of a version that does not say.
+    /// The group protocol: `classic` or `consumer` (KIP-848). A group that never had members is
+    /// `classic`. `null` if the coordinator's version does not report it.
     #[serde(default, rename = "type")]
     pub kind: Option<String>,
-    /// `consumer`, or what else its members share out; empty if it never had any.
+    /// The protocol type, usually `consumer`; empty if the group never had members.
     pub protocol_type: String,
-    /// How many members it has.
+    /// The number of members.
     pub members: usize,
     pub generation: i32,
-    /// How many generations it has begun since this broker coordinates it.
+    /// The number of rebalances since this broker became the group's coordinator.
     pub rebalances: u64,
-    /// Records left to read, in all partitions of which that is known; `null` if of none. There may be more if `unknown_partitions`
-    /// is not 0. Transaction markers, aborted, undecided and deleted records, and topics that the
-    /// group has left do not count.
+    /// The records left to read, summed over the partitions whose lag is known; `null` if there are
+    /// none. The true lag may be higher if `unknown_partitions` is not 0. Excludes transaction
+    /// markers, aborted and deleted records, open transactions, and topics that the group no longer
+    /// subscribes to.
     pub lag: Option<i64>,
-    /// `lag` is an upper bound, because a long backlog has not been counted to its end yet.
+    /// Whether `lag` is an upper bound, because a long backlog has not been fully counted yet.
     #[serde(default)]
     pub lag_estimated: bool,
-    /// How old the oldest of them is at most, by its own timestamp: it waits for so long.
+    /// An upper bound on the age of the oldest unread record, by its timestamp, in milliseconds.
     pub lag_ms: Option<i64>,
-    /// Partitions whose lag is not known and not in `lag`: the leader did not answer, nothing is committed yet of what there is to
-    /// read, or the committed offset is past the end.
+    /// The number of partitions excluded from `lag` because their lag is unknown: the leader did
+    /// not respond, there are records but no committed offset, or the committed offset is past the
+    /// end.
     pub unknown_partitions: usize,
-    /// When it last committed an offset, in milliseconds since 1970.
+    /// When the group last committed an offset, in epoch milliseconds.
     pub last_commit_ms: Option<i64>,
-    /// Why nobody should expect it to read on by itself; `null` if it is not stuck.
+    /// Why the group is not expected to make progress by itself; `null` if it is not stuck.
     pub stuck: Option<String>,
 }
 
@@ -62,12 +66,12 @@ pub struct Group {
 pub struct GroupDetail {
     #[serde(flatten)]
     pub group: Group,
-    /// How the members share the partitions out: `range`. Empty while they do so.
+    /// The assignment strategy, such as `range`. Empty during a rebalance.
     pub protocol: String,
     pub member_details: Vec<GroupMember>,
-    /// All that it has committed offsets of, or reads.
+    /// The partitions that the group consumes or has committed offsets for.
     pub partitions: Vec<GroupPartition>,
-    /// Leaders that were asked and did not answer in time.
+    /// Partition leaders that did not respond in time.
     pub unreachable_brokers: Vec<i32>,
 }
 
@@ -75,147 +79,152 @@ pub struct GroupDetail {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupMember {
     pub member_id: String,
-    /// The name of a static member.
+    /// The instance id of a static member.
     pub instance_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
-    /// Its own protocol, `classic` or `consumer`. During a migration a `consumer` group has members of both; `null` if the
-    /// coordinator is of a version that does not say.
+    /// The member's protocol: `classic` or `consumer`. During a migration, a `consumer` group has
+    /// members of both. `null` if the coordinator's version does not report it.
     #[serde(default, rename = "type")]
     pub kind: Option<String>,
-    /// What it reads; empty during a rebalance, `null` if its group shares out something else than partitions.
+    /// The member's assignment. Empty during a rebalance; `null` if the group assigns something
+    /// other than partitions.
     pub assignment: Option<Vec<AssignedTopic>>,
 }
 
-/// What a member reads of a topic.
+/// A member's assigned partitions of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AssignedTopic {
     pub topic: String,
     pub partitions: Vec<i32>,
 }
 
-/// How far a group is in a partition.
+/// A group's position in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupPartition {
     pub topic: String,
     pub partition: i32,
-    /// The next record that the group reads; `null` if it has committed nothing here.
+    /// The offset of the next record to read; `null` if the group has no committed offset.
     pub committed_offset: Option<i64>,
-    /// The application's note with it.
+    /// The application's metadata for the committed offset.
     pub metadata: Option<String>,
     pub committed_at_ms: Option<i64>,
     pub log_start_offset: Option<i64>,
-    /// Where consumers may read up to.
+    /// The offset up to which consumers can read (exclusive).
     pub end_offset: Option<i64>,
-    /// Records left to read; `null` if that is not known.
+    /// The number of records left to read; `null` if unknown.
     pub lag: Option<i64>,
-    /// `lag` is an upper bound.
+    /// Whether `lag` is an upper bound.
     #[serde(default)]
     pub lag_estimated: bool,
     /// `end_offset` minus `committed_offset`, which Kafka's tools call lag.
     #[serde(default)]
     pub offset_lag: Option<i64>,
-    /// The group's members no longer subscribe to the topic, so `lag` is 0.
+    /// Whether the group no longer subscribes to the topic, in which case `lag` is 0.
     #[serde(default)]
     pub unsubscribed: bool,
-    /// How old the oldest of them is, at most.
+    /// An upper bound on the age of the oldest unread record, in milliseconds.
     pub lag_ms: Option<i64>,
-    /// The committed offset is past the end: the log was cut or made anew. Where its reader goes on is not known.
+    /// Whether the committed offset is past the end, because the log was truncated or recreated. It
+    /// is then unknown where the consumer will resume.
     #[serde(default)]
     pub past_end: bool,
-    /// Who reads it.
+    /// The member that the partition is assigned to.
     pub member_id: Option<String>,
 }
 
-/// `PUT /groups/{group}/offsets`.
+/// The body of `PUT /groups/{group}/offsets`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResetOffsets {
     pub to: ResetTo,
-    /// With `offset`, `timestamp` and `shift`: which offset, which time in milliseconds since 1970 (seconds are understood too: the size
-    /// tells the unit), or how many records on (back if negative).
+    /// The argument of `to`. For `offset`, the offset. For `timestamp`, the time in epoch
+    /// milliseconds (seconds are detected by magnitude). For `shift`, the number of records to move
+    /// forward, or back if negative.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<i64>,
-    /// Which topics; everything that the group has committed offsets of when left out. An empty list is refused.
+    /// The topics to reset. Omit to reset all of the group's committed offsets. An empty list is
+    /// rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topics: Option<Vec<ResetTopic>>,
-    /// Only say what would become of each partition.
+    /// Report the new offsets without committing them.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// Where a group is to go on.
+/// The position to reset a group's offsets to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ResetTo {
-    /// At the first record that is there.
+    /// The earliest retained record.
     Earliest,
-    /// At what is written from now on.
+    /// The end of the log, so that only new records are read.
     Latest,
-    /// At the offset `value`.
+    /// The offset `value`.
     Offset,
-    /// At the first record from the time `value` on.
+    /// The first record at or after the time `value`.
     Timestamp,
-    /// `value` records after what it has committed.
+    /// The committed offset plus `value`.
     Shift,
 }
 
-/// A topic, and perhaps some of its partitions.
+/// A topic to reset, optionally limited to some partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResetTopic {
     pub topic: String,
-    /// All of them when left out. An empty list is refused.
+    /// The partitions to reset. Omit to reset all. An empty list is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<Vec<i32>>,
 }
 
-/// Where a group goes on, or would.
+/// The result of an offset reset or its dry run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OffsetsReset {
     pub group: String,
-    /// Nothing was changed.
+    /// True if this was a dry run, so nothing changed.
     pub dry_run: bool,
     pub items: Vec<OffsetReset>,
 }
 
-/// What becomes of one partition.
+/// The result of an offset reset for one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OffsetReset {
     pub topic: String,
     pub partition: i32,
-    /// Where it was.
+    /// The committed offset before the reset.
     pub committed_offset: Option<i64>,
-    /// Where the group goes on; `null` if that stays as it is.
+    /// The offset at which the group resumes; `null` if unchanged.
     pub new_offset: Option<i64>,
-    /// Records left to read from there.
+    /// The number of records left to read from the new offset.
     pub lag: Option<i64>,
-    /// What one should know of it: an offset that is not in the log is moved to the nearest that is.
+    /// A note on the result, for example that an out-of-range offset was moved to the nearest valid
+    /// one.
     pub remark: Option<String>,
 }
 
-/// Which groups.
+/// Filters and paging for groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct GroupQuery {
-    /// From 1 to 1000; 1000 when left out.
+    /// The page size, from 1 to 1000. Defaults to 1000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 1, maximum = 1000)]
     pub page_size: Option<usize>,
-    /// The `next_page_token` of the page before.
+    /// The `next_page_token` of the previous page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_token: Option<String>,
-    /// Only what is called so; `*` stands for any letters: `billing*`.
+    /// Only groups whose name matches this pattern. `*` matches any characters, as in `billing*`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Only those that are in this state: `Stable`. Capitals do not matter.
+    /// Only groups in this state, such as `Stable`. Case-insensitive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
 }
 
 impl GroupQuery {
-    /// The page that is asked for.
+    /// Returns the paging parameters.
     #[must_use]
     pub fn page(&self) -> PageQuery {
         PageQuery {

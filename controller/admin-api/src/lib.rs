@@ -1,6 +1,7 @@
-//! The words of the HTTP admin API (base `/api/v1`): what is sent and what is answered, shared by
+//! The request and response types of the HTTP admin API (base path `/api/v1`), shared by
 //! controllers and clients.
-//! Law: shapes only. A field is never renamed or removed, only added; offsets and sizes are JSON
+//!
+//! Invariant: fields are only ever added, never renamed or removed. Offsets and sizes are JSON
 //! integers below 2^53.
 
 mod broker;
@@ -51,13 +52,14 @@ pub use transaction::{
     TransactionPage, TransactionQuery, TransactionTopic,
 };
 
-/// Where every path begins.
+/// The prefix of every API path.
 pub const BASE_PATH: &str = "/api/v1";
 /// The media type of a [`Problem`] (RFC 9457).
 pub const PROBLEM_JSON: &str = "application/problem+json";
-/// Counts how often a request was passed on between controllers; one hop is allowed.
+/// The header that counts how often controllers have forwarded a request. One hop is allowed.
 pub const HEADER_HOPS: &str = "x-forwarded-hops";
-/// A name for one request: the caller's own, or one that the answer tells.
+/// The header with the request id, which is supplied by the caller or else generated and returned
+/// in the response.
 pub const HEADER_REQUEST_ID: &str = "x-request-id";
-/// The offset of the metadata an answer was read from.
+/// The header with the metadata offset that a response was read at.
 pub const HEADER_METADATA_OFFSET: &str = "kuorum-metadata-offset";

@@ -1,16 +1,17 @@
-//! A moment as a number, whose size tells its unit: `date +%s` counts seconds, Kafka milliseconds,
-//! others micro- and nanoseconds.
-//! Law: one rule for the command line and for HTTP.
+//! Infers the unit of a Unix timestamp from its magnitude: `date +%s` prints seconds, Kafka uses
+//! milliseconds, and other tools use microseconds or nanoseconds.
+//!
+//! Invariant: the command line and the HTTP API both use this rule.
 
-/// The first moment of 1973, about, in each unit. Each range reaches to the year 5138; what is less
-/// is milliseconds.
+/// The smallest value that is read as seconds: a time in early 1973. Each unit's range extends from
+/// then to the year 5138. Smaller values are read as milliseconds.
 pub const SECONDS: i64 = 100_000_000;
-/// The same in milliseconds.
+/// The lower bound of the milliseconds range: `SECONDS` in milliseconds.
 pub const MILLISECONDS: i64 = SECONDS * 1_000;
 const MICROSECONDS: i64 = MILLISECONDS * 1_000;
 const NANOSECONDS: i64 = MICROSECONDS * 1_000;
 
-/// The milliseconds since 1970 that are meant.
+/// Converts a Unix timestamp in any of these units to milliseconds.
 #[must_use]
 pub const fn milliseconds(since_1970: i64) -> i64 {
     match since_1970 {

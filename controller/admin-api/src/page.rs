@@ -1,13 +1,14 @@
-//! One page of a list.
-//! Law: a list has a stable order (its name or id), and a token continues right after the last item
-//! seen. What a list is filtered by stays the same from page to page.
+//! Paging and filtering of lists.
+//!
+//! Invariant: a list has a stable order (by name or id), and a page token resumes right after the
+//! last item returned. Filters stay unchanged from page to page.
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::BrokerState;
 
-/// The most items a page may hold, and how many it holds when nobody says.
+/// The maximum and default page size.
 pub const MAX_PAGE_SIZE: usize = 1000;
 
 /// A page: `{"items":[…],"next_page_token":null}`.
@@ -15,81 +16,82 @@ pub const MAX_PAGE_SIZE: usize = 1000;
 pub struct Page<T> {
     /// The items, in the list's order.
     pub items: Vec<T>,
-    /// Ask again with this as `page_token`; `null` on the last page.
+    /// Pass this as `page_token` to get the next page; `null` on the last page.
     pub next_page_token: Option<String>,
 }
 
-/// How a page is asked for.
+/// Paging parameters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct PageQuery {
-    /// From 1 to 1000; 1000 when left out.
+    /// The page size, from 1 to 1000. Defaults to 1000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 1, maximum = 1000)]
     pub page_size: Option<usize>,
-    /// The `next_page_token` of the page before.
+    /// The `next_page_token` of the previous page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_token: Option<String>,
 }
 
-/// Which of the things that have names: topics, configuration keys.
+/// Filters and paging for named items, such as topics and configuration keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct NameQuery {
-    /// From 1 to 1000; 1000 when left out.
+    /// The page size, from 1 to 1000. Defaults to 1000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 1, maximum = 1000)]
     pub page_size: Option<usize>,
-    /// The `next_page_token` of the page before.
+    /// The `next_page_token` of the previous page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_token: Option<String>,
-    /// Only what is called so; `*` stands for any letters: `payments*`.
+    /// Only items whose name matches this pattern. `*` matches any characters, as in `payments*`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
 }
 
-/// Which of the things that belong to partitions: reassignments, salvaged items.
+/// Filters and paging for items that belong to a partition, such as reassignments and salvaged
+/// items.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct PlaceQuery {
-    /// From 1 to 1000; 1000 when left out.
+    /// The page size, from 1 to 1000. Defaults to 1000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 1, maximum = 1000)]
     pub page_size: Option<usize>,
-    /// The `next_page_token` of the page before.
+    /// The `next_page_token` of the previous page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_token: Option<String>,
-    /// Only what is of this topic.
+    /// Only items of this topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
-    /// With `topic`: only what is of this partition.
+    /// Only items of this partition. Use with `topic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<i32>,
 }
 
-/// Which brokers.
+/// Filters and paging for brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct BrokerQuery {
-    /// From 1 to 1000; 1000 when left out.
+    /// The page size, from 1 to 1000. Defaults to 1000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 1, maximum = 1000)]
     pub page_size: Option<usize>,
-    /// The `next_page_token` of the page before.
+    /// The `next_page_token` of the previous page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_token: Option<String>,
-    /// Only those that are in this state.
+    /// Only brokers in this state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(inline)]
     pub state: Option<BrokerState>,
 }
 
 impl NameQuery {
-    /// The page that is asked for.
+    /// Returns the paging parameters.
     #[must_use]
     pub fn page(&self) -> PageQuery {
         PageQuery {
@@ -98,7 +100,7 @@ impl NameQuery {
         }
     }
 
-    /// Whether what is called `name` is asked for.
+    /// Whether `name` matches the filter.
     #[must_use]
     pub fn matches(&self, name: &str) -> bool {
         let Some(pattern) = &self.name else {
@@ -122,7 +124,7 @@ impl NameQuery {
 }
 
 impl PlaceQuery {
-    /// The page that is asked for.
+    /// Returns the paging parameters.
     #[must_use]
     pub fn page(&self) -> PageQuery {
         PageQuery {
@@ -131,7 +133,7 @@ impl PlaceQuery {
         }
     }
 
-    /// Whether what is of this partition is asked for.
+    /// Whether the partition matches the filter.
     #[must_use]
     pub fn matches(&self, topic: &str, partition: i32) -> bool {
         let is_topic = self.topic.as_deref().is_none_or(|asked| asked == topic);
@@ -140,7 +142,7 @@ impl PlaceQuery {
 }
 
 impl BrokerQuery {
-    /// The page that is asked for.
+    /// Returns the paging parameters.
     #[must_use]
     pub fn page(&self) -> PageQuery {
         PageQuery {
@@ -169,7 +171,7 @@ mod tests {
             ("pay*ments*eu", "payments-eu", true),
             ("pay*eu*ments", "payments-eu", false),
             ("*a*a*", "payments", false),
-            // Nothing counts for both ends.
+            // The prefix and the suffix must not overlap.
             ("aba*ba", "aba", false),
             ("", "payments", false),
         ] {

@@ -1,6 +1,7 @@
-//! Partitions, with what their leaders say of their logs.
-//! Law: what nobody could be asked about is `null`, and the answer names the brokers that did not
-//! answer.
+//! Partitions, with the log offsets that their leaders report.
+//!
+//! Invariant: data that could not be fetched is `null`, and the response lists the unreachable
+//! brokers.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -10,11 +11,11 @@ use utoipa::ToSchema;
 pub struct PartitionPage {
     pub items: Vec<Partition>,
     pub next_page_token: Option<String>,
-    /// Brokers that were asked and did not answer in time.
+    /// Brokers that did not respond in time.
     pub unreachable_brokers: Vec<i32>,
 }
 
-/// One partition, and who could not be asked about it.
+/// One partition, with the brokers that could not be queried about it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct PartitionDetail {
     #[serde(flatten)]
@@ -30,13 +31,13 @@ pub struct Partition {
     pub leader: Option<i32>,
     pub leader_epoch: i32,
     pub partition_epoch: i32,
-    /// In assignment order; the first is the preferred leader. While the partition is being reassigned also those that are
-    /// being added and removed.
+    /// The replicas in assignment order; the first is the preferred leader. During a reassignment,
+    /// includes the replicas being added and removed.
     pub replicas: Vec<i32>,
     /// Replicas that a running reassignment adds.
     #[serde(default)]
     pub adding_replicas: Vec<i32>,
-    /// Replicas that it takes away in the end.
+    /// Replicas that a running reassignment removes when it completes.
     #[serde(default)]
     pub removing_replicas: Vec<i32>,
     /// In-sync replicas.
@@ -45,32 +46,38 @@ pub struct Partition {
     pub osr: Vec<i32>,
     /// Eligible leader replicas (KIP-966).
     pub elr: Vec<i32>,
-    /// While nobody leads: replicas that were eligible and came back without all they had, the last one last.
+    /// While there is no leader: formerly eligible replicas that came back with records missing,
+    /// the most recent last.
     #[serde(default)]
     pub last_known_elr: Vec<i32>,
-    /// Replicas whose log began with nothing, new or after a loss, and that were not in sync since.
+    /// Replicas that started with an empty log, because they are new or lost their data, and have
+    /// not been in sync since.
     #[serde(default)]
     pub unfilled: Vec<i32>,
-    /// While nobody leads: who would, if an unclean election was asked for now.
+    /// While there is no leader: the replica that an unclean election would choose now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unclean_heir: Option<i32>,
     pub log_start_offset: Option<i64>,
-    /// Consumers may read below this.
+    /// Consumers can read below this offset.
     pub high_watermark: Option<i64>,
-    /// Consumers of committed transactions may read below this.
+    /// `read_committed` consumers can read below this offset.
     pub last_stable_offset: Option<i64>,
-    /// Exclusive.
+    /// The leader's log end offset (exclusive).
     pub log_end_offset: Option<i64>,
-    /// Of a topic that is compacted: bytes of the leader's log that were never compacted and could be now. Not what is young
-    /// (`min.compaction.lag.ms`) or in the segment that is written to.
+    /// For a compacted topic: the bytes in the leader's log that are eligible for compaction and
+    /// have never been compacted. Excludes the active segment and records newer than
+    /// `min.compaction.lag.ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dirty_bytes: Option<u64>,
-    /// Which part they are of all that could be compacted now, from 0 to 1: above `min.cleanable.dirty.ratio` it is time to.
+    /// `dirty_bytes` as a fraction of all bytes eligible for compaction, from 0 to 1. Compaction is
+    /// due above `min.cleanable.dirty.ratio`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dirty_ratio: Option<f64>,
-    /// True if nobody leads the partition: the offsets are the last ones known, or `null` if none are.
+    /// True if the partition has no leader. The offsets are then the last known ones, or `null` if
+    /// none are known.
     pub stale: bool,
-    /// With `stale`: how long ago the leader of then said these offsets. What was written after that is in none of these offsets.
+    /// If `stale`: how long ago the last leader reported these offsets, in milliseconds. They
+    /// exclude anything written after that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known_ms_ago: Option<u64>,
     pub replica_states: Vec<Replica>,
@@ -81,21 +88,21 @@ pub struct Partition {
 pub struct Replica {
     pub broker: i32,
     pub state: ReplicaState,
-    /// Its log end offset (exclusive).
+    /// The replica's log end offset (exclusive).
     pub leo: Option<i64>,
-    /// How many records it lacks.
+    /// The number of records that the replica is behind the leader.
     pub lag: Option<i64>,
     pub last_fetch_ms_ago: Option<u64>,
     pub caught_up_ms_ago: Option<u64>,
 }
 
-/// What a replica is.
+/// The state of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicaState {
     Leader,
     InSync,
     OutOfSync,
-    /// Its broker is fenced or not registered.
+    /// The replica's broker is fenced or not registered.
     Offline,
 }

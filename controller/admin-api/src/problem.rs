@@ -1,40 +1,42 @@
-//! What went wrong (RFC 9457, `application/problem+json`).
-//! Law: every answer that is not 2xx has this body; `code` is stable, `detail` is for people.
+//! Error responses (RFC 9457, `application/problem+json`).
+//!
+//! Invariant: every non-2xx response has this body. `code` is stable, and `detail` is meant for
+//! humans.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A problem.
+/// The body of an error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Problem {
-    /// A name for this kind of problem: `urn:kuorum:problem:` and the code in small letters.
+    /// The problem type: `urn:kuorum:problem:` followed by the code in lower case.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The kind in words.
+    /// A human-readable summary of the problem type.
     pub title: String,
     /// The HTTP status.
     pub status: u16,
-    /// What happened this time, and what to do.
+    /// What went wrong with this request, and how to fix it.
     pub detail: String,
-    /// The path that was asked for.
+    /// The request path.
     pub instance: String,
-    /// The request's `x-request-id`, by which the controllers' logs name it.
+    /// The request's `x-request-id`, which identifies it in the controllers' logs.
     #[serde(default)]
     pub request_id: String,
-    /// Stable, in capitals: `TOPIC_ALREADY_EXISTS`.
+    /// A stable upper-case code, such as `TOPIC_ALREADY_EXISTS`.
     pub code: String,
-    /// The same in Kafka's words, where Kafka has one.
+    /// The equivalent Kafka error, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kafka_error: Option<KafkaError>,
-    /// Whether asking again later can help.
+    /// Whether a later retry may succeed.
     pub retriable: bool,
-    /// How long to wait first.
+    /// How long to wait before retrying, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
-    /// The fields at fault.
+    /// The invalid fields of the request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub errors: Vec<FieldError>,
-    /// With a missing or busy controller: who is active, if known.
+    /// If a controller is unavailable or busy: the id of the active controller, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<u64>,
 }
@@ -42,17 +44,18 @@ pub struct Problem {
 /// A Kafka error code and its name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KafkaError {
-    /// Kafka's number.
+    /// The numeric error code.
     pub code: i16,
-    /// Kafka's name.
+    /// Kafka's name for the error.
     pub name: String,
 }
 
-/// What is wrong with one field.
+/// A validation error for one field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FieldError {
-    /// Where, as a JSON Pointer (RFC 6901) into the request's body: `/replication_factor`.
+    /// The field, as a JSON Pointer (RFC 6901) into the request body, such as
+    /// `/replication_factor`.
     pub pointer: String,
-    /// What is wrong with it.
+    /// Why the field is invalid.
     pub detail: String,
 }

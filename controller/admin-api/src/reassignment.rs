@@ -1,44 +1,46 @@
-//! Moving replicas to other brokers (KIP-455).
-//! Law: what is asked for is decided for all its partitions or for none.
+//! Partition reassignments (KIP-455).
+//!
+//! Invariant: a request is accepted for all of its partitions or for none.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// `POST /reassignments`: either `partitions`, or `topics` and `brokers`.
+/// The body of `POST /reassignments`. Give either `partitions`, or `topics` and `brokers`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReassignmentRequest {
-    /// Each partition with the replicas it is to have.
+    /// The partitions to reassign, with their target replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<Vec<PartitionAssignment>>,
-    /// Topics all of whose partitions are to lie on `brokers`; where exactly is planned here.
+    /// Topics whose partitions should all move to `brokers`. The controller plans the placement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topics: Option<Vec<String>>,
-    /// The brokers to plan for.
+    /// The brokers to place `topics` on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub brokers: Option<Vec<i32>>,
-    /// Bytes a second that copying may cost each broker, in each direction; gone when the moves have ended.
+    /// The replication throttle for each broker, in bytes per second in each direction. Removed
+    /// when the reassignments end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub throttle: Option<i64>,
-    /// Whether a partition may get more or fewer replicas than it has.
+    /// Whether a partition's replication factor may change.
     #[serde(default)]
     pub allow_replication_factor_change: bool,
-    /// Say what would be moved, and move nothing.
+    /// Return the plan without starting any reassignment.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// One partition and the replicas it is to have.
+/// One partition and its target replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PartitionAssignment {
     pub topic: String,
     pub partition: i32,
-    /// The preferred leader first.
+    /// The target replicas, with the preferred leader first.
     pub replicas: Vec<i32>,
 }
 
-/// What is moved, or would be; 202 when it is.
+/// The started reassignments (status 202), or the plan of a dry run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReassignmentReport {
     pub items: Vec<PlannedReassignment>,
@@ -46,18 +48,19 @@ pub struct ReassignmentReport {
     pub dry_run: bool,
 }
 
-/// One partition of it.
+/// The planned reassignment of one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PlannedReassignment {
     pub topic: String,
     pub partition: i32,
-    /// As it was when it was asked for.
+    /// The replicas at the time of the request.
     pub before: Vec<i32>,
-    /// As it is to be.
+    /// The target replicas.
     pub replicas: Vec<i32>,
     pub adding: Vec<i32>,
     pub removing: Vec<i32>,
-    /// This very move was under way before it was asked for: `before` is what it goes back to if it is cancelled.
+    /// Whether this exact reassignment was already running. `before` is then the assignment that
+    /// cancelling restores.
     #[serde(default)]
     pub under_way: bool,
 }
@@ -67,9 +70,9 @@ pub struct PlannedReassignment {
 pub struct ReassignmentPage {
     pub items: Vec<Reassignment>,
     pub next_page_token: Option<String>,
-    /// Bytes a second that copying may cost each broker, if that is limited for the whole cluster.
+    /// The cluster-wide replication throttle for each broker, in bytes per second, if set.
     pub throttle: Option<i64>,
-    /// Brokers that were asked and did not answer in time.
+    /// Brokers that did not respond in time.
     pub unreachable_brokers: Vec<i32>,
 }
 
@@ -79,30 +82,30 @@ pub struct Reassignment {
     pub topic: String,
     pub partition: i32,
     pub leader: Option<i32>,
-    /// All that hold the partition now, those that leave among them.
+    /// All current replicas, including those being removed.
     pub replicas: Vec<i32>,
-    /// As it is to be.
+    /// The target replicas.
     pub target: Vec<i32>,
-    /// What it goes back to if it is cancelled.
+    /// The replicas that cancelling restores.
     pub original: Vec<i32>,
     pub adding: Vec<i32>,
     pub removing: Vec<i32>,
     pub isr: Vec<i32>,
-    /// Bytes of the leader's log; `null` when it could not be asked.
+    /// The size of the leader's log, in bytes; `null` if the leader could not be queried.
     pub size_bytes: Option<u64>,
-    /// How far each added replica has come.
+    /// The progress of each added replica.
     pub progress: Vec<ReassignmentProgress>,
 }
 
-/// How far one added replica has come; what its leader could not be asked is `null`.
+/// The progress of one added replica. Values are `null` if the leader could not be queried.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReassignmentProgress {
     pub broker: i32,
     pub in_sync: bool,
-    /// Its log end offset (exclusive).
+    /// The replica's log end offset (exclusive).
     pub log_end_offset: Option<i64>,
-    /// How many records it lacks.
+    /// The number of records that the replica is behind the leader.
     pub lag: Option<i64>,
-    /// About how many bytes it lacks.
+    /// The approximate number of bytes left to copy.
     pub bytes_remaining: Option<u64>,
 }

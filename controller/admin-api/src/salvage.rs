@@ -1,60 +1,63 @@
-//! What unclean elections made replicas cut off, and its replay.
+//! Salvage: records that replicas saved before truncating after an unclean election, and their
+//! replay.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A page of salvaged items, by id.
+/// A page of salvaged items, sorted by id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SalvagePage {
     pub items: Vec<SalvageItem>,
     pub next_page_token: Option<String>,
-    /// Brokers that were asked and did not answer in time; they may hold more.
+    /// Brokers that did not respond in time. They may hold more items.
     pub unreachable_brokers: Vec<i32>,
 }
 
 /// A salvaged item. Copies of the same records on several brokers are one item, and the longest of them is shown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SalvageItem {
-    /// `{topic_id}-{partition}-{unclean_epoch}-{first_offset}`. Where brokers hold different records under it, because different leaders had
-    /// written at the same offsets, each ends with `.{epoch}`, the leader epoch of its last record.
+    /// The item id: `{topic_id}-{partition}-{unclean_epoch}-{first_offset}`. If brokers hold
+    /// different records under one id, because different leaders wrote to the same offsets, each id
+    /// ends with `.{epoch}`, the leader epoch of the item's last record.
     pub id: String,
-    /// The topic's name when it was set aside.
+    /// The topic's name when the item was saved.
     pub topic: String,
     pub topic_id: String,
     pub partition: i32,
     /// The leader epoch of the unclean election.
     pub unclean_epoch: i32,
     pub first_offset: i64,
-    /// Exclusive.
+    /// The item's end offset (exclusive).
     pub end_offset: i64,
-    /// Control records, aborted transactions and those whose end is not here are not counted.
+    /// The number of records. Excludes control records, aborted transactions and transactions that
+    /// do not end within the item.
     pub records: u64,
-    /// Bytes of its batches, as they lay in the log.
+    /// The size of the item's batches as stored in the log, in bytes.
     pub bytes: u64,
-    /// Milliseconds since 1970.
+    /// The timestamp of the first record, in epoch milliseconds.
     pub first_timestamp: Option<i64>,
     pub last_timestamp: Option<i64>,
     pub epochs: Vec<SalvageEpoch>,
-    /// Transactions whose records are not counted.
+    /// The number of transactions whose records are excluded from `records`.
     #[serde(default)]
     pub skipped_transactions: u64,
-    /// False if a bound was reached before all that was cut was set aside.
+    /// False if a limit was reached before all truncated records were saved.
     pub complete: bool,
-    /// Where its bytes are not what was set aside, if anywhere; what lies behind is not counted.
+    /// Where the saved data is corrupt, if it is. Records after that point are not counted.
     #[serde(default)]
     pub damage: Option<String>,
-    /// The event of the unclean election that made its holders cut it off: `GET /events`. Null when the history does not go
-    /// back so far.
+    /// The id of the unclean election event that caused the truncation (see `GET /events`); `null`
+    /// if the event is no longer retained.
     #[serde(default)]
     pub cause: Option<i64>,
-    /// The same in words.
+    /// A human-readable description of the cause.
     pub reason: String,
-    /// Milliseconds since 1970.
+    /// When the item was saved, in epoch milliseconds.
     pub created_at: i64,
-    /// Who holds a copy.
+    /// The brokers that hold a copy.
     #[serde(default)]
     pub brokers: Vec<i32>,
-    /// Where it has been replayed into, or is being.
+    /// The item's past and current replays.
     #[serde(default)]
     pub replays: Vec<SalvageReplay>,
 }
@@ -66,7 +69,7 @@ pub struct SalvageEpoch {
     pub start_offset: i64,
 }
 
-/// One salvaged item, and who could not be asked about it.
+/// One salvaged item, with the brokers that could not be queried about it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SalvageDetail {
     #[serde(flatten)]
@@ -81,10 +84,10 @@ pub struct SalvageRecords {
     pub next_page_token: Option<String>,
 }
 
-/// A record of an item. Bytes that are no text are in hex under `…_hex`.
+/// A salvaged record. A key or value that is not text is hex-encoded in the matching `_hex` field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SalvageRecord {
-    /// Its place among the records that count.
+    /// The record's index among the item's counted records.
     pub index: u64,
     pub offset: i64,
     pub leader_epoch: i32,
@@ -111,51 +114,52 @@ pub struct SalvageHeader {
     pub value_hex: Option<String>,
 }
 
-/// `POST /salvage/{id}/replay`. The body may be left out.
+/// The optional body of `POST /salvage/{id}/replay`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReplaySalvage {
-    /// The topic to replay into; the one the item is of when left out.
+    /// The topic to replay into. Defaults to the item's own topic.
     #[serde(default)]
     pub target: Option<String>,
 }
 
-/// How far a replay is.
+/// The state of a replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplayState {
-    /// The active controller carries it, whichever that is.
+    /// The replay is running on the active controller, and continues after a failover.
     Running,
-    /// It was given up (nobody could be asked for the records, or the target took no more) and goes on when it is asked for
-    /// again.
+    /// The replay stopped because no broker could supply the records or the target rejected writes.
+    /// Request it again to resume.
     Stopped,
-    /// Every record is in the target.
+    /// Every record has been written to the target.
     Done,
 }
 
-/// The replay of an item into a topic. However often it is asked for, each record comes into the topic once.
+/// The replay of an item into a topic. Each record is written exactly once, however often the
+/// replay is requested.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SalvageReplay {
     pub id: String,
-    /// The topic it goes into.
+    /// The target topic.
     pub target: String,
-    /// The partition, in the item as in the target.
+    /// The partition index, which applies to both the item and the target.
     pub partition: i32,
     pub state: ReplayState,
-    /// Records that are in the target.
+    /// The number of records written to the target.
     pub replayed: u64,
-    /// Who writes them; the record's index is its sequence.
+    /// The producer id that writes the records. Each record's index is its sequence number.
     pub producer_id: i64,
-    /// When it was done, in milliseconds since 1970.
+    /// When the replay finished, in epoch milliseconds.
     pub finished_at: Option<i64>,
 }
 
-/// What became of `DELETE /salvage/{id}`.
+/// The result of `DELETE /salvage/{id}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SalvageDeleted {
     pub id: String,
-    /// Who held a copy and does not any more.
+    /// The brokers that deleted their copy.
     pub deleted_from: Vec<i32>,
-    /// Brokers that did not answer: a copy there stays.
+    /// Brokers that did not respond. Any copies on them remain.
     pub unreachable_brokers: Vec<i32>,
 }

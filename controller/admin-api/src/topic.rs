@@ -1,25 +1,25 @@
-//! Topics.
+//! Listing and creating topics, and adding partitions.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A topic in a list: what the metadata knows, nothing that must be asked of brokers.
+/// A topic in a list. Built from cluster metadata alone, without querying brokers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Topic {
     pub name: String,
     pub topic_id: String,
     pub partitions: usize,
-    /// The replicas of its first partition.
+    /// The number of replicas of the topic's first partition.
     pub replication_factor: usize,
-    /// The replicas of the partition that has most, where they have different numbers.
+    /// The highest replica count of any partition. Present only if the counts differ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub most_replicas: Option<usize>,
-    /// The replicas of the partition that has fewest, where they have different numbers.
+    /// The lowest replica count of any partition. Present only if the counts differ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fewest_replicas: Option<usize>,
-    /// Whether it belongs to the cluster itself.
+    /// Whether this is an internal topic.
     pub internal: bool,
     /// Partitions without a leader.
     pub leaderless: usize,
@@ -32,49 +32,50 @@ pub struct Topic {
     pub reassigning: usize,
 }
 
-/// `POST /topics`.
+/// The body of `POST /topics`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateTopic {
     #[schema(min_length = 1, max_length = 249, pattern = "^[a-zA-Z0-9._-]+$")]
     pub name: String,
-    /// `num.partitions` when left out.
+    /// The number of partitions. Defaults to `num.partitions`.
     #[serde(default)]
     #[schema(minimum = 1)]
     pub partitions: Option<i32>,
-    /// `default.replication.factor` when left out.
+    /// The replication factor. Defaults to `default.replication.factor`.
     #[serde(default)]
     #[schema(minimum = 1, maximum = 32767)]
     pub replication_factor: Option<i16>,
     #[serde(default)]
     pub configs: BTreeMap<String, String>,
-    /// Only check, create nothing.
+    /// Validate the request without creating the topic.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// `POST /topics/{t}/partitions`.
+/// The body of `POST /topics/{t}/partitions`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddPartitions {
-    /// How many partitions there shall be in all.
+    /// The new total number of partitions.
     #[schema(minimum = 1)]
     pub count: i32,
-    /// Only say what would happen.
+    /// Report the effect without adding partitions.
     #[serde(default)]
     pub dry_run: bool,
-    /// The topic's name, repeated: keys will move to other partitions, and their order with them.
+    /// Repeat the topic name here to confirm that keys will map to different partitions, which
+    /// breaks their ordering.
     #[serde(default)]
     pub confirm: Option<String>,
 }
 
-/// What adding partitions does, or would do.
+/// The result of adding partitions, or of a dry run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct AddPartitionsReport {
     pub topic: String,
     pub partitions_before: i32,
     pub partitions_after: i32,
-    /// The share of keys, from 0 to 1, whose next record goes to another partition than the last one.
+    /// The fraction of keys, from 0 to 1, that map to a different partition afterwards.
     pub keys_moved: f64,
     pub dry_run: bool,
 }

@@ -1,47 +1,49 @@
-//! Transactions, with what their coordinators say of them, and producers, with what the leaders of
-//! partitions say.
-//! Law: what nobody could be asked about is named in the answer: it is never taken for "no
-//! transactions".
+//! Transactions as reported by their coordinators, and producers as reported by partition leaders.
+//!
+//! Invariant: the response lists whatever could not be queried, so that an outage is never mistaken
+//! for "no transactions".
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::PageQuery;
 
-/// A page of transactional ids, in their order.
+/// A page of transactions, sorted by transactional id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TransactionPage {
     pub items: Vec<Transaction>,
     pub next_page_token: Option<String>,
-    /// Coordinators that were asked and did not answer in time: their transactions are missing.
+    /// Coordinators that did not respond in time. Their transactions are missing.
     pub unreachable_brokers: Vec<i32>,
-    /// Partitions of `__transaction_state` whose transactions are missing here: nobody coordinates them, or whoever does did not answer, or
-    /// is still reading them.
+    /// Partitions of `__transaction_state` whose transactions are missing, because the coordinator
+    /// is absent, did not respond or is still loading.
     pub missing_partitions: Vec<i32>,
 }
 
 /// A transactional id, and its last transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Transaction {
-    /// The `transactional.id` of its producer.
+    /// The producer's `transactional.id`.
     pub id: String,
-    /// Kafka's name of it: `Ongoing`, `PrepareCommit` or `PrepareAbort` while partitions still wait for its end, then `CompleteCommit` or
-    /// `CompleteAbort`; `Empty` before the first.
+    /// Kafka's name for the state: `Empty` before the first transaction, `Ongoing`, `PrepareCommit`
+    /// or `PrepareAbort` while markers are being written, then `CompleteCommit` or `CompleteAbort`.
     pub state: String,
-    /// The broker that coordinates it.
+    /// The broker id of the transaction coordinator.
     #[serde(default)]
     pub coordinator: Option<i32>,
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// An ongoing transaction is aborted after so long.
+    /// The timeout after which an ongoing transaction is aborted, in milliseconds.
     pub timeout_ms: i64,
-    /// When it began, in milliseconds since 1970; `null` unless it is open: consumers of committed records wait for it.
+    /// When the transaction began, in epoch milliseconds. `null` unless it is open, and therefore
+    /// blocks `read_committed` consumers.
     pub started_at_ms: Option<i64>,
-    /// For how long it has been open.
+    /// How long the transaction has been open, in milliseconds.
     pub open_ms: Option<i64>,
-    /// How many partitions it has written to, and still waits for while it ends.
+    /// The number of partitions in the transaction. While it ends, the number still waiting for a
+    /// marker.
     pub partitions: usize,
-    /// When its coordinator last recorded something of it.
+    /// When the coordinator last updated the transaction's state, in epoch milliseconds.
     pub updated_at_ms: i64,
 }
 
@@ -50,44 +52,46 @@ pub struct Transaction {
 pub struct TransactionDetail {
     #[serde(flatten)]
     pub transaction: Transaction,
-    /// What it has written to. Offsets of a consumer group are in `__consumer_offsets`.
+    /// The partitions in the transaction, by topic. Consumer group offsets appear as
+    /// `__consumer_offsets`.
     pub topics: Vec<TransactionTopic>,
 }
 
-/// What a transaction has written to of a topic.
+/// A transaction's partitions of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TransactionTopic {
     pub topic: String,
     pub partitions: Vec<i32>,
 }
 
-/// Transactions that nobody ends.
+/// The hanging transactions in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HangingTransactions {
     pub items: Vec<HangingTransaction>,
-    /// Coordinators that did not answer in time. While there are any, some that hang may be missing.
+    /// Coordinators that did not respond in time. If there are any, the list may be incomplete.
     pub unreachable_brokers: Vec<i32>,
-    /// Partitions of `__transaction_state` of which nobody could say what belongs to them: the same holds.
+    /// Partitions of `__transaction_state` that could not be queried. If there are any, the list
+    /// may be incomplete.
     pub missing_partitions: Vec<i32>,
 }
 
-/// A transaction that is open in a partition although its coordinator will not end it, or has not in time. Consumers of committed records
-/// do not get past it.
+/// A transaction that is open in a partition, but that its coordinator will not end or has not
+/// ended in time. It blocks `read_committed` consumers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HangingTransaction {
     pub topic: String,
     pub partition: i32,
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// Its first record in this partition.
+    /// The transaction's first offset in this partition.
     pub start_offset: i64,
-    /// For how long its producer has written nothing here.
+    /// Milliseconds since the producer last wrote to this partition.
     pub idle_ms: i64,
-    /// Whose it is, if a coordinator knows the producer.
+    /// The transactional id, if a coordinator knows the producer.
     pub transactional_id: Option<String>,
-    /// How it is known that nobody will end it.
+    /// Why the transaction is considered hanging.
     pub cause: String,
-    /// The command that ends it.
+    /// The command that ends the transaction.
     pub cure: String,
 }
 
@@ -96,43 +100,46 @@ pub struct HangingTransaction {
 pub struct PartitionProducer {
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// The number of its last record; `null` if only the end of a transaction is known of it.
+    /// The sequence number of the producer's last record; `null` if only a transaction marker is
+    /// known.
     pub last_sequence: Option<i32>,
-    /// The highest timestamp of its last batch.
+    /// The highest timestamp in the producer's last batch.
     pub last_timestamp_ms: i64,
-    /// For how long it has written nothing here.
+    /// Milliseconds since the producer last wrote to this partition.
     pub idle_ms: i64,
-    /// Which leader of its coordinator's partition has ended its last transaction here.
+    /// The coordinator epoch of the producer's last transaction marker in this partition.
     pub coordinator_epoch: Option<i32>,
-    /// Where its open transaction begins; `null` if it has none here.
+    /// The first offset of the producer's open transaction in this partition; `null` if there is
+    /// none.
     pub transaction_start_offset: Option<i64>,
 }
 
-/// Which transactions.
+/// Filters and paging for transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct TransactionQuery {
-    /// From 1 to 1000; 1000 when left out.
+    /// The page size, from 1 to 1000. Defaults to 1000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 1, maximum = 1000)]
     pub page_size: Option<usize>,
-    /// The `next_page_token` of the page before.
+    /// The `next_page_token` of the previous page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_token: Option<String>,
-    /// Only ids like this; `*` stands for any letters: `transfers-*`.
+    /// Only transactional ids that match this pattern. `*` matches any characters, as in
+    /// `transfers-*`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// Only those that are in this state: `Ongoing`. Capitals do not matter.
+    /// Only transactions in this state, such as `Ongoing`. Case-insensitive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
-    /// Only those that have been open for at least so many milliseconds; 0 means all that are open.
+    /// Only transactions open for at least this many milliseconds; 0 selects all open transactions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_for_ms: Option<u64>,
 }
 
 impl TransactionQuery {
-    /// The page that is asked for.
+    /// Returns the paging parameters.
     #[must_use]
     pub fn page(&self) -> PageQuery {
         PageQuery {
