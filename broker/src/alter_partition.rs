@@ -1,6 +1,7 @@
-//! Carries what leaders propose about their ISRs to the active controller, many at once.
-//! Law: one request in flight; each proposal gets exactly one reply, and what the reply means is
-//! the partition's business.
+//! Sends leaders' ISR proposals to the active controller in batched AlterPartition requests.
+//!
+//! Invariant: at most one request is in flight, and each proposal sent gets exactly one reply. The
+//! partition interprets the reply.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -18,15 +19,15 @@ use tracing::{debug, info};
 use crate::cluster::{ControllerClient, Membership};
 use crate::replica_manager::{Hosted, Key};
 
-/// How long a request may look for the active controller before its proposals count as unanswered.
+/// How long a request is retried before its proposals count as unanswered.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Proposals in one request.
+/// Maximum number of proposals per request.
 const BATCH_MOST: usize = 1000;
 
-/// A proposal and whose it is, and whether it lets the ISR grow, or shrink, or neither.
+/// A replica, its proposal, and how the size of the proposed ISR compares with the committed one.
 type Waiting = (Arc<Hosted>, IsrProposal, Ordering);
 
-/// Proposals that wait to be sent: at most one a partition, the newest.
+/// Proposals waiting to be sent. Only the newest is kept for each partition.
 #[derive(Debug, Default)]
 pub struct IsrProposals {
     waiting: Mutex<HashMap<Key, Waiting>>,
@@ -34,10 +35,10 @@ pub struct IsrProposals {
 }
 
 impl IsrProposals {
-    /// Queues a proposal. An older one of the same partition was given up by it, and is forgotten;
-    /// two threads may come here in either order.
+    /// Queues a proposal, replacing any older one for the partition. Proposal numbers decide which
+    /// is older, because two threads may call this in either order.
     pub fn push(&self, hosted: &Arc<Hosted>, proposal: IsrProposal) {
-        // Asked now, because the answer may come by the metadata before it comes as a reply.
+        // Compare now: the new ISR may arrive through the metadata log before the reply does.
         let grows = hosted.with(|partition, _| {
             partition.leader().map_or(Ordering::Equal, |leader| {
                 let present = leader.isr().committed().len();
@@ -56,7 +57,7 @@ impl IsrProposals {
         self.nudge.notify_one();
     }
 
-    /// Forgets what waits: the broker is going down.
+    /// Drops all queued proposals. Used at shutdown.
     pub fn clear(&self) {
         self.waiting.lock().clear();
     }
@@ -141,7 +142,7 @@ async fn ask(
     }
 }
 
-/// Why a leader proposed another ISR, by which way it goes.
+/// Describes why the leader proposed a change, based on whether the ISR grows or shrinks.
 fn cause(grows: Ordering) -> &'static str {
     match grows {
         Ordering::Greater => "a follower has caught up",

@@ -1,8 +1,12 @@
-//! Tells the controllers in which log directory each new replica lies (KIP-858).
-//! Law: one request in flight; what was not acknowledged is told again, as it then is. A replica
-//! that was told of and is gone counts as lost, so an empty log is told of only when its being
-//! there outlasts a power cut; and one whose directory failed before that is told of all the same,
-//! so that nobody takes it for one that works: as lost, if nothing was in it.
+//! Reports the log directory of each new replica to the controllers (KIP-858).
+//!
+//! At most one request is in flight. Unacknowledged assignments are retried with their current
+//! state.
+//!
+//! Invariant: an empty log is reported only once it would survive a power failure, because a
+//! reported replica that is missing counts as lost. If its directory fails before then, the replica
+//! is still reported, so that it is not mistaken for a working one. It is reported as lost if it
+//! held no records.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,18 +25,18 @@ use crate::replica_manager::ReplicaManager;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 const REST: Duration = Duration::from_millis(500);
-/// Topics are often made many at once, and making their logs last keeps the disk busy: it begins
-/// when none has come for so long, or after `SETTLED_AT_LAST` whatever comes. A replica that was
-/// not told of is no worse off: it has nothing to lose that was promised.
+/// Topics are often created in bulk, and syncing their new logs keeps the disk busy. Syncing
+/// therefore starts once no replica has been added for this long, or after `SETTLED_AT_LAST` at the
+/// latest. The delay is safe: an unreported replica has no promised data to lose.
 const SETTLED: Duration = Duration::from_millis(500);
 const SETTLED_AT_LAST: Duration = Duration::from_secs(10);
-/// Assignments in one request: so many logs are made to last before the next are told of.
+/// Maximum number of assignments per request. Logs are synced and reported in batches of this size.
 const BATCH_MOST: usize = 200;
 
-/// A replica, and the directory its log lies in.
+/// A replica and its log directory.
 pub type Placement = (TopicId, PartitionIndex, DirectoryId);
 
-/// Placements that the controllers have not been told yet.
+/// Placements not yet reported to the controllers.
 #[derive(Debug, Default)]
 pub struct Placements {
     waiting: Mutex<HashMap<(TopicId, PartitionIndex), DirectoryId>>,
@@ -40,13 +44,14 @@ pub struct Placements {
 }
 
 impl Placements {
-    /// A replica lies in `directory`.
+    /// Queues a report that the replica is in `directory`.
     pub fn push(&self, topic_id: TopicId, index: PartitionIndex, directory: DirectoryId) {
         self.waiting.lock().insert((topic_id, index), directory);
         self.nudge.notify_one();
     }
 
-    /// Waits for the first, and then until no more come.
+    /// Waits for the first placement, then until placements stop arriving or `SETTLED_AT_LAST`
+    /// elapses.
     async fn settle(&self) {
         self.nudge.notified().await;
         let at_last = Instant::now() + SETTLED_AT_LAST;
@@ -70,7 +75,7 @@ impl Placements {
             .collect()
     }
 
-    /// Back into the queue, unless something newer is known.
+    /// Requeues a batch, except for replicas that have a newer placement queued.
     fn put_back(&self, batch: Vec<Placement>) {
         let mut waiting = self.waiting.lock();
         for (topic_id, index, directory) in batch {
@@ -79,7 +84,7 @@ impl Placements {
     }
 }
 
-/// Tells until `stop` is cancelled.
+/// Reports placements until `stop` is cancelled.
 pub async fn run(
     placements: Arc<Placements>,
     replicas: Arc<ReplicaManager>,

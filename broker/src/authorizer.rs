@@ -1,8 +1,9 @@
-//! Who may do what. Until there are rules, everybody may do everything; every row of the API table
-//! already says what it would ask for.
-//! Law: a yes or a no from what it is given; it looks nothing up.
+//! Authorization. There are no ACLs yet, so everything is allowed, but each row of the API table
+//! already declares the permission it needs.
+//!
+//! Invariant: a decision depends only on its arguments and performs no lookups.
 
-/// What somebody wants to do.
+/// An operation that a principal wants to perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     Read,
@@ -17,7 +18,7 @@ pub enum Operation {
     IdempotentWrite,
 }
 
-/// What it would be done to.
+/// The resource that an operation applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource<'a> {
     Cluster,
@@ -26,23 +27,22 @@ pub enum Resource<'a> {
     TransactionalId(&'a str),
 }
 
-/// The kind of a resource, as a row of the API table names it: the request names the resources
-/// themselves.
+/// The resource type declared by a row of the API table. The request names the actual resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResourceKind {
-    /// Nothing is asked for: a client must be able to find out how to talk.
+    /// No permission is needed, so that any client can negotiate the connection.
     Nothing,
     /// The cluster itself; checked before the handler is called.
     Cluster,
     /// Each topic the request names; checked by the handler, topic by topic.
     Topics,
-    /// Each configured thing the request names; checked by the handler.
+    /// Each config resource the request names; checked by the handler.
     Configs,
     /// Each group or transactional id the request names; checked by the handler.
     Coordinated,
 }
 
-/// What a request needs to be allowed.
+/// The permission that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Needs {
     pub operation: Operation,
@@ -50,13 +50,13 @@ pub struct Needs {
 }
 
 impl Needs {
-    /// Nothing at all.
+    /// Requires no permission.
     pub const NOTHING: Self = Self {
         operation: Operation::Describe,
         resource: ResourceKind::Nothing,
     };
 
-    /// To do that to the cluster.
+    /// Requires `operation` on the cluster.
     pub const fn cluster(operation: Operation) -> Self {
         Self {
             operation,
@@ -64,7 +64,7 @@ impl Needs {
         }
     }
 
-    /// To do that to each topic named.
+    /// Requires `operation` on each topic in the request.
     pub const fn topics(operation: Operation) -> Self {
         Self {
             operation,
@@ -72,7 +72,7 @@ impl Needs {
         }
     }
 
-    /// To do that to each configured thing named.
+    /// Requires `operation` on each config resource in the request.
     pub const fn configs(operation: Operation) -> Self {
         Self {
             operation,
@@ -80,7 +80,7 @@ impl Needs {
         }
     }
 
-    /// To do that to each group or transactional id named.
+    /// Requires `operation` on each group or transactional id in the request.
     pub const fn coordinated(operation: Operation) -> Self {
         Self {
             operation,

@@ -1,10 +1,13 @@
-//! One broker process: which rooms it has, in which order they open, and in which order they close.
-//! Law: wiring only. A broker opens its doors when it knows what the cluster agreed on, and closes
-//! its logs when nobody can reach them any more.
+//! Wires the broker's components together and orders their startup and shutdown.
+//!
+//! Invariant: the broker serves Kafka requests only after it has caught up with the metadata log,
+//! and closes its logs only when nothing can access them any more.
 //!
 //! ```text
-//! up:   directories locked → ports bound → logs opened → metadata followed → registered → caught up → requests served
-//! down: leave asked for and given → doors closed → followers and timers ended → logs closed → directories marked clean
+//! startup:  lock directories → bind ports → open logs → follow metadata → register
+//!           → catch up → serve requests
+//! shutdown: controlled shutdown → close listeners → stop fetchers and timers → close logs
+//!           → mark directories clean
 //! ```
 
 use std::io;
@@ -65,17 +68,16 @@ use crate::transactions::markers::MarkerSender;
 use crate::transactions::verifier::Verifier;
 use crate::watchdog;
 
-/// The file that says whose a directory is.
+/// The file that records which cluster and node a log directory belongs to.
 const META_PROPERTIES: &str = "meta.properties";
 
-/// How long after the shutdown of the doors a request may still be answered.
+/// How long in-flight requests may take to complete after the listeners close.
 const DRAIN: Duration = Duration::from_secs(2);
 
-/// How many threads make records durable in each log directory; each waits for a disk, not for a
-/// processor.
+/// Flush threads per log directory. They are I/O-bound, so the CPU count is irrelevant.
 const FLUSH_THREADS: usize = 8;
 
-/// Why a broker cannot start. The display is one line that says what to do.
+/// Why a broker cannot start. Each message is one line and tells the operator what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(
@@ -148,14 +150,13 @@ impl From<LogDirsError> for StartError {
     }
 }
 
-/// Why a broker that has started must end.
+/// Why a running broker must exit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// A task without which a broker is none has ended: what is in memory may not be what was
-    /// agreed on.
+    /// An essential task has ended, so in-memory state may no longer match the committed metadata.
     #[error("{0}; start this broker again")]
     Task(String),
-    /// It is in order itself, and not wanted.
+    /// The broker is healthy, but the controllers belong to another cluster.
     #[error(transparent)]
     ForeignCluster(#[from] ForeignCluster),
 }
@@ -167,50 +168,51 @@ pub struct Broker {
     client_address: SocketAddr,
     internal_address: SocketAddr,
     http_address: SocketAddr,
-    /// Closes the doors.
+    /// Closes the listeners.
     shut: CancellationToken,
-    /// Ends everything else.
+    /// Stops the background tasks.
     stop: CancellationToken,
     life: JoinHandle<()>,
     doors: Vec<JoinHandle<()>>,
-    /// Owns everything that runs here. That it is told to go down asks the controllers for leave.
+    /// Owns all of the broker's tasks. Its shutdown signal starts the controlled shutdown.
     supervisor: Supervisor,
-    /// Their threads end with this broker.
+    /// Held so that their threads stop when the broker is dropped.
     _control_runtimes: [ControlRuntime; 2],
 }
 
-/// The sockets, bound before anything that takes long.
+/// The listening sockets, bound before the slow startup steps.
 struct Sockets<L> {
     client: L,
     internal: L,
     http: L,
 }
 
-/// The doors of a broker to everything that is not itself. Production hands in the machine's
-/// ([`Outside::machine`]), a simulation its own (docs/adr/0007-shells-under-turmoil.md).
+/// A broker's external dependencies. Production passes the real ones ([`Outside::machine`]), and
+/// simulations pass their own (docs/adr/0007-shells-under-turmoil.md).
 #[derive(Debug)]
 pub struct Outside<N> {
     pub clock: Clock,
     /// The log directories.
     pub disks: Vec<AnyDir>,
-    /// Who makes records durable.
+    /// Flushes logs to disk.
     pub flusher: Flusher,
-    /// Where it listens, and how it reaches other brokers.
+    /// Used for listening and for connecting to other brokers.
     pub network: Arc<N>,
-    /// How it reaches the controllers.
+    /// The transport for requests to the controllers.
     pub carrier: Arc<dyn Carrier>,
-    /// Where heartbeats are sent from.
+    /// The runtime that sends heartbeats.
     pub heartbeat_runtime: ControlRuntime,
-    /// Where the metadata log is followed. Parsing a large snapshot must not delay a heartbeat.
+    /// The runtime that follows the metadata log. It is separate so that parsing a large snapshot
+    /// cannot delay a heartbeat.
     pub metadata_runtime: ControlRuntime,
-    /// Who ends the process with what it cannot do without.
+    /// Shuts the process down if an essential task ends.
     pub supervisor: Supervisor,
-    /// Whose lines it writes.
+    /// The loggers that this broker writes to.
     pub loggers: Loggers,
 }
 
 impl Outside<SystemNetwork> {
-    /// What the machine has.
+    /// Creates the production dependencies: real disks, network and threads.
     pub fn machine(values: &config_def::BrokerConfig, clock: Clock) -> Result<Self, StartError> {
         let system = |what, cause: String| StartError::System { what, cause };
         let supervisor = Supervisor::new();
@@ -238,7 +240,7 @@ impl Outside<SystemNetwork> {
     }
 }
 
-/// What the rooms are made of.
+/// The dependencies needed to build `Rooms`.
 struct Materials {
     clock: Clock,
     log_dirs: LogDirs<AnyDir>,
@@ -250,8 +252,8 @@ struct Materials {
 }
 
 impl Broker {
-    /// Opens everything. Returns once the ports are bound and the logs are open; the broker then
-    /// finds its way into the cluster by itself, however long that takes.
+    /// Starts the broker. Returns once the ports are bound and the logs are open. The broker then
+    /// joins the cluster in the background, retrying indefinitely.
     pub async fn start<N: Network>(
         values: config_def::BrokerConfig,
         outside: Outside<N>,
@@ -336,27 +338,27 @@ impl Broker {
         })
     }
 
-    /// Where Kafka clients connect.
+    /// Returns the address of the listener for Kafka clients.
     pub fn client_address(&self) -> SocketAddr {
         self.client_address
     }
 
-    /// Where other brokers connect.
+    /// Returns the address of the inter-broker listener.
     pub fn internal_address(&self) -> SocketAddr {
         self.internal_address
     }
 
-    /// Where health and metrics are served.
+    /// Returns the address that serves health checks and metrics.
     pub fn http_address(&self) -> SocketAddr {
         self.http_address
     }
 
-    /// The rooms, to look at.
+    /// Returns the broker's shared components, for inspection.
     pub fn rooms(&self) -> &Arc<Rooms> {
         &self.rooms
     }
 
-    /// Ends when this broker cannot go on, and says why.
+    /// Waits for a fatal failure and returns its cause.
     pub async fn failed(&self) -> Failure {
         tokio::select! {
             ended = self.supervisor.reported() => Failure::Task(ended.what),
@@ -364,11 +366,10 @@ impl Broker {
         }
     }
 
-    /// Leaves the cluster in good order: leaderships are handed over first, then the doors are
-    /// closed, then the logs.
+    /// Shuts down gracefully: hands over leadership, then closes the listeners, then the logs.
     pub async fn stop(self) {
         self.supervisor.go_down();
-        // If one of them has failed, that has been said.
+        // Ignore join errors: task failures have already been reported.
         let _ = self.life.await;
         self.shut.cancel();
         for door in self.doors {
@@ -391,8 +392,8 @@ impl Broker {
     }
 }
 
-/// Gives the directories of a broker their identity, each only once. Returns the ones that were
-/// formatted.
+/// Formats the broker's log directories, skipping those already formatted. Returns the paths that
+/// were newly formatted.
 pub fn format(
     values: &config_def::BrokerConfig,
     cluster_id: &str,
@@ -424,7 +425,8 @@ fn real_dirs(values: &config_def::BrokerConfig) -> impl Iterator<Item = RealDir>
     values.log_dirs.iter().map(RealDir::new)
 }
 
-/// The cluster that the first readable directory was formatted for; the others must agree.
+/// Returns the cluster id of the first readable directory. The others are checked against it when
+/// they are opened.
 fn cluster_id(dirs: &[AnyDir]) -> Result<String, StartError> {
     let mut trouble = None;
     for dir in dirs {
@@ -497,7 +499,7 @@ async fn listen<N: Network>(
         })
 }
 
-/// Builds the rooms and starts what runs in the background in them.
+/// Builds the broker's components and spawns their background tasks.
 fn open_rooms(
     config: &Arc<BrokerConfig>,
     materials: Materials,
@@ -747,13 +749,14 @@ fn controller_peers(config: &BrokerConfig) -> Vec<ControllerPeer> {
         .collect()
 }
 
-/// Says where this broker's file says something else than the cluster of values that all share.
+/// Warns about cluster-wide settings for which this broker's config file differs from the value
+/// that the controllers recorded.
 fn compare_file(rooms: &Rooms) {
     let file = rooms.config.cluster_values();
     for difference in office::differences(&rooms.metadata.image(), &file) {
         let built_in = config_def::file_key(&difference.name).and_then(|key| key.default_value());
         let holds = difference.recorded.as_deref().or(built_in);
-        // What the file leaves out it leaves to the cluster.
+        // A key that the file omits takes the cluster's value, so it is not a conflict.
         if difference.file.is_some() && difference.file.as_deref() != holds {
             tracing::warn!(
                 key = difference.name,
@@ -765,14 +768,14 @@ fn compare_file(rooms: &Rooms) {
     }
 }
 
-/// The broker's life in its cluster, from its first look at the metadata to its leave.
+/// Runs the broker's cluster membership, from the initial metadata catch-up to controlled shutdown.
 async fn live(
     rooms: Arc<Rooms>,
     controllers: ControllerClient,
     opened: Opened,
     leave: CancellationToken,
 ) {
-    // Which replicas are not intact depends on what the cluster agreed on.
+    // The cluster metadata is needed to determine which replicas are not intact.
     tokio::select! {
         () = leave.cancelled() => return,
         () = rooms.metadata.caught_up() => {}
@@ -808,7 +811,7 @@ async fn live(
     let compare = async {
         tokio::select! {
             () = leave.cancelled() => {}
-            // Before anybody is in office nothing is recorded.
+            // No values are recorded until a controller has become active.
             () = joined(&rooms) => compare_file(&rooms),
         }
         drop(rooms);
@@ -816,8 +819,7 @@ async fn live(
     tokio::join!(lifecycle.run(leave.clone()), compare);
 }
 
-/// Waits until the broker is registered and knows what the cluster has agreed on, its own
-/// registration included.
+/// Waits until the broker is registered and its metadata image includes that registration.
 async fn joined(rooms: &Rooms) {
     let mut phase = rooms.membership.subscribe();
     let registered = phase.wait_for(|phase| phase.epoch.is_some()).await;
@@ -828,8 +830,8 @@ async fn joined(rooms: &Rooms) {
         .await;
 }
 
-/// Where others reach `http.listener`: one that is bound to every address of the machine, at the
-/// host that other brokers use.
+/// Returns the advertised address of `http.listener`. A wildcard host is replaced with the
+/// advertised host of the INTERNAL listener.
 fn http_address(config: &BrokerConfig) -> String {
     let bound = &config.http_listener;
     let mut advertised = config.advertised_listeners.iter();
@@ -841,8 +843,8 @@ fn http_address(config: &BrokerConfig) -> String {
     ListenAddress { host, port }.to_string()
 }
 
-/// Serves a listener once the broker has joined the cluster: before that it would call topics
-/// unknown that exist. Whoever connects earlier waits in the socket's queue.
+/// Serves a listener once the broker has joined the cluster. Before that, it would report existing
+/// topics as unknown. Earlier connections wait in the accept queue.
 async fn open_door<L: Accepting>(
     rooms: Arc<Rooms>,
     socket: L,

@@ -1,6 +1,7 @@
-//! A broker's configuration, ready to use: its file, and what its formatted directories say.
-//! Law: read once, at the start. What belongs to a topic is not here: the metadata image has its
-//! one effective value.
+//! The broker's configuration, from its config file and its formatted log directories.
+//!
+//! It is read once, at startup. Topic configs are not here: their effective values come from the
+//! metadata image.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -11,18 +12,18 @@ use kuorum_coordinator::group::consumer::assignor::Assignor;
 use kuorum_coordinator::{ConsumerSettings, MigrationPolicy, Settings, transaction};
 use kuorum_metadata::config_def;
 
-/// Everything the broker's file and its directories say.
+/// The values from the broker's config file, plus the cluster id from its log directories.
 #[derive(Clone, Debug)]
 pub struct BrokerConfig {
     values: config_def::BrokerConfig,
-    /// What the file itself says, by key.
+    /// The values set explicitly in the config file, by key.
     pub file: BTreeMap<String, String>,
     /// From `meta.properties`.
     pub cluster_id: String,
 }
 
 impl BrokerConfig {
-    /// The file's values, for a broker of that cluster.
+    /// Combines the config file's values with the cluster id.
     pub fn new(values: config_def::BrokerConfig, cluster_id: String) -> Self {
         let file = values.given.clone();
         Self {
@@ -32,7 +33,7 @@ impl BrokerConfig {
         }
     }
 
-    /// What holds for consumer groups.
+    /// Returns the group coordinator's settings.
     pub fn groups(&self) -> Settings {
         Settings {
             initial_rebalance_delay: self.group_initial_rebalance_delay,
@@ -60,7 +61,7 @@ impl BrokerConfig {
         }
     }
 
-    /// What holds for transactions.
+    /// Returns the transaction coordinator's settings.
     pub fn transactions(&self) -> transaction::Settings {
         transaction::Settings {
             max_timeout: self.transaction_max_timeout,
@@ -70,7 +71,7 @@ impl BrokerConfig {
         }
     }
 
-    /// The most one answer to a Fetch carries, in bytes.
+    /// Returns the maximum size of a Fetch response, in bytes.
     pub fn fetch_max(&self) -> usize {
         usize::try_from(self.values.fetch_max_bytes).unwrap_or(0)
     }

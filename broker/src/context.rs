@@ -1,5 +1,6 @@
-//! What a handler is given: who asks, through which door, and the rooms of this broker.
-//! Law: a handler reaches everything through here and nothing through a global.
+//! The context passed to request handlers: the caller, the listener and the broker's components.
+//!
+//! Invariant: handlers access all state through the context, never through globals.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -32,10 +33,10 @@ pub const CLIENT: &str = "CLIENT";
 /// The listener for other brokers: the only one through which replicas may fetch.
 pub const INTERNAL: &str = "INTERNAL";
 
-/// Who everybody is until there is authentication.
+/// The principal of every connection, since there is no authentication yet.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
 
-/// The rooms of one broker, shared by all its connections.
+/// The components of one broker, shared by all its connections.
 #[derive(Debug)]
 pub struct Rooms {
     pub config: Arc<BrokerConfig>,
@@ -54,7 +55,7 @@ pub struct Rooms {
     pub follower_sessions: FollowerSessions,
     pub fetch_memory: Arc<FetchMemory>,
     pub topic_limits: TopicLimits,
-    /// So many requests have their compressed batches opened at a time.
+    /// Limits how many requests decompress batches concurrently.
     pub unpacking: Semaphore,
     pub metrics: Arc<Metrics>,
     pub salvage: Arc<Salvage>,
@@ -66,22 +67,22 @@ pub struct Rooms {
 #[derive(Clone, Debug)]
 pub struct Context {
     rooms: Arc<Rooms>,
-    /// Who asks.
+    /// The caller's principal.
     pub principal: Arc<str>,
-    /// Through which listener: [`CLIENT`] or [`INTERNAL`].
+    /// The listener that received the request: [`CLIENT`] or [`INTERNAL`].
     pub listener: Arc<str>,
-    /// What the asking program calls itself.
+    /// The client id from the request header.
     pub client_id: Option<Arc<str>>,
-    /// Where it runs, as Kafka's tools show it: `/` and an address.
+    /// The client's host as Kafka's tools show it: `/` followed by the IP address.
     pub client_host: Arc<str>,
-    /// The number of its connection: later ones have higher numbers.
+    /// The connection's sequence number. Later connections have higher numbers.
     pub connection: u64,
-    /// What its connection has produced and may not see yet.
+    /// Writes made on this connection that may not be visible to it yet.
     pub pending_writes: Arc<PendingWrites>,
 }
 
 impl Context {
-    /// A request that came through `listener`.
+    /// Creates the context for a request received on `listener`.
     pub fn new(
         rooms: Arc<Rooms>,
         principal: Arc<str>,
@@ -100,12 +101,12 @@ impl Context {
         }
     }
 
-    /// Whether another broker may be asking.
+    /// Whether the request arrived on the inter-broker listener.
     pub fn is_internal(&self) -> bool {
         &*self.listener == INTERNAL
     }
 
-    /// Whether the one who asks may do that.
+    /// Whether the caller may perform `operation` on `resource`.
     pub fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.authorizer.allows(&self.principal, operation, resource)
     }

@@ -1,5 +1,7 @@
-//! A runtime for one task that talks to the controllers and must never queue behind requests.
-//! Law: it shares neither a thread nor a connection with the runtime that serves requests.
+//! A dedicated runtime for a task that talks to the controllers and must never queue behind
+//! requests.
+//!
+//! Invariant: it shares neither a thread nor a connection with the runtime that serves requests.
 
 use std::sync::Arc;
 
@@ -9,7 +11,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::cluster::ControllerClient;
 use crate::cluster::carrier::{self, Carrier, Cause};
 
-/// Where the heartbeats, or the metadata feed, run.
+/// The runtime for either the heartbeats or the metadata feed.
 #[derive(Debug)]
 pub struct ControlRuntime {
     handle: Handle,
@@ -19,7 +21,8 @@ pub struct ControlRuntime {
 }
 
 impl ControlRuntime {
-    /// Starts a thread with that name. It ends, with its tasks, when the result is dropped.
+    /// Starts a runtime on a new thread called `name`. Dropping the result stops the thread and its
+    /// tasks.
     ///
     /// # Errors
     /// If the system refuses a thread or a file descriptor.
@@ -47,7 +50,7 @@ impl ControlRuntime {
         })
     }
 
-    /// The caller's runtime, for a simulation that has no threads.
+    /// Uses the caller's runtime, for single-threaded simulations.
     pub fn current(carrier: Arc<dyn Carrier>) -> Self {
         Self {
             handle: Handle::current(),
@@ -60,7 +63,7 @@ impl ControlRuntime {
         &self.handle
     }
 
-    /// `controllers`, reached through this runtime's own connections.
+    /// Returns a clone of `controllers` that uses this runtime's own connections.
     pub(crate) fn client(&self, controllers: &ControllerClient) -> ControllerClient {
         controllers.with_carrier(Arc::clone(&self.carrier))
     }

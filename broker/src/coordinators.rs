@@ -1,7 +1,10 @@
-//! What this broker coordinates, consumer groups for one: a shard for each partition of their topic
-//! that it leads.
-//! Law: whoever leads the partition coordinates what belongs to it, in that leader epoch. This room
-//! only introduces the pure shard to its partition; a shard of an older epoch can append nothing.
+//! Hosts the group and transaction coordinators, with one shard for each partition of the internal
+//! topic that this broker leads.
+//!
+//! This module only connects each shard, a pure state machine, to its partition.
+//!
+//! Invariant: a partition's leader is its coordinator for that leader epoch. A shard from an older
+//! epoch cannot append.
 
 pub mod group_configs;
 pub mod groups;
@@ -30,38 +33,37 @@ use crate::cluster::MetadataCache;
 use crate::replica_manager::{Hosted, ReplicaManager};
 use led_shard::LedShard;
 
-/// Who waits for a shard's answer.
+/// The channel on which a caller receives a shard's response.
 pub type Token<A = Answer> = oneshot::Sender<Result<A, ErrorCode>>;
 
-/// How often timers are looked at.
+/// How often the shards' timers are checked.
 const TICK: Duration = Duration::from_millis(100);
 const _: () = assert!(TICK.as_millis() < TICK_AT_LEAST.as_millis());
 
-/// What the partitions of one topic coordinate.
+/// A kind of coordinator, backed by the partitions of one internal topic.
 pub trait Coordinated: Debug + Send + Sync + Sized + 'static {
-    /// What a request that succeeded hears.
+    /// The response to a successful request.
     type Answer: Send + 'static;
-    /// What a shard wants others to act on.
+    /// An event that a shard emits for other components to act on.
     type Event: Send;
-    /// What one partition coordinates.
+    /// The coordinator state of one partition.
     type Shard: Machine<Token = Token<Self::Answer>, Answer = Self::Answer, Event = Self::Event>
         + Debug
         + Send
         + 'static;
 
-    /// Where it is recorded.
+    /// The internal topic that stores the state.
     const TOPIC: &str;
-    /// What log lines call it.
+    /// The name used in log messages.
     const NAME: &str;
 
-    /// A shard that knows nothing yet.
+    /// Creates an empty shard.
     fn shard(&self, now: Now) -> Self::Shard;
 
-    /// The shard hears how the cluster is, before it acts.
+    /// Passes the current metadata image to the shard. Called before each operation.
     fn learn(&self, shard: &mut Self::Shard, image: Arc<MetadataImage>);
 
-    /// The shard forgets what it knows of topics that are gone: of `deleted`, and of those that it
-    /// finds missing.
+    /// Drops the shard's state for the topics in `deleted` and for any others that no longer exist.
     fn forget(
         &self,
         shard: &mut Self::Shard,
@@ -69,11 +71,11 @@ pub trait Coordinated: Debug + Send + Sync + Sized + 'static {
         fx: &mut EffectsOf<Self::Shard>,
     );
 
-    /// Something happened in the shard of that partition and epoch. Called under the shard's lock.
+    /// Handles an event from the shard of this partition and epoch. Called under the shard's lock.
     fn happened(&self, event: Self::Event, hosted: &Hosted, epoch: LeaderEpoch, now: Now);
 }
 
-/// Everything of one kind that this broker coordinates.
+/// All shards of one kind of coordinator on this broker.
 #[derive(Debug)]
 pub struct Coordinators<C: Coordinated> {
     me: BrokerId,
@@ -85,7 +87,7 @@ pub struct Coordinators<C: Coordinated> {
 }
 
 impl<C: Coordinated> Coordinators<C> {
-    /// Coordinates nothing until [`Self::run`] sees what this broker leads.
+    /// Starts with no shards. [`Self::run`] adds them for the partitions that this broker leads.
     pub fn new(
         me: BrokerId,
         clock: Clock,
@@ -103,12 +105,12 @@ impl<C: Coordinated> Coordinators<C> {
         }
     }
 
-    /// What is coordinated, and how.
+    /// Returns the kind of coordinator, with its settings.
     pub fn what(&self) -> &C {
         &self.what
     }
 
-    /// Follows the leadership of the partitions and lets time pass in their shards.
+    /// Tracks partition leadership and drives the shards' timers until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut moved = self.metadata.subscribe();
         let mut ticks = tokio::time::interval(TICK);
@@ -154,9 +156,9 @@ impl<C: Coordinated> Coordinators<C> {
         self.shards.read().values().cloned().collect()
     }
 
-    /// Begins to coordinate what this broker leads in a new epoch, and ends what it does not lead
-    /// any more. Returns whether that was all: a log may be made a moment later than it is agreed
-    /// on.
+    /// Starts shards for partitions that this broker leads in a new epoch, and stops those it no
+    /// longer leads. Returns `false` if a retry is needed, because a log can be created slightly
+    /// after its partition appears in the metadata.
     fn follow(&self, tasks: &mut JoinSet<()>) -> bool {
         let image = self.metadata.image();
         let mut led = HashMap::new();
@@ -196,9 +198,9 @@ impl<C: Coordinated> Coordinators<C> {
         is_all
     }
 
-    /// The shards forget topics that are gone since `known`, or that are others of the same name
-    /// now. Returns whether every one could do so: one that is loading cannot yet. What was deleted
-    /// before it was loaded it finds out by itself.
+    /// Drops the shards' state for topics deleted or recreated since `known`. Returns `false` if a
+    /// shard is still loading and a retry is needed. A shard detects topics deleted before its load
+    /// by itself.
     fn forget_deleted(&self, known: &mut Arc<MetadataImage>) -> bool {
         let image = self.metadata.image();
         let gone = image.topics_gone_since(known);
@@ -220,7 +222,8 @@ impl<C: Coordinated> Coordinators<C> {
         }
     }
 
-    /// Which partition a group or a transactional id belongs to, if the topic is there.
+    /// Returns the partition for a group or transactional id, or `None` if the topic does not
+    /// exist.
     pub fn partition_of(image: &MetadataImage, id: &str) -> Option<PartitionIndex> {
         let topic = image.topic(C::TOPIC)?;
         let count = i32::try_from(topic.partitions.len()).ok()?;
@@ -241,7 +244,7 @@ impl<C: Coordinated> Coordinators<C> {
         })
     }
 
-    /// Lets the shard of a group or transactional id act and returns at once.
+    /// Runs `act` on the shard of a group or transactional id, without waiting for replication.
     ///
     /// # Errors
     /// NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE.
@@ -253,11 +256,11 @@ impl<C: Coordinated> Coordinators<C> {
         self.shard_of(id)?.act(act)
     }
 
-    /// The same, and waits until the shard answers the token. The shard's timers bound the wait for
-    /// other members of a group; `patience` bounds the one for replicas.
+    /// Runs `act` on the shard for `id` and waits for its response on the token. The shard's timers
+    /// bound the wait for other group members, and `patience` bounds the wait for replication.
     ///
     /// # Errors
-    /// As [`Self::act`], and what the shard answers.
+    /// As [`Self::act`], plus any error that the shard responds with.
     pub async fn ask(
         &self,
         id: &str,
@@ -276,7 +279,7 @@ impl<C: Coordinated> Coordinators<C> {
         answer.unwrap_or(Err(ErrorCode::NotCoordinator))
     }
 
-    /// Looks into every shard that is not being loaded; returns which partitions these are.
+    /// Calls `look` on every loaded shard and returns their partitions.
     pub fn for_each_loaded(&self, mut look: impl FnMut(&C::Shard)) -> Vec<PartitionIndex> {
         let shards = self.shards.read().clone();
         let mut looked = Vec::with_capacity(shards.len());
@@ -289,10 +292,10 @@ impl<C: Coordinated> Coordinators<C> {
         looked
     }
 
-    /// Looks into every shard.
+    /// Calls `look` on every shard.
     ///
     /// # Errors
-    /// COORDINATOR_LOAD_IN_PROGRESS while one of them is loading.
+    /// COORDINATOR_LOAD_IN_PROGRESS if any shard is loading.
     pub fn for_each(&self, mut look: impl FnMut(&C::Shard)) -> Result<(), ErrorCode> {
         for shard in self.all() {
             match shard.act(|shard, _, _| look(shard)) {

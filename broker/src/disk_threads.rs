@@ -1,7 +1,9 @@
-//! Where a disk may be waited for.
-//! Law: the runtime's workers are never all in one place where that can happen. What is known to
-//! wait goes to threads of its own, so many for each log directory, so that one that hangs keeps
-//! none of the others waiting.
+//! Runs disk I/O without starving the async runtime.
+//!
+//! Work that is known to block runs on blocking threads, with a separate limit for each log
+//! directory so that a hung disk cannot delay the others.
+//!
+//! Invariant: at least one runtime worker is always outside code that can block on a disk.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -12,10 +14,10 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 use tokio::task::{block_in_place, spawn_blocking};
 
-/// So many wait for one directory at a time; a disk gains little from more.
+/// Maximum concurrent blocking operations per directory. A disk gains little from more.
 const FOR_EACH_DIRECTORY: usize = 8;
 
-/// The threads that wait for one log directory.
+/// The blocking threads of one log directory.
 #[derive(Debug)]
 pub struct DiskThreads {
     places: Arc<Semaphore>,
@@ -30,7 +32,7 @@ impl Default for DiskThreads {
 }
 
 impl DiskThreads {
-    /// Runs `work` on one of them. It goes on if nobody waits for it any more.
+    /// Runs `work` on a blocking thread. Once started, it completes even if the future is dropped.
     pub async fn run<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
         let place = Arc::clone(&self.places).acquire_owned().await;
         let place = place.expect("the semaphore is never closed");
@@ -44,8 +46,8 @@ impl DiskThreads {
     }
 }
 
-/// Runs what may take long (cutting a log, and before that setting aside what is cut; opening what
-/// is compressed): others must not wait for this thread meanwhile.
+/// Runs slow work, such as salvage, truncation or decompression, after moving this worker's other
+/// tasks to another thread.
 pub(crate) fn with_patience<R>(work: impl FnOnce() -> R) -> R {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => block_in_place(work),
@@ -56,20 +58,22 @@ pub(crate) fn with_patience<R>(work: impl FnOnce() -> R) -> R {
 /// How many threads are in [`spare_a_worker`].
 static INSIDE: AtomicUsize = AtomicUsize::new(0);
 
-/// How often [`keep_listening`] looks.
+/// How often [`keep_listening`] checks for blocked workers.
 const LISTENING: Duration = Duration::from_millis(50);
 
-/// One worker at a time listens for the runtime to sockets and timers. If it runs a task that waits
-/// for a disk, the others may sleep on and nobody listens. So a thread of its own wakes one of them
-/// as long as somebody is in `spare_a_worker`.
+/// Keeps the runtime's I/O and timer driver polled.
+///
+/// Only one worker polls the driver at a time. If that worker runs a task that blocks on a disk,
+/// the others may stay parked and nothing polls it. This starts a thread that periodically wakes a
+/// worker while any thread is in `spare_a_worker`.
 ///
 /// # Errors
-/// If the system gives no thread.
+/// If the thread cannot be spawned.
 pub fn keep_listening(runtime: Handle) -> std::io::Result<()> {
     let keep = move || loop {
         std::thread::sleep(LISTENING);
         if INSIDE.load(Ordering::Relaxed) > 0 {
-            // Whoever takes it finds nothing more to do, and listens.
+            // The worker that runs this empty task then goes idle and polls the driver.
             drop(runtime.spawn(async {}));
         }
     };
@@ -77,9 +81,9 @@ pub fn keep_listening(runtime: Handle) -> std::io::Result<()> {
     thread.spawn(keep).map(drop)
 }
 
-/// Runs what takes microseconds, and seconds when a disk or a lock makes it wait. All workers but
-/// one may be in here; who comes after them leaves his place to another thread first, so that there
-/// is always somebody to watch the disks and to serve the other directories.
+/// Runs work that normally takes microseconds but can block for seconds on a disk or a lock. All
+/// workers but one may run such work directly. Further callers use `block_in_place`, so that a
+/// worker remains to monitor the disks and serve the other directories.
 pub(crate) fn spare_a_worker<R>(work: impl FnOnce() -> R) -> R {
     struct Inside;
     impl Drop for Inside {

@@ -1,34 +1,35 @@
-//! When a disk has stopped answering, and when it answers again.
-//! Law: pure. Time is the number of looks: a process that stood still for a while does not take its
-//! disks for dead.
+//! Detects when a disk hangs and when it recovers.
+//!
+//! This is pure logic. Time is measured in checks, not by the clock, so a process that was paused
+//! does not mistake its disks for hung.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// Between two looks.
+/// The interval between checks.
 pub const EVERY: Duration = Duration::from_millis(250);
 
-/// An operation that is seen so often takes 2.5 s and more, and hangs; a sync of one or two seconds
-/// is only slow.
+/// An operation seen in this many checks has taken at least 2.5 s and counts as hung. A sync of one
+/// or two seconds is merely slow.
 const LOOKS_OF_ONE: u32 = 11;
 
-/// After so many looks at nothing but that, 5 s, the disk hangs.
+/// The disk counts as hung after this many checks (5 s) with hung operations.
 const LOOKS: u32 = 20;
 
-/// What is known of one log directory's disk.
+/// The hang detector for one log directory's disk.
 #[derive(Debug, Default)]
 pub struct DiskWatch {
-    /// How often each operation that is under way was seen.
+    /// The number of checks in which each in-flight operation has been seen.
     seen: HashMap<u64, u32>,
     answered: u64,
-    /// For how many looks there was nothing but operations that hang.
+    /// The number of checks for which operations have been hanging.
     silent: u32,
     hangs: bool,
 }
 
 impl DiskWatch {
-    /// Looks at the operations that are under way, and at how many the disk has answered so far.
-    /// Returns whether it hangs.
+    /// Runs one check, given the in-flight operations and the total number completed. Returns
+    /// whether the disk is hung.
     pub fn look(&mut self, under_way: &[u64], answered: u64) -> bool {
         let hung = |seen: &u32| *seen >= LOOKS_OF_ONE;
         let ended = |number: &u64| !under_way.contains(number);
@@ -47,14 +48,14 @@ impl DiskWatch {
         } else if in_time > 0 {
             self.silent = 0;
         } else if self.silent > 0 && !under_way.is_empty() {
-            // The next one may hang as well.
+            // Keep counting, because the next operation may hang too.
             self.silent += 1;
         } else {
-            // Nobody asks it for anything.
+            // The disk is idle, or was not suspected.
             self.silent = self.silent.saturating_sub(1);
         }
         self.hangs = match self.hangs {
-            // It is back when it has answered, not when nobody asks.
+            // Recovery requires an operation that completes in time. Being idle is not enough.
             true => in_time == 0 || hung(&oldest),
             false => self.silent >= LOOKS,
         };
@@ -66,8 +67,8 @@ impl DiskWatch {
 mod tests {
     use super::*;
 
-    /// A disk on which one sync follows the other, each as long as that; after how many
-    /// milliseconds it is taken to hang.
+    /// Simulates back-to-back syncs that take `each`. Returns the milliseconds until the disk
+    /// counts as hung.
     fn hangs_after(each: Duration, looks: u32) -> Option<u128> {
         let mut watch = DiskWatch::default();
         (1..=looks).find_map(|look| {
@@ -98,7 +99,7 @@ mod tests {
     fn one_long_sync_among_others_is_forgiven() {
         let mut watch = DiskWatch::default();
         for look in 0..200 {
-            // One of a thousand takes four seconds, while others go on.
+            // One sync at a time takes four seconds, while others complete.
             assert!(!watch.look(&[1_000 + look / 16], look * 5), "{look}");
         }
     }
@@ -119,7 +120,7 @@ mod tests {
     fn after_a_stop_of_the_process_nothing_hangs() {
         let mut watch = DiskWatch::default();
         assert!(!watch.look(&[1], 0));
-        // However long it stood still, it was one look.
+        // A pause of any length counts as one check.
         assert!(!watch.look(&[1], 0));
         assert!(!watch.look(&[], 1));
     }

@@ -1,7 +1,8 @@
-//! From a frame to a handler and back: the header, the version, the body, what the row needs, the
-//! numbers for operators.
-//! Law: what cannot be understood closes the connection, as clients expect of a Kafka broker;
-//! nothing is guessed.
+//! Request dispatch: decodes a frame, checks its version and authorization, calls the handler and
+//! records metrics.
+//!
+//! Invariant: a request that cannot be decoded closes the connection, as clients expect of a Kafka
+//! broker.
 
 mod admin_client;
 
@@ -30,23 +31,23 @@ use crate::metrics::clients::Counted;
 
 use admin_client::AdminClient;
 
-/// How long a client may be silent between adding offsets to its transaction and ending it.
-/// librdkafka from 2.10 on may wait for a group's coordinator that was killed, until any of its
-/// connections changes: the end of this one makes it ask for the new one.
+/// The idle timeout for a connection between AddOffsetsToTxn and EndTxn. librdkafka 2.10 and later
+/// can wait for a killed group coordinator until one of its connections changes state. Closing this
+/// connection makes it look up the new coordinator.
 const PATIENCE_WITH_OFFSETS: Duration = Duration::from_secs(1);
 
-/// What a handler says.
+/// The result of a handler.
 pub enum Answer<R> {
-    /// The answer.
+    /// A response that is ready to send.
     Now(R),
-    /// The answer, and for each of its fields of records the file range to send instead, if any.
+    /// A response and, for each of its records fields, an optional file range to send in its place.
     WithRanges(R, Vec<Option<FileRange>>),
-    /// What had to happen in order has happened; the rest may overlap what follows on the
-    /// connection.
+    /// A deferred response. The work that must be ordered is done, and the rest may overlap later
+    /// requests on the connection.
     Later(Pin<Box<dyn Future<Output = R> + Send>>),
-    /// The client expects no answer.
+    /// The client expects no response.
     Silent,
-    /// The client must be told by the end of its connection. Says why, for the log.
+    /// Close the connection to signal an error. The string is the reason to log.
     Close(String),
 }
 
@@ -62,12 +63,12 @@ impl<R: std::fmt::Debug> std::fmt::Debug for Answer<R> {
     }
 }
 
-/// What the API table takes from a handler: a response, or an [`Answer`] that may hold one.
+/// A handler's return type: a response, or an [`Answer`] that may hold one.
 pub trait IntoAnswer {
-    /// The response.
+    /// The response message type.
     type Response: Message + Send + 'static;
 
-    /// The answer.
+    /// Converts the handler's return value.
     fn into_answer(self) -> Answer<Self::Response>;
 }
 
@@ -87,7 +88,7 @@ impl<M: Message + Send + 'static> IntoAnswer for Answer<M> {
     }
 }
 
-/// Turns a handler's answer into bytes, and counts the errors in it.
+/// Encodes a handler's response and counts the error codes in it.
 pub fn encode<A: IntoAnswer>(
     api: ApiKey,
     version: i16,
@@ -131,7 +132,8 @@ impl FilePart for Sending {
     }
 
     fn send(&self, to: BorrowedFd<'_>, sent: usize) -> io::Result<usize> {
-        // The range was in memory when it was found, but a slow reader takes it much later.
+        // The range was in the page cache when it was located, but may have been evicted by the
+        // time a slow client reads it.
         spare_a_worker(|| self.0.send(to, sent))
     }
 }
@@ -143,7 +145,7 @@ pub struct Dispatch {
     principal: Arc<str>,
 }
 
-/// What is known about one connection.
+/// Per-connection state.
 #[derive(Debug)]
 pub struct Session {
     listener: Arc<str>,
@@ -151,15 +153,16 @@ pub struct Session {
     connection: u64,
     pending_writes: Arc<PendingWrites>,
     client_id: Option<Arc<str>>,
-    /// Whether offsets were added to a transaction, and no end of one was asked for since.
+    /// Whether AddOffsetsToTxn was received with no EndTxn since.
     has_offsets: bool,
     admin_client: AdminClient,
-    /// Counts the connection by the software of its client; nothing between brokers.
+    /// Counts this connection in the metrics by client software. `None` for inter-broker
+    /// connections.
     software: Option<Counted>,
 }
 
 impl Dispatch {
-    /// Requests to these rooms.
+    /// Creates a service that dispatches requests to these components.
     pub fn new(rooms: Arc<Rooms>) -> Self {
         Self {
             rooms,
@@ -183,7 +186,8 @@ impl Dispatch {
         cx
     }
 
-    /// Everything that can be said about a request before its handler is called.
+    /// Decodes a request and finds its row in the API table. `Err` is the outcome for a request
+    /// that never reaches a handler.
     fn understand(&self, mut frame: Bytes) -> Result<Understood, Outcome> {
         let size = frame.len();
         if let Some(correlation_id) = asks_in_a_version_to_come(&frame) {
@@ -214,9 +218,9 @@ impl Dispatch {
     }
 }
 
-/// The correlation id of an ApiVersions request in a version nobody knows here. Such a client does
-/// not know yet what this broker speaks and must be told; of its request only what stands first in
-/// every version can be read.
+/// Returns the correlation id if the frame is an ApiVersions request with an unsupported version.
+/// That client still needs a response listing the supported versions. Only the header prefix common
+/// to all versions can be parsed.
 fn asks_in_a_version_to_come(frame: &[u8]) -> Option<i32> {
     let [k0, k1, v0, v1, c0, c1, c2, c3] = *frame.first_chunk::<8>()?;
     let is_api_versions = i16::from_be_bytes([k0, k1]) == ApiKey::ApiVersions.key();
@@ -227,7 +231,7 @@ fn asks_in_a_version_to_come(frame: &[u8]) -> Option<i32> {
 struct Understood {
     header: RequestHeader,
     row: &'static Row,
-    /// The row's place in the table, which is also its place among the metrics.
+    /// The row's index in the API table, which also indexes the request metrics.
     place: usize,
     request: Request,
     size: usize,
@@ -290,7 +294,8 @@ impl Service for Dispatch {
                 cx.principal, row.needs.operation
             ));
         }
-        // Boxed, so that a connection at rest does not hold room for the largest handler.
+        // Boxed, so that an idle connection does not reserve memory for the largest handler's
+        // future.
         let outcome = Box::pin(handlers::call(&cx, place, request, version, correlation_id)).await;
         match outcome {
             Outcome::Later(pending) => Outcome::Later(Box::pin(async move {

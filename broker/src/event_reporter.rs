@@ -1,7 +1,10 @@
-//! Tells the controllers what happened on this broker and is to be remembered as an event:
-//! truncations and the like.
-//! Law: one request in flight, in the order of the numbers, sent again until it is acknowledged.
-//! What does not fit into the queue is dropped, counted and said.
+//! Reports this broker's events, such as truncations, to the controllers for their event history.
+//!
+//! Events that overflow the queue are dropped and counted. Dropping a numbered event also logs a
+//! warning.
+//!
+//! Invariant: at most one request is in flight. Numbered events are sent in order and retried until
+//! they are acknowledged or rejected as invalid.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,11 +22,11 @@ use tracing::{debug, info, warn};
 
 use crate::cluster::{ControllerClient, Membership};
 
-/// How long a request may look for the active controller.
+/// How long a request is retried while looking for the active controller.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// How long to wait before trying again.
 const REST: Duration = Duration::from_millis(500);
-/// Events that may wait.
+/// Maximum number of queued numbered events.
 const WAITING_MOST: usize = 4_096;
 
 /// Events that the controllers have not acknowledged yet.
@@ -36,21 +39,21 @@ pub struct EventReports {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// The number of the last event that was taken in.
+    /// The sequence number of the last queued event.
     last: u64,
     waiting: VecDeque<ReportedEvent>,
-    /// How many were dropped since the queue was last empty enough.
+    /// Numbered events dropped since the last completed request.
     dropped: u64,
-    /// What retention deleted; it has no numbers.
+    /// Deletions by retention. Not numbered.
     deletions: VecDeque<DeletedRecords>,
-    /// What consumer groups did; neither has it.
+    /// Consumer group rebalances. Not numbered.
     rebalances: VecDeque<GroupRebalance>,
-    /// Transactional producers that were cut off; nor have they.
+    /// Fenced transactional producers. Not numbered.
     fenced_producers: VecDeque<FencedProducer>,
 }
 
 impl EventReports {
-    /// Has nothing to tell yet; what does not fit is counted in `dropped`.
+    /// Creates an empty queue that counts overflowing events in `dropped`.
     pub fn new(dropped: Counter) -> Self {
         Self {
             queue: Mutex::default(),
@@ -59,7 +62,7 @@ impl EventReports {
         }
     }
 
-    /// Something happened to a replica. Never waits.
+    /// Queues a replica event. Never blocks.
     pub fn push(
         &self,
         topic_id: TopicId,
@@ -92,8 +95,8 @@ impl EventReports {
         self.nudge.notify_one();
     }
 
-    /// Retention deleted something here. Never waits. What does not fit into one request is not
-    /// told: it is in the log.
+    /// Queues deletions by retention. Never blocks. Deletions beyond what fits in one request are
+    /// dropped, and appear only in the broker's log output.
     pub fn push_deletions(&self, deletions: Vec<DeletedRecords>) {
         let mut queue = self.queue.lock();
         let room = REPORTED_EVENTS_MOST - queue.deletions.len();
@@ -104,13 +107,13 @@ impl EventReports {
         self.nudge.notify_one();
     }
 
-    /// A consumer group began a new generation here. Never waits. What does not fit into one
-    /// request is not told.
+    /// Queues a consumer group's new generation. Never blocks. The event is dropped if a full
+    /// request's worth is already queued.
     pub fn push_rebalance(&self, rebalance: GroupRebalance) {
         self.push_unnumbered(rebalance, |queue| &mut queue.rebalances);
     }
 
-    /// A transactional producer was cut off here. Otherwise as [`Self::push_rebalance`].
+    /// Queues the fencing of a transactional producer. Otherwise like [`Self::push_rebalance`].
     pub fn push_fenced(&self, producer: FencedProducer) {
         self.push_unnumbered(producer, |queue| &mut queue.fenced_producers);
     }
@@ -128,7 +131,7 @@ impl EventReports {
         self.nudge.notify_one();
     }
 
-    /// The oldest of those with numbers, which go on waiting.
+    /// Returns the oldest numbered events without dequeuing them.
     pub(crate) fn oldest(&self) -> Vec<ReportedEvent> {
         let queue = self.queue.lock();
         let oldest = queue.waiting.iter().take(REPORTED_EVENTS_MOST);
@@ -143,7 +146,7 @@ impl EventReports {
             && queue.fenced_producers.is_empty()
     }
 
-    /// What waits next, until it is [settled](Self::settle).
+    /// Builds the next request. Its events stay queued until it is [settled](Self::settle).
     fn request(&self, broker_id: BrokerId, broker_epoch: BrokerEpoch) -> ReportEventsRequest {
         let events = self.oldest();
         let queue = self.queue.lock();
@@ -157,7 +160,7 @@ impl EventReports {
         }
     }
 
-    /// What was in a request waits no longer.
+    /// Dequeues the events of a completed request.
     fn settle(&self, told: &ReportEventsRequest) {
         let mut queue = self.queue.lock();
         queue.deletions.drain(..told.deletions.len());
@@ -189,7 +192,7 @@ fn count(request: &ReportEventsRequest) -> usize {
         + request.fenced_producers.len()
 }
 
-/// Tells until `stop` is cancelled.
+/// Reports events until `stop` is cancelled.
 pub async fn run(
     reports: Arc<EventReports>,
     controllers: ControllerClient,
@@ -213,7 +216,7 @@ pub async fn run(
                 };
                 match told {
                     Ok(()) => Ok(request),
-                    // It would be refused for ever, and what waits behind it with it.
+                    // Drop the request: retrying would always fail and block the events behind it.
                     Err(error) if error.is(ErrorCode::InvalidRequest) => {
                         let events = count(&request);
                         warn!(cause = %error, events, "the controllers do not take what this broker reports");

@@ -1,19 +1,21 @@
-//! The memory of answers that consumers have not taken yet.
-//! Law: what all of them hold together is bounded, however many are slow. Nobody is refused for it:
-//! the less is left, the less one answer carries, down to a single batch.
+//! Bounds the memory held by Fetch responses that consumers have not read yet.
 //!
-//! Followers are not counted: there are few of them, what they ask for is bounded by
-//! `replica.fetch.response.max.bytes`, and they must not wait for somebody's slow consumer.
+//! Invariant: the total stays bounded however many consumers are slow, and no fetch is rejected. As
+//! memory runs low, responses shrink, down to a single batch.
+//!
+//! Followers are not counted. There are few of them, `replica.fetch.response.max.bytes` bounds
+//! their responses, and slow consumers must not delay them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-/// One answer takes no more than this part of what is left, so that a few cannot take all of it.
+/// A response may reserve at most 1/`PART` of the free memory, so that a few responses cannot
+/// exhaust it.
 const PART: usize = 4;
 
-/// All of it (`fetch.memory.max.bytes`).
+/// The memory pool for Fetch responses (`fetch.memory.max.bytes`).
 #[derive(Debug)]
 pub struct FetchMemory {
     limit: usize,
@@ -21,7 +23,7 @@ pub struct FetchMemory {
 }
 
 impl FetchMemory {
-    /// Nothing of `limit` bytes is taken yet.
+    /// Creates a pool of `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
@@ -30,7 +32,7 @@ impl FetchMemory {
         })
     }
 
-    /// A share for an answer that may carry up to `wanted` bytes: possibly less, possibly none.
+    /// Reserves up to `wanted` bytes for a response. The reservation may be smaller, or empty.
     #[must_use]
     pub fn take(self: &Arc<Self>, wanted: usize) -> Share {
         let mut bytes = 0;
@@ -47,14 +49,14 @@ impl FetchMemory {
         }
     }
 
-    /// How much is taken now.
+    /// Returns the number of bytes currently reserved.
     #[must_use]
     pub fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
 }
 
-/// What one answer may carry; given back when it is dropped.
+/// The memory reserved for one response. Released on drop.
 #[derive(Debug)]
 pub struct Share {
     memory: Arc<FetchMemory>,
@@ -62,14 +64,14 @@ pub struct Share {
 }
 
 impl Share {
-    /// How much that is.
+    /// Returns the size of the reservation.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The answer carries `bytes`: mostly less than was taken, and more if there was not even room
-    /// for its first batch.
+    /// Adjusts the reservation to the response's actual size. It usually shrinks, but grows if even
+    /// the first batch did not fit.
     pub fn settle(&mut self, bytes: usize) {
         let used = &self.memory.used;
         if bytes > self.bytes {
@@ -80,8 +82,8 @@ impl Share {
         self.bytes = bytes;
     }
 
-    /// The same records; the share lasts until they, and all others that hold it, have been sent or
-    /// given up.
+    /// Ties `records` to this reservation, which is released once all records tied to it have been
+    /// sent or dropped.
     #[must_use]
     pub fn hold(self: &Arc<Self>, records: Bytes) -> Bytes {
         if records.is_empty() {

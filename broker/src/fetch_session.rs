@@ -1,6 +1,7 @@
-//! Fetch sessions (KIP-227): a client that fetches the same partitions again and again names them
-//! once, and is answered only about those that changed.
-//! Law: pure bookkeeping. A session remembers what was asked and what was told; nobody here reads a
+//! Incremental fetch sessions (KIP-227). A client lists its partitions once, and later responses
+//! include only those that changed.
+//!
+//! This is pure bookkeeping: a session remembers what was requested and returned, and never reads a
 //! log.
 
 use std::collections::{BTreeMap, HashMap};
@@ -11,20 +12,20 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Monotonic, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
-/// The epoch of a request that wants no session, or the end of the one it names.
+/// The epoch of a request that uses no session, or closes the session it names.
 pub(crate) const FINAL_EPOCH: i32 = -1;
 
 /// The epoch of a request that wants a new session.
 const INITIAL_EPOCH: i32 = 0;
 
-/// The session id of an answer without a session.
+/// The session id in a sessionless response.
 pub(crate) const NO_SESSION: i32 = 0;
 
-/// A session that was not used for this long may be evicted by anyone
+/// Any new session may evict one that has been unused for this long
 /// (`min.incremental.fetch.session.eviction.ms`).
 const EVICTION_AGE: Duration = Duration::from_secs(120);
 
-/// A request for more partitions than this gets no session, so that sessions cannot eat the memory.
+/// A request for more partitions than this gets no session, which bounds a session's memory.
 pub(crate) const MAX_PARTITIONS: usize = 100_000;
 
 /// How a request names a topic: by name up to version 12, by id since.
@@ -37,23 +38,25 @@ pub enum TopicKey {
 /// A partition as a request names it.
 pub type PartitionKey = (TopicKey, PartitionIndex);
 
-/// What a request wants from one partition.
+/// The fetch parameters for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
     pub key: PartitionKey,
-    /// −1 when the client does not say.
+    /// −1 if the client does not send it.
     pub current_leader_epoch: i32,
     pub fetch_offset: i64,
-    /// −1 when the client does not say.
+    /// −1 if the client does not send it.
     pub last_fetched_epoch: i32,
     /// The follower's log start; −1 from consumers.
     pub log_start_offset: i64,
-    /// The high watermark that a follower was last told (KIP-1166); `i64::MAX` if it does not say.
+    /// The last high watermark that the follower received (KIP-1166), or `i64::MAX` if it sends
+    /// none.
     pub high_watermark: i64,
     pub max_bytes: i32,
 }
 
-/// What decides whether a partition is worth telling about again.
+/// The offsets returned for a partition. A change in any of them puts the partition in the next
+/// incremental response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Told {
     pub high_watermark: i64,
@@ -61,28 +64,28 @@ pub struct Told {
     pub last_stable_offset: i64,
 }
 
-/// What an answer would say of one partition.
+/// A summary of one partition's fetch result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub told: Told,
-    /// There are records, an error, or a divergence: it must be said.
+    /// The result has records, an error or a diverging epoch, so the response must include it.
     pub must_tell: bool,
-    /// There are records: the partition had its turn and goes to the end of the order.
+    /// The result has records, so the partition moves to the end of the fetch order.
     pub has_records: bool,
 }
 
-/// The part of a request that is about its session.
+/// The session fields of a Fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionAsk {
     pub id: i32,
     pub epoch: i32,
     /// Topics are named by id (version 13 and later).
     pub by_id: bool,
-    /// A follower; it may take the slot of a consumer.
+    /// Whether the request is from a follower, which may evict a consumer's session.
     pub privileged: bool,
 }
 
-/// What to fetch for a request, in order, and what kind of answer to give.
+/// The partitions to fetch for a request, in order, and the kind of response to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchPlan {
     pub wanted: Vec<Wanted>,
@@ -92,20 +95,19 @@ pub struct FetchPlan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Sessionless,
-    /// Everything is told, and a session begins.
+    /// A full response that starts a session.
     First(i32),
-    /// Only what changed is told.
+    /// A response with only the partitions that changed.
     Incremental(i32),
 }
 
 impl FetchPlan {
-    /// Whether who had its turn goes to the end: one request after the other begins with another
-    /// partition.
+    /// Whether the partition order rotates between requests, as it does in an incremental session.
     pub fn is_in_turns(&self) -> bool {
         matches!(self.kind, Kind::Incremental(_))
     }
 
-    /// The session id to answer with.
+    /// Returns the session id for the response.
     pub fn session_id(&self) -> i32 {
         match self.kind {
             Kind::Sessionless => NO_SESSION,
@@ -135,7 +137,7 @@ struct Session {
     privileged: bool,
     last_used: Monotonic,
     partitions: HashMap<PartitionKey, Remembered>,
-    /// Whose turn it is: places in ascending order.
+    /// The fetch order: partitions by ascending position.
     order: BTreeMap<u64, PartitionKey>,
     next_place: u64,
 }
@@ -148,7 +150,7 @@ struct Remembered {
 }
 
 impl FetchSessions {
-    /// Room for `slots` sessions (`max.incremental.fetch.session.cache.slots`).
+    /// Creates a cache for `slots` sessions (`max.incremental.fetch.session.cache.slots`).
     pub fn new(slots: usize) -> Self {
         Self {
             slots,
@@ -156,13 +158,14 @@ impl FetchSessions {
         }
     }
 
-    /// How many sessions there are, and how many were evicted so far.
+    /// Returns the number of sessions and the total number of evictions.
     pub fn counts(&self) -> (usize, u64) {
         let state = self.state.lock();
         (state.sessions.len(), state.evictions)
     }
 
-    /// Decides what a request fetches. `random` names a new session, should there be one.
+    /// Determines which partitions a request fetches. `random` seeds the id if a session is
+    /// created.
     pub fn begin(
         &self,
         ask: SessionAsk,
@@ -174,7 +177,7 @@ impl FetchSessions {
         let mut state = self.state.lock();
         match ask.epoch {
             FINAL_EPOCH => {
-                // A session is ended by its id; the request itself is answered in full.
+                // Close the named session, and send a full response.
                 state.sessions.remove(&ask.id);
                 Ok(FetchPlan {
                     wanted: named,
@@ -198,8 +201,9 @@ impl FetchSessions {
         }
     }
 
-    /// Settles an answer: returns, for each of `findings` (in the order of the plan), whether it is
-    /// to be told. A partition that had its turn goes to the end of the order.
+    /// Updates the session with `findings`, given in plan order, and returns whether to include
+    /// each partition in the response. Partitions that returned records move to the end of the
+    /// fetch order.
     pub fn finish(&self, plan: &FetchPlan, findings: &[Finding]) -> Vec<bool> {
         assert_eq!(
             plan.wanted.len(),
@@ -212,7 +216,8 @@ impl FetchSessions {
             Kind::Incremental(id) => (id, false),
         };
         let mut state = self.state.lock();
-        // Evicted meanwhile: tell everything; the next request learns that the session is gone.
+        // The session was evicted meanwhile. Include every partition; the next request finds that
+        // the session is gone.
         let Some(session) = state.sessions.get_mut(&id) else {
             return vec![true; findings.len()];
         };
@@ -225,7 +230,7 @@ impl FetchSessions {
 }
 
 impl State {
-    /// Whether there is a free slot, after evicting whom the rules let evict.
+    /// Returns whether a slot is free, after evicting an eligible session if necessary.
     fn make_room(&mut self, slots: usize, privileged: bool, now: Monotonic) -> bool {
         if self.sessions.len() < slots {
             return true;

@@ -1,10 +1,13 @@
-//! The questions that followers have open at this leader, one for each partition at most.
-//! Law: a question stays until it is answered, and is answered once. So a follower names only the
-//! partitions it has had an answer for, and an idle partition costs neither side anything.
+//! Follower fetch sessions on the leader. A session holds at most one pending fetch (a `Question`)
+//! per partition.
 //!
-//! Unlike a client's session (KIP-227) this one takes requests in any order: a follower sends them
-//! over two connections. The follower numbers its sessions itself (`session_id`, with a
-//! `session_epoch` of −1), and begins a new one whenever it is in doubt.
+//! Invariant: a pending fetch stays open until it is answered, and is answered exactly once. A
+//! follower therefore lists only the partitions that it has had a response for, and idle partitions
+//! cost neither side anything.
+//!
+//! Unlike a client's session (KIP-227), a follower session accepts requests in any order, because
+//! the follower uses two connections. The follower numbers its own sessions (`session_id`, with a
+//! `session_epoch` of −1), and starts a new one whenever it is unsure of the session's state.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -21,7 +24,8 @@ use crate::partition::ReadOutcome;
 pub struct FollowerSessions(Mutex<HashMap<BrokerId, Arc<FollowerSession>>>);
 
 impl FollowerSessions {
-    /// The session `id` of a follower, begun if it is new. `None` if a later one has replaced it.
+    /// Returns a follower's session `id`, creating it if it is new. Returns `None` if a later
+    /// session has replaced it.
     pub fn find(
         &self,
         broker: BrokerId,
@@ -46,22 +50,22 @@ impl FollowerSessions {
     }
 }
 
-/// What a follower wants from one partition.
+/// A follower's pending fetch for one partition.
 #[derive(Clone, Debug)]
 pub struct Question {
-    /// The partition's place in the session.
+    /// The partition's index in the session.
     pub place: usize,
-    /// Tells this question from the next one about the same partition.
+    /// Distinguishes this fetch from later ones for the same partition.
     serial: u64,
     pub wanted: Wanted,
 }
 
-/// One follower's open questions. Two of its requests may work on them at the same time.
+/// One follower's pending fetches. Two of its requests may process them concurrently.
 #[derive(Debug)]
 pub struct FollowerSession {
     broker_epoch: BrokerEpoch,
     id: i32,
-    /// Knows the places that have to be read, from one request to the next.
+    /// Tracks, across requests, which partitions need to be read.
     pub parked: Arc<ParkedFetch>,
     state: Mutex<State>,
 }
@@ -69,9 +73,9 @@ pub struct FollowerSession {
 #[derive(Debug, Default)]
 struct State {
     places: HashMap<PartitionKey, usize>,
-    /// By place.
+    /// Pending fetches, indexed by `Question::place`.
     open: Vec<Option<Question>>,
-    /// Answers without records, which go with the next response.
+    /// Results without records, to be included in the next response.
     notes: BTreeMap<usize, (Question, ReadOutcome)>,
     asked: u64,
 }
@@ -84,7 +88,8 @@ impl State {
 }
 
 impl FollowerSession {
-    /// Opens these questions. `false` if they are about too many partitions.
+    /// Adds a pending fetch for each partition. Returns `false` if the session has too many
+    /// partitions.
     #[must_use]
     pub fn ask(&self, named: Vec<Wanted>) -> bool {
         let state = &mut *self.state.lock();
@@ -107,8 +112,8 @@ impl FollowerSession {
         true
     }
 
-    /// The open questions that are new or whose partitions have changed, oldest first. The caller
-    /// has to close them, or to leave them watching their partitions, or to wake them again.
+    /// Returns the pending fetches that are new or whose partitions have changed, oldest first. The
+    /// caller must close each one, leave it watching its partition, or wake it again.
     pub fn take_due(&self) -> Vec<Question> {
         let state = self.state.lock();
         let news = self.parked.take_news().into_iter();
@@ -118,7 +123,7 @@ impl FollowerSession {
         due
     }
 
-    /// Keeps an answer that is not worth a response of its own.
+    /// Holds back a result that does not justify a response of its own.
     pub fn note(&self, question: Question, outcome: ReadOutcome) {
         let mut state = self.state.lock();
         if state.is_open(&question) {
@@ -126,8 +131,8 @@ impl FollowerSession {
         }
     }
 
-    /// Closes the questions of these answers and of all notes. Returns what goes into the response:
-    /// not what another request has answered meanwhile.
+    /// Closes the fetches for `answers` and for all held-back results. Returns the entries for the
+    /// response, omitting those that another request has already answered.
     pub fn close<A: From<ReadOutcome>>(&self, answers: Vec<(Question, A)>) -> Vec<(Wanted, A)> {
         let mut state = self.state.lock();
         let notes = std::mem::take(&mut state.notes).into_values();

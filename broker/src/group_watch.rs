@@ -1,8 +1,10 @@
-//! What an operator sees of the consumer groups here: who is in them, how much they have left to
-//! read, and since when that waits.
-//! Law: whoever coordinates a group knows how far it is, whoever leads a partition knows where that
-//! ends and how old a record is. Leaders are asked only when somebody looks, each once for all
-//! groups; what is not answered in time is unknown and never nothing.
+//! Consumer group monitoring: the members, lag and age of the oldest unread record for the groups
+//! that this broker coordinates.
+//!
+//! The coordinator knows the committed offsets, and partition leaders know the end offsets and
+//! record timestamps. Leaders are queried on demand, once for all groups.
+//!
+//! Invariant: if a leader does not respond in time, the lag is reported as unknown, never as zero.
 
 mod backlogs;
 mod change;
@@ -33,39 +35,40 @@ use crate::replica_manager::ReplicaManager;
 use leaders::{Leaders, Question};
 use report::{Detail, Report};
 
-/// So old may be what is shown in lists and metrics.
+/// How long a survey is reused for lists and metrics.
 const FRESH: Duration = Duration::from_secs(5);
-/// How long somebody waits for fresh numbers: longer than leaders have to answer, shorter than
-/// controllers wait.
+/// How long a caller waits for a fresh survey. Longer than the timeout for querying leaders, and
+/// shorter than the controllers' timeout.
 const PATIENCE: Duration = Duration::from_millis(800);
-/// While a survey takes longer than that, the previous one is shown if it is younger than this.
+/// The maximum age of the previous survey when it stands in for one that takes longer than
+/// `PATIENCE`.
 const STALE: Duration = Duration::from_secs(120);
 
-/// All groups that are coordinated here, as they were a moment ago.
+/// A snapshot of all groups that this broker coordinates.
 #[derive(Debug)]
 pub struct Survey {
     at: Monotonic,
-    /// The partitions of `__consumer_offsets` whose groups these are. One that is being loaded is
-    /// missing.
+    /// The partitions of `__consumer_offsets` that the survey covers. Those still loading are
+    /// omitted.
     pub partitions: Vec<PartitionIndex>,
     pub groups: BTreeMap<String, Report>,
     /// Leaders that did not answer.
     pub silent: BTreeSet<BrokerId>,
 }
 
-/// Looks after the groups of this broker for those who ask about them.
+/// Reports on and administers the consumer groups that this broker coordinates.
 #[derive(Debug)]
 pub struct GroupWatch {
     clock: Clock,
     coordinators: Arc<Coordinators<Groups>>,
     leaders: Leaders,
-    /// Somebody wants a fresh survey.
+    /// Signals that a caller wants a fresh survey.
     nudge: Notify,
     last: watch::Sender<Option<Arc<Survey>>>,
 }
 
 impl GroupWatch {
-    /// Has looked at nothing yet. Other brokers are asked through `carrier`.
+    /// Starts with no survey. Other brokers are queried through `carrier`.
     pub fn new(
         me: BrokerId,
         clock: Clock,
@@ -90,7 +93,7 @@ impl GroupWatch {
         }
     }
 
-    /// Looks when somebody wants to see, once for all who wait.
+    /// Takes surveys on demand until `stop` is cancelled. Concurrent callers share one survey.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         loop {
             tokio::select! {
@@ -109,8 +112,8 @@ impl GroupWatch {
         }
     }
 
-    /// All groups here, as they were five seconds ago at most. If that takes too long, the previous
-    /// survey, or `None` without a recent one.
+    /// Returns a survey that is at most five seconds old. If taking one times out, returns the
+    /// previous survey, or `None` if there is no recent one.
     pub async fn survey(&self) -> Option<Arc<Survey>> {
         let now = self.clock.now().monotonic;
         let mut seen = self.last.subscribe();
@@ -122,7 +125,7 @@ impl GroupWatch {
         last.filter(|last| now.since(last.at) < STALE)
     }
 
-    /// Whoever has just changed a group sees that in the next list.
+    /// Discards the cached survey, so that the next list reflects a change that was just made.
     fn look_again(&self) {
         self.last.send_replace(None);
     }
@@ -147,10 +150,11 @@ impl GroupWatch {
         }
     }
 
-    /// One group with its members and partitions, as things are now.
+    /// Returns a group's current state, with its members and partitions.
     ///
     /// # Errors
-    /// GROUP_ID_NOT_FOUND; NOT_COORDINATOR and the like if somebody else is to be asked, or later.
+    /// GROUP_ID_NOT_FOUND, or a coordinator error such as NOT_COORDINATOR if the caller should
+    /// retry elsewhere or later.
     pub async fn describe(&self, group: &str) -> Result<Detail, RpcError> {
         let (description, overview) = self.find(group)?;
         let questions = report::questions(&overview);
@@ -182,7 +186,7 @@ fn no_group(group: &str) -> RpcError {
     RpcError::new(ErrorCode::GroupIdNotFound, sentence)
 }
 
-/// This broker cannot say anything of the group now.
+/// Builds the error for a group whose coordinator is loading, moving or unavailable.
 fn elsewhere(group: &str, error: ErrorCode) -> RpcError {
     let why = match error {
         ErrorCode::CoordinatorLoadInProgress => {

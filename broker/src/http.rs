@@ -1,7 +1,9 @@
-//! The broker's HTTP listener: whether it lives, whether it serves, its numbers, and what
-//! controllers ask about partitions.
-//! Law: reads only, but for what [`crate::salvage::http`], [`crate::group_watch::http`] and
-//! [`crate::transaction_watch`] may change; a scrape is cheap; there are no secrets here.
+//! The broker's HTTP listener: liveness, readiness, metrics and partition state for the
+//! controllers.
+//!
+//! Invariant: routes are read-only, except for some in [`crate::salvage::http`],
+//! [`crate::group_watch::http`] and [`crate::transaction_watch`]. Scrapes are cheap, and no route
+//! exposes secrets.
 
 use std::sync::Weak;
 
@@ -21,11 +23,12 @@ use crate::context::Rooms;
 use crate::metrics::partitions as partition_metrics;
 use crate::transaction_watch::producers::SilentTransaction;
 
-/// So many connections are open at once; the next wait. Controllers, Prometheus and people need
-/// few.
+/// Maximum number of open connections; further ones wait. Controllers, Prometheus and operators
+/// need only a few.
 const MOST: usize = 256;
 
-/// The rooms, as long as they stand: a slow reader must not keep the logs from being closed.
+/// A weak reference to the broker's components, so that a slow client cannot keep the logs from
+/// closing.
 pub(crate) type Visit = State<Weak<Rooms>>;
 
 /// Serves until `shutdown`.
@@ -37,7 +40,7 @@ pub async fn serve<L: Accepting>(socket: L, rooms: Weak<Rooms>, shutdown: Cancel
     http::serve(socket, MOST, router(rooms), clock, shutdown).await;
 }
 
-/// The routes.
+/// Builds the router with all routes.
 pub fn router(rooms: Weak<Rooms>) -> Router {
     Router::new()
         .route("/livez", get(async || "ok\n"))
@@ -54,12 +57,12 @@ pub fn router(rooms: Weak<Rooms>) -> Router {
         .with_state(rooms)
 }
 
-/// Said instead of an answer when the broker goes down.
+/// Returns the 503 response sent during shutdown.
 pub(crate) fn going_down() -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, "going down\n").into_response()
 }
 
-/// An answer, or a refusal with its sentence.
+/// Encodes a result or an error as a JSON response.
 pub(crate) fn reply<T: Serialize>(result: Result<T, RpcError>) -> Response {
     Json(match result {
         Ok(answer) => Reply::Ok(answer),
@@ -68,25 +71,25 @@ pub(crate) fn reply<T: Serialize>(result: Result<T, RpcError>) -> Response {
     .into_response()
 }
 
-/// Whether somebody of this cluster asks.
+/// Whether the request carries this cluster's id.
 pub(crate) fn is_of(rooms: &Rooms, headers: &HeaderMap) -> bool {
     let cluster = headers.get(HEADER_CLUSTER_ID);
     cluster.and_then(|id| id.to_str().ok()) == Some(rooms.config.cluster_id.as_str())
 }
 
-/// Said to whoever is to change something and is of another cluster.
+/// Returns the 403 response for a write request without this cluster's id.
 pub(crate) fn stranger() -> Response {
     (StatusCode::FORBIDDEN, "not of this cluster\n").into_response()
 }
 
-/// A name that is written in hex, because names may hold anything.
+/// Decodes a hex-encoded name. Names are sent in hex because they may contain any character.
 pub(crate) fn unhex(text: &str) -> Option<String> {
     let digits = text.as_bytes().chunks(2);
     let bytes = digits.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());
     String::from_utf8(bytes.collect::<Option<Vec<u8>>>()?).ok()
 }
 
-/// Ready when registered, in service, and following the metadata log.
+/// Reports ready when the broker is registered, unfenced and has applied its own registration.
 async fn ready(State(rooms): Visit, Query(query): Query<ReadyQuery>) -> Response {
     let Some(rooms) = rooms.upgrade() else {
         return going_down();
@@ -112,8 +115,8 @@ async fn metrics(State(rooms): Visit, headers: HeaderMap) -> Response {
     format.response(rooms.metrics.scrape(&rooms, format))
 }
 
-/// What would be too many series for every scrape: one set for each replica here, of one topic or
-/// of all.
+/// Serves per-replica metrics for one topic or all. They have too many series for the regular
+/// scrape.
 async fn metrics_of_partitions(
     State(rooms): Visit,
     Query(query): Query<PartitionsQuery>,
@@ -164,22 +167,22 @@ struct PartitionReport {
     topic: String,
     partition: i32,
     leader_epoch: i32,
-    /// Where the log ended when this leader took over.
+    /// The log end offset when this broker became leader.
     leader_epoch_start_offset: Option<i64>,
     log_start_offset: i64,
     high_watermark: i64,
     last_stable_offset: i64,
     log_end_offset: i64,
     flushed_end_offset: i64,
-    /// The first place that a read has found damaged.
+    /// The first offset at which a read found corruption.
     damaged_offset: Option<i64>,
-    /// The time that records of late have, if any.
+    /// The timestamp of the most recent records, if any.
     latest_timestamp: Option<i64>,
     silent_transactions: Vec<SilentTransaction>,
-    /// Bytes of its log here.
+    /// The size of the leader's log.
     size_bytes: u64,
-    /// Of a topic that is compacted: bytes that could be and were not yet, and which part they are
-    /// of all that could be.
+    /// For a compacted topic, the cleanable bytes not yet compacted. `dirty_ratio` is their share
+    /// of all cleanable bytes.
     dirty_bytes: Option<u64>,
     dirty_ratio: Option<f64>,
     replicas: Vec<ReplicaReport>,
@@ -190,7 +193,7 @@ struct PartitionReport {
 struct ReplicaReport {
     broker: i32,
     leo: Option<i64>,
-    /// About how many bytes of the leader's log it lacks.
+    /// The approximate lag behind the leader, in bytes.
     bytes_behind: Option<u64>,
     last_fetch_ms_ago: Option<u64>,
     caught_up_ms_ago: Option<u64>,
@@ -293,12 +296,12 @@ struct EpochsQuery {
     partition: i32,
 }
 
-/// Where the leader epochs of a partition begin.
+/// The start offsets of a partition's leader epochs.
 #[derive(Debug, Serialize)]
 struct EpochReport {
     leader_epoch: i32,
     log_end_offset: i64,
-    /// Those that have records in the leader's log, oldest first.
+    /// The epochs that have records in the leader's log, oldest first.
     epochs: Vec<EpochStart>,
 }
 

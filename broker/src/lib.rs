@@ -1,7 +1,9 @@
-//! A Kuorum broker: the bytes of partitions on the wire and on disk. Everything the cluster decides
-//! comes from the controllers; everything a partition decides is in `partition`; the rest of this
-//! crate carries it out.
-//! Law: handlers are thin and typed; no lock crosses an await; every task has an owner.
+//! The Kuorum broker: stores partitions on disk and serves them over the Kafka protocol.
+//!
+//! The controllers make cluster-wide decisions, and the `partition` module makes per-partition
+//! ones. The rest of this crate carries them out. Request handlers are thin and typed.
+//!
+//! Invariant: no synchronous lock is held across an await, and every task has an owner.
 
 #[cfg(feature = "mutations")]
 #[macro_use(without)]

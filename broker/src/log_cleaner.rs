@@ -1,7 +1,7 @@
-//! Compaction of the logs of topics with `cleanup.policy=compact`: one log at a time, the one with
-//! the most news first.
-//! Law: nobody waits for it. It reads and writes on a thread of its own, and has a partition's lock
-//! only to choose what to read and to put a segment in its place.
+//! Log compaction for topics with `cleanup.policy=compact`, one log at a time, dirtiest first.
+//!
+//! Invariant: requests never wait for a compaction pass. The cleaner reads and writes on its own
+//! thread, and takes a partition's lock only to plan its work and to swap in a segment.
 
 use std::cmp::Reverse;
 use std::io;
@@ -17,7 +17,7 @@ use tracing::{info, warn};
 use crate::cluster::MetadataCache;
 use crate::replica_manager::{Hosted, ReplicaManager};
 
-/// It rests for so long at least, when it is to read slower than it could.
+/// The minimum sleep, both for I/O throttling and between passes.
 const SHORTEST_REST: Duration = Duration::from_millis(10);
 
 /// No further segment is scanned for tombstones in one pass after this time.
@@ -41,7 +41,7 @@ pub struct LogCleaner {
     pub clock: Clock,
     pub metadata: Arc<MetadataCache>,
     pub replicas: Arc<ReplicaManager>,
-    /// What the broker's file says; what is set live wins.
+    /// The settings from the broker's config file. Dynamic configs override them.
     pub file: Settings,
 }
 
@@ -104,7 +104,7 @@ impl LogCleaner {
                 continue;
             };
             match self.compact(&hosted, round, settings, stop) {
-                // If it was cut meanwhile, the next time will do.
+                // If the log was truncated meanwhile, the next pass tries again.
                 Ok(_) => {}
                 Err(CompactionError::Io(error)) if error.kind() == io::ErrorKind::Interrupted => {
                     return;
@@ -118,8 +118,8 @@ impl LogCleaner {
         self.scan_horizons(settings, stop);
     }
 
-    /// Learns when the tombstones expire that were written before this process started. It stops
-    /// after a while, so that large logs do not delay the next compaction.
+    /// Scans segments written before this process started, to find when their tombstones expire.
+    /// Stops after `SCAN_TIME`, so that large logs do not delay the next compaction.
     fn scan_horizons(&self, settings: Settings, stop: &CancellationToken) {
         let end = self.clock.now().monotonic + SCAN_TIME;
         let mut pace = self.pace(settings, stop);
@@ -150,8 +150,8 @@ impl LogCleaner {
         }
     }
 
-    /// A callback for the bytes that are read. It sleeps to keep the configured rate, and fails
-    /// with `Interrupted` once `stop` is cancelled.
+    /// Returns a callback to call with the number of bytes read. It sleeps to keep the configured
+    /// rate, and fails with `Interrupted` once `stop` is cancelled.
     fn pace<'a>(
         &'a self,
         settings: Settings,
@@ -188,14 +188,15 @@ impl LogCleaner {
         round.is_due().then_some(round)
     }
 
-    /// Whether every replica has all that is below the high watermark, tombstones too.
+    /// Whether all replicas are in the ISR, and so have every record below the high watermark,
+    /// including tombstones.
     fn all_are_in_sync(&self, hosted: &Hosted) -> bool {
         let image = self.metadata.image();
         let partition = image.partition(hosted.topic_id, hosted.index);
         partition.is_some_and(|it| it.replicas.iter().all(|replica| it.isr.contains(replica)))
     }
 
-    /// `false` if the log was cut meanwhile.
+    /// Compacts one log. Returns `false` if the log was truncated meanwhile.
     fn compact(
         &self,
         hosted: &Arc<Hosted>,

@@ -1,6 +1,6 @@
-//! What partitions need now and then: a look at the clock, checkpoints, and the deletion of what
-//! retention gives up.
-//! Law: timers only. Each partition decides for itself what the time means to it.
+//! Periodic partition work: timer ticks, checkpoints and retention.
+//!
+//! This module only runs the timers. Each partition decides what is due.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +16,14 @@ use tracing::{info, warn};
 use crate::event_reporter::EventReports;
 use crate::replica_manager::ReplicaManager;
 
-/// How often partitions look at the clock: the precision of a produce's deadline and of ISR checks.
+/// The partition tick interval, which sets the precision of produce timeouts and ISR checks.
 const TICK: Duration = Duration::from_millis(100);
 
-/// How often what is done.
+/// The intervals of the periodic tasks.
 #[derive(Clone, Copy, Debug)]
 pub struct Intervals {
-    /// `replica.high.watermark.checkpoint.interval.ms`: recovery points and log starts are written
-    /// with them, so that the three never tell different stories.
+    /// `replica.high.watermark.checkpoint.interval.ms`. Recovery points and log start offsets are
+    /// checkpointed at the same time, so that all three stay consistent.
     pub checkpoints: Duration,
     /// `log.retention.check.interval.ms`.
     pub retention: Duration,
@@ -37,13 +37,13 @@ pub async fn run(
     intervals: Intervals,
     stop: CancellationToken,
 ) {
-    // Each by itself: a disk that takes its time keeps no produce from its deadline.
+    // The three loops are independent, so that a slow disk cannot delay produce timeouts.
     let ticks = async {
         let mut tick = every(TICK);
         while next(&mut tick, &stop).await {
             for hosted in replicas.not_at_rest() {
                 let now = clock.now();
-                // Who is at work on one keeps the others from nothing; the next tick comes soon.
+                // Skip a locked partition instead of delaying the others. The next tick comes soon.
                 hosted.try_with(|partition, effects| partition.tick(now, effects));
             }
         }
@@ -74,7 +74,7 @@ pub async fn run(
     tokio::join!(ticks, checkpoints, retention);
 }
 
-/// Waits until it is time again; `false` once everything is to end.
+/// Waits for the next tick. Returns `false` once `stop` is cancelled.
 async fn next(interval: &mut tokio::time::Interval, stop: &CancellationToken) -> bool {
     tokio::select! {
         () = stop.cancelled() => false,
@@ -92,13 +92,13 @@ async fn blocking<T: Default + Send + 'static>(work: impl FnOnce() -> T + Send +
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime shuts down.
+        // The runtime is shutting down.
         Err(_) => T::default(),
     }
 }
 
-/// Lets retention delete what it no longer keeps, with a line for each partition. Answers with what
-/// partitions lost that are led here.
+/// Applies retention to every partition and logs each deletion. Returns the deletions for the
+/// partitions that this broker leads.
 fn delete_expired(replicas: &ReplicaManager, clock: &Clock) -> Vec<DeletedRecords> {
     let mut told = Vec::new();
     for hosted in replicas.all() {
@@ -160,18 +160,19 @@ fn delete_expired(replicas: &ReplicaManager, clock: &Clock) -> Vec<DeletedRecord
     told
 }
 
-/// How many deletions become events, so that the everyday ones of a large cluster do not drive rare
-/// events out of the history.
+/// Rate-limits deletion events, so that a large cluster's routine deletions do not push rare events
+/// out of the history.
 #[derive(Debug)]
 struct Allowance(usize);
 
 impl Allowance {
-    /// At once, after a time with few.
+    /// The maximum burst.
     const MOST: usize = 64;
-    /// So many more with each round.
+    /// The refill per retention check.
     const A_ROUND: usize = 4;
 
-    /// Keeps those that matter most: of records with impossible times, then the largest.
+    /// Keeps as many deletions as the allowance permits, preferring those with implausible
+    /// timestamps, then the largest.
     fn choose(&mut self, mut deletions: Vec<DeletedRecords>) -> Vec<DeletedRecords> {
         self.0 = (self.0 + Self::A_ROUND).min(Self::MOST);
         if deletions.len() > self.0 {

@@ -1,7 +1,8 @@
-//! Which log lines are written, by where they come from, changed while the broker runs
-//! (`kafka-configs --entity-type broker-loggers`).
-//! Law: a level set live is this process's own and ends with it; where none is set, KUORUM_LOG says
-//! it.
+//! Per-module log levels that can be changed at runtime (`kafka-configs --entity-type
+//! broker-loggers`).
+//!
+//! A level set at runtime applies only to this process and is not persisted. `KUORUM_LOG`
+//! determines all other levels.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,11 +11,10 @@ use parking_lot::Mutex;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
-/// Kafka's name for what no other logger speaks for.
+/// Kafka's name for the root logger, which sets the default level.
 pub const ROOT: &str = "root";
 
-/// The loggers that are listed: crates, and the modules in them that write lines. What lies within
-/// one can be set too.
+/// The listed loggers: crates, and their modules that log. Levels can also be set for submodules.
 const LISTED: &[&str] = &[
     "kuorum_broker",
     "kuorum_broker::alter_partition",
@@ -51,7 +51,7 @@ const LISTED: &[&str] = &[
     "kuorum_transport::supervisor",
 ];
 
-/// Kafka's levels, the fullest first. Nothing here is worse than an error, so FATAL leaves nothing.
+/// Kafka's levels, most verbose first. Nothing is logged above ERROR, so FATAL turns logging off.
 const LEVELS: [(&str, LevelFilter); 6] = [
     ("TRACE", LevelFilter::TRACE),
     ("DEBUG", LevelFilter::DEBUG),
@@ -64,7 +64,7 @@ const LEVELS: [(&str, LevelFilter); 6] = [
 /// The loggers of this process.
 pub struct Loggers {
     levels: Mutex<Levels>,
-    /// Puts another filter in force.
+    /// Installs a new filter.
     apply: Box<dyn Fn(EnvFilter) + Send + Sync>,
 }
 
@@ -77,8 +77,7 @@ impl fmt::Debug for Loggers {
 }
 
 impl Loggers {
-    /// Those of a process that was started with the levels of `first`, as in
-    /// `info,kuorum_broker=debug`.
+    /// Creates loggers with the initial filter `first`, such as `info,kuorum_broker=debug`.
     pub fn new(first: &str, apply: impl Fn(EnvFilter) + Send + Sync + 'static) -> Self {
         Self {
             levels: Mutex::new(Levels {
@@ -89,21 +88,22 @@ impl Loggers {
         }
     }
 
-    /// Those of a broker that shares its process, and its lines, with others.
+    /// Creates loggers for a broker that shares its process and log output with others. Level
+    /// changes do not affect the output.
     pub fn shared() -> Self {
         Self::new("info", |_| {})
     }
 
-    /// Every logger with the name of its level.
+    /// Returns every logger with the name of its level.
     pub fn list(&self) -> Vec<(String, &'static str)> {
         self.levels.lock().list()
     }
 
-    /// Sets levels by their names; one without a level goes back to what it was started with. All
-    /// or none.
+    /// Applies all level changes or none. A change without a level restores the logger's initial
+    /// level.
     ///
     /// # Errors
-    /// One sentence, if there is no such logger or level.
+    /// A one-sentence message if a logger or level does not exist.
     pub fn alter(&self, changes: &[(&str, Option<&str>)], only_check: bool) -> Result<(), String> {
         let mut levels = self.levels.lock();
         let mut changed = levels.clone();
@@ -122,9 +122,9 @@ impl Loggers {
 
 #[derive(Clone, Debug)]
 struct Levels {
-    /// What the process was started with.
+    /// The filter that the process started with.
     first: String,
-    /// By logger, what was set since.
+    /// Levels set at runtime, by logger.
     live: BTreeMap<String, LevelFilter>,
 }
 
@@ -164,7 +164,7 @@ impl Levels {
     }
 
     fn list(&self) -> Vec<(String, &'static str)> {
-        // Only what is said of spans cannot be read so, and that is no logger's level.
+        // Parsing fails only for span directives, which do not set any logger's level.
         let first = self
             .first
             .parse()
@@ -194,7 +194,7 @@ impl Levels {
     }
 }
 
-/// Whether this goes on from a module to one within it.
+/// Whether `rest` is a submodule path such as `::a::b`.
 fn is_path(rest: &str) -> bool {
     let is_name = |name: &str| {
         !name.is_empty()
@@ -234,7 +234,7 @@ mod tests {
             "kuorum_broker::salvage",
             "kuorum_storage::log",
         ];
-        // (changes, levels of the above or the complaint)
+        // (changes, expected levels of `shown` or the error message)
         type Changes<'a> = &'a [(&'a str, Option<&'a str>)];
         let rows: &[(Changes<'_>, &str)] = &[
             (&[], "WARN WARN WARN DEBUG"),
@@ -303,7 +303,7 @@ mod tests {
         );
     }
 
-    /// Every module that writes lines is listed, so that Kafka's tool lets its level be set.
+    /// Every module that logs must be listed, so that Kafka's tool allows setting its level.
     #[test]
     fn the_list_is_complete() {
         let broker = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -1,6 +1,8 @@
-//! `kuorum-broker format` gives log directories their identity, `kuorum-broker run` is a broker.
-//! Law: each problem is reported in one line that says what to do; SIGTERM and SIGINT are the
-//! one way down.
+//! The broker binary: `kuorum-broker format` formats log directories, and `kuorum-broker run` runs
+//! a broker.
+//!
+//! Each error is reported in one line that says what to do. SIGTERM and SIGINT start a controlled
+//! shutdown.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -19,16 +21,16 @@ use tokio::signal::unix::{SignalKind, signal};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Threads that may wait, made as they are needed. Each log directory has its share of them
-/// (`disk_threads`), and who gives up his place as a worker needs one, too: if none were left the
-/// runtime would stand still.
+/// The limit on blocking threads, which are spawned on demand. Each log directory uses some
+/// (`disk_threads`), and so does each `block_in_place` call. If they ran out, the runtime would
+/// stall.
 const BLOCKING_THREADS: usize = 512;
 
-/// Workers beside those that the processors keep busy: so many may wait for a disk that hangs
-/// before anybody has to make room.
+/// Workers in addition to one per CPU. This many can block on a hung disk before any worker has to
+/// hand off its tasks.
 const SPARE_WORKERS: usize = 2;
 
-/// A broker of a Kuorum cluster.
+/// A Kuorum broker.
 #[derive(Debug, Parser)]
 #[command(name = "kuorum-broker", version)]
 struct Cli {
@@ -38,18 +40,18 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Give this broker's log directories their identity, once, before it first runs.
+    /// Format the broker's log directories. Run this once, before the first start.
     Format {
-        /// The configuration, a .properties file.
+        /// Path to the broker's configuration (.properties) file.
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
-        /// The cluster's id, the same for every controller and broker.
+        /// The cluster id. Use the same id for every controller and broker.
         #[arg(long, value_name = "ID")]
         cluster_id: String,
     },
     /// Run the broker.
     Run {
-        /// The configuration, a .properties file.
+        /// Path to the broker's configuration (.properties) file.
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
     },
@@ -70,8 +72,8 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // One line: the causes stand behind each other.
-            #[allow(clippy::print_stderr)] // nothing else may be set up yet
+            // `{:#}` prints the whole chain of causes on one line.
+            #[allow(clippy::print_stderr)] // logging may not be set up yet
             {
                 eprintln!("kuorum-broker: {error:#}");
             }
@@ -83,7 +85,7 @@ fn main() -> ExitCode {
 fn format(path: &Path, cluster_id: &str) -> Result<()> {
     let values = config::load(path)?;
     let formatted = broker::format(&values, cluster_id)?;
-    #[allow(clippy::print_stdout)] // this is the command's answer
+    #[allow(clippy::print_stdout)] // this is the command's output
     {
         match formatted.is_empty() {
             true => println!(
@@ -118,7 +120,7 @@ fn run(path: &Path) -> Result<()> {
     disk_threads::keep_listening(runtime.handle().clone())
         .context("cannot start a thread that watches the runtime")?;
     let result = runtime.block_on(serve(values, loggers));
-    // What had to end has ended; what hangs, as a disk may, keeps no process.
+    // Do not wait for blocking threads: one stuck on a hung disk must not keep the process alive.
     runtime.shutdown_background();
     result
 }
@@ -145,7 +147,7 @@ async fn serve(values: kuorum_metadata::config_def::BrokerConfig, loggers: Logge
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
         why = broker.failed() => match why {
-            // Others take over, and a restart reads everything anew.
+            // Exit immediately. Other brokers take over, and a restart rebuilds the state.
             Failure::Task(_) => bail!(why),
             Failure::ForeignCluster(_) => failure = Some(why),
         }
@@ -153,8 +155,7 @@ async fn serve(values: kuorum_metadata::config_def::BrokerConfig, loggers: Logge
     tracing::info!(node_id, "going down");
     tokio::select! {
         () = broker.stop() => {}
-        // A second signal does not wait for anybody; what that leaves undone is checked at the next
-        // start.
+        // A second signal exits immediately. The logs are then checked at the next start.
         _ = terminate.recv() => tracing::warn!(node_id, "told twice: going down at once"),
         _ = interrupt.recv() => tracing::warn!(node_id, "told twice: going down at once"),
     }

@@ -1,7 +1,9 @@
-//! The numbers a broker keeps about itself, under the names that boards made for Kafka look for.
-//! Law: counting costs an atomic addition; what must be looked up is looked up when it is scraped.
-//! No histogram carries a partition or a topic, and what has one set of series for each partition
-//! is on a page of its own ([`partitions`]).
+//! Broker metrics, named to match existing Kafka dashboards.
+//!
+//! Counting costs one atomic addition, and values that need a lookup are computed at scrape time.
+//!
+//! Invariant: no histogram has a topic or partition label, and per-partition series are served on a
+//! separate page ([`partitions`]).
 
 pub mod clients;
 mod groups;
@@ -44,24 +46,24 @@ struct RequestLabel {
     request: &'static str,
 }
 
-/// The label of errors: which request, and what went wrong.
+/// The labels of error series: the request type and the error name.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct ErrorLabel {
     request: &'static str,
     error: &'static str,
 }
 
-/// One label whose name and value are known.
+/// A single label with a static name and value.
 type Label = [(&'static str, &'static str); 1];
 
-/// So much longer than the longest timeout a transaction may be open before it counts as late, as
-/// in Kafka.
+/// As in Kafka, a transaction counts as late once it exceeds the maximum transaction timeout by
+/// this much.
 const LATE: Duration = Duration::from_secs(5 * 60);
 
-/// An error that no code says: the connection was closed instead of an answer.
+/// The error label for a request that closed the connection instead of getting a response.
 const CLOSED: &str = "CONNECTION_CLOSED";
 
-/// Counts the errors in the answers to one API.
+/// Counts the error codes in the responses of one API.
 #[derive(Clone, Debug)]
 pub struct ErrorCounts {
     errors: Family<ErrorLabel, Counter>,
@@ -69,7 +71,7 @@ pub struct ErrorCounts {
 }
 
 impl ErrorCounts {
-    /// An answer had this error code. Errors are rare: each costs a look into a map.
+    /// Counts one error code. This costs a map lookup, which is acceptable because errors are rare.
     pub fn count(&self, code: i16) {
         self.count_named(ErrorCode::from(code).name());
     }
@@ -93,7 +95,7 @@ pub struct Metrics {
     pub clients: Arc<Clients>,
     /// Connections by listener, and their limits.
     pub listeners: Listeners,
-    /// What clients write and read, by topic; for the page of [`partitions`].
+    /// Client traffic by topic, served by [`partitions`].
     pub topics: Topics,
 
     pub connections: Gauge,
@@ -114,11 +116,11 @@ pub struct Metrics {
     pub flush_seconds: Histogram,
     pub events_dropped: Counter,
     pub transaction_timeouts: Counter,
-    /// Told as a bean without `_total`.
+    /// Exported without the `_total` suffix, to match Kafka's metric name.
     pub rebalances: Counter,
 }
 
-/// The numbers of one API.
+/// The metrics of one API.
 #[derive(Clone, Debug)]
 pub struct RequestMetrics {
     total: Counter,
@@ -127,7 +129,7 @@ pub struct RequestMetrics {
     seconds: Histogram,
 }
 
-/// What is looked up at each scrape.
+/// Values that are computed at each scrape.
 #[derive(Debug, Default)]
 struct Gauges {
     partitions: Gauge,
@@ -141,7 +143,7 @@ struct Gauges {
     fetch_session_evictions: Gauge,
     fetch_memory: Gauge,
     metadata_offset: Gauge,
-    /// The chaos tests compare it between processes; too dear to be told at every scrape.
+    /// Chaos tests compare this between processes. Too expensive to compute in production scrapes.
     #[cfg(feature = "chaos")]
     metadata_digest: Gauge,
     unfenced: Gauge,
@@ -166,13 +168,13 @@ struct Gauges {
 }
 
 impl RequestMetrics {
-    /// A request of `size` bytes was understood.
+    /// Records a decoded request of `size` bytes.
     pub fn began(&self, size: usize) {
         self.total.inc();
         self.bytes.inc_by(size as u64);
     }
 
-    /// It is answered, after all its waiting.
+    /// Records a completed request. The latency includes any time spent waiting.
     pub fn ended(&self, began: Instant, outcome: &Outcome) {
         self.seconds.observe(began.elapsed().as_secs_f64());
         if matches!(outcome, Outcome::Close(_)) {
@@ -188,7 +190,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Nothing counted yet.
+    /// Creates and registers all metrics.
     pub fn new() -> Self {
         let mut registry = Registry::default();
         let requests = request_metrics(&mut registry);
@@ -295,17 +297,17 @@ impl Metrics {
         }
     }
 
-    /// The numbers of the API at that place of the table.
+    /// Returns the metrics for the API at index `place` of the API table.
     pub fn request(&self, place: usize) -> &RequestMetrics {
         &self.requests[place]
     }
 
-    /// Who counts the errors in the answers of the API at that place of the table.
+    /// Returns the error counter for the API at index `place` of the API table.
     pub fn errors(&self, place: usize) -> ErrorCounts {
         self.requests[place].errors.clone()
     }
 
-    /// Everything but what each partition has, as Prometheus reads it.
+    /// Encodes all metrics except the per-partition ones for Prometheus.
     pub fn scrape(&self, rooms: &Rooms, format: MetricsFormat) -> String {
         self.gauges.look(rooms);
         let copy = |from: &Counter, to: &Gauge| to.set(from.get().cast_signed());
@@ -317,7 +319,7 @@ impl Metrics {
     }
 }
 
-/// The buckets of times, in seconds: 100 µs to 53 s.
+/// Returns the latency buckets, in seconds: 100 µs to 53 s.
 fn times() -> impl Iterator<Item = f64> {
     exponential_buckets(0.0001, 3.0, 13)
 }
@@ -629,7 +631,7 @@ impl Gauges {
         let process = Process::look();
         self.resident_bytes.set(process.resident_bytes);
         self.virtual_bytes.set(process.virtual_bytes);
-        // The kernel counts it; a counter of this library holds the bits.
+        // The kernel keeps this total, so overwrite the counter, which stores the bits of an `f64`.
         let cpu_seconds = process.cpu_seconds.to_bits();
         self.cpu_seconds
             .inner()
@@ -641,7 +643,7 @@ impl Gauges {
     }
 }
 
-/// How a partition stands, by its in-sync set.
+/// A partition's replication health, based on the size of its ISR.
 #[derive(Clone, Copy, Debug)]
 struct Standing {
     under_replicated: bool,

@@ -1,11 +1,12 @@
-//! A fetch that waits until there is something to read.
-//! Law: it learns which of its partitions have news, so that looking again costs what has changed,
-//! and not what it asked for.
+//! A parked fetch: one that is waiting for data, like a delayed fetch in Kafka.
+//!
+//! It records which partitions changed, so the cost of a wakeup depends on the changes and not on
+//! the number of partitions requested.
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// What partitions wake. They are known by their places in the fetch's plan.
+/// The wakeup state of a waiting fetch. Partitions are identified by their index in the fetch plan.
 #[derive(Debug, Default)]
 pub struct ParkedFetch {
     news: Mutex<Vec<usize>>,
@@ -13,7 +14,7 @@ pub struct ParkedFetch {
 }
 
 impl ParkedFetch {
-    /// The partition at `place` has changed.
+    /// Marks the partition at index `place` as changed and wakes the fetch.
     pub fn wake(&self, place: usize) {
         self.news.lock().push(place);
         self.woken.notify_one();
@@ -26,7 +27,7 @@ impl ParkedFetch {
         }
     }
 
-    /// Who has changed since this was last asked.
+    /// Returns the indexes of the partitions that changed since the last call.
     pub fn take_news(&self) -> Vec<usize> {
         std::mem::take(&mut *self.news.lock())
     }

@@ -1,7 +1,10 @@
-//! One replica of one partition: where replication's decisions meet the log.
-//! Law: synchronous, one lock around it, time handed in, effects handed out. Epochs are checked
-//! under the same `&mut` as the append. A parked produce belongs to the leader epoch that appended
-//! it and fails with it.
+//! One replica of one partition: applies the replication state machine's decisions to the log.
+//!
+//! The code is synchronous and runs under a single lock. Callers pass in the time and carry out the
+//! resulting effects.
+//!
+//! Invariant: epochs are checked under the same `&mut` borrow as the append. A waiting (parked)
+//! produce belongs to the leader epoch that appended it, and fails when that epoch ends.
 
 mod effects;
 mod error;
@@ -38,7 +41,7 @@ pub use upkeep::Checkpoint;
 pub use verification::Question;
 use verification::Verifications;
 
-/// Which replica this is.
+/// Identifies a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The topic's name.
@@ -56,36 +59,36 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     log: Log<D>,
     terms: Terms,
     role: Role,
-    /// What the newest assignment applied says; stale ones are ignored by it.
+    /// The newest assignment applied. Older ones are ignored.
     known: Assignment,
     /// Whether any assignment was applied since the process began.
     assigned: bool,
     high_watermark: Offset,
     /// Produces that wait for the high watermark.
     waiters: Waiters<Offset, T>,
-    /// Refusals that wait for the answer to a proposal.
+    /// Sequence errors that are held back until the controllers confirm this leader, by proposal
+    /// number.
     refusals: Waiters<u64, T>,
-    /// Of the leader epoch that this replica leads in.
+    /// Pending transaction verifications in the current leader epoch.
     verifications: Verifications,
     /// Follower generations and proposal numbers never repeat in the life of a process.
     generation: u64,
     next_proposal: u64,
-    /// The high watermark that the leader last told this follower; `None` before the first time in
+    /// The last high watermark received from the leader. `None` until the first fetch response in
     /// this role.
     leaders_high_watermark: Option<Offset>,
-    /// Since when something is unflushed, for `flush.ms`.
+    /// When the log first had unflushed records, for `flush.ms`.
     dirty_since: Option<Monotonic>,
-    /// The flushed end that the checkpoint on the disk names, if this process wrote it.
+    /// The recovery point in the on-disk checkpoint, if this process wrote it.
     checkpointed: Option<Offset>,
-    /// Where what an unclean election makes this replica cut off is set aside; `None` to set
-    /// nothing aside.
+    /// Saves records before an unclean election truncates them. `None` disables salvage.
     salvager: Option<Salvager<D>>,
     salvage_policy: SalvagePolicy,
-    /// The latest leader epoch in which this process led, or found that its log and the leader's
-    /// agree.
+    /// The latest leader epoch in which this process led, or confirmed that its log matches the
+    /// leader's.
     agreed_in: Option<LeaderEpoch>,
-    /// The log as it was before it failed: a log that failed half-way through a cut has nothing
-    /// sound to say.
+    /// The log's offsets from before it failed. A log that failed during a truncation cannot report
+    /// them reliably.
     last_words: Option<LogView>,
 }
 
@@ -93,15 +96,15 @@ pub struct Partition<D: Dir, T = ProduceToken> {
 enum Role {
     Leader(Box<Leader>),
     Follower(Follower),
-    /// Nobody leads, or nobody has said yet who does.
+    /// The partition has no leader, or no assignment has been applied yet.
     Leaderless,
-    /// The disk failed. Final.
+    /// The disk failed. This state is permanent.
     Failed(StorageFailure),
 }
 
 impl<D: Dir, T> Partition<D, T> {
-    /// A replica whose log has been opened. It serves nobody until [`Self::apply`] says what it is.
-    /// The checkpointed high watermark is a floor.
+    /// Creates a replica from an opened log. It serves no requests until [`Self::apply`] assigns a
+    /// role. The checkpointed high watermark is a lower bound.
     #[must_use]
     pub fn new(
         identity: Identity,
@@ -139,27 +142,27 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Sets aside what an unclean election makes this replica cut off.
+    /// Sets the salvager, which saves records before an unclean election truncates them.
     #[must_use]
     pub fn with_salvager(mut self, salvager: Option<Salvager<D>>) -> Self {
         self.salvager = salvager;
         self
     }
 
-    /// Which replica this is.
+    /// Returns the replica's identity.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// The log, to look at. Of one that failed only [`Self::log_view`] is sound.
+    /// Returns the log. If the log has failed, only [`Self::log_view`] is reliable.
     #[must_use]
     pub fn log(&self) -> &Log<D> {
         &self.log
     }
 
-    /// Takes the log out, to close or delete it. Parked produces must have been failed by
-    /// [`Self::go_offline`].
+    /// Returns the log, for closing or deletion. Call [`Self::go_offline`] first to fail waiting
+    /// produces.
     #[must_use]
     pub fn into_log(self) -> Log<D> {
         self.log
@@ -180,7 +183,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Who leads, as far as this replica knows.
+    /// Returns the current leader and epoch, as far as this replica knows.
     #[must_use]
     pub fn leader_hint(&self) -> LeaderHint {
         LeaderHint {
@@ -189,7 +192,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// The latest leader epoch that this replica has heard of, from the metadata or in its log.
+    /// Returns the latest leader epoch that this replica has seen, in the metadata or in its log.
     #[must_use]
     pub fn knows_until(&self) -> LeaderEpoch {
         let in_the_log = self.log_view().latest_epoch;
@@ -197,25 +200,26 @@ impl<D: Dir, T> Partition<D, T> {
         in_the_log.map_or(known, |latest| latest.max(known))
     }
 
-    /// Everything below may be read by consumers.
+    /// Returns the high watermark, below which consumers may read.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// Where the leader epochs that have records in this log begin, oldest first.
+    /// Returns the start offsets of the leader epochs that have records in this log, oldest first.
     #[must_use]
     pub fn epoch_starts(&self) -> Vec<EpochEntry> {
         self.log.leader_epochs().entries().to_vec()
     }
 }
 
-/// What the cluster decides about this replica.
+/// Role and configuration changes from the cluster metadata.
 impl<D: Dir, T> Partition<D, T> {
-    /// The metadata image shows the partition, or the brokers of its replicas, like this. News
-    /// older than what is known is ignored. A process that has just started must not call this
-    /// before its own registration is in the image: until then the image may show a leadership of
-    /// the process before it.
+    /// Applies an assignment from the metadata image, after a change to the partition or to its
+    /// replicas' brokers. Stale assignments are ignored.
+    ///
+    /// A process that has just started must not call this until the image contains its own
+    /// registration. Before that, the image may still show the previous incarnation as leader.
     pub fn apply(&mut self, assignment: &Assignment, now: Now, fx: &mut Effects<T>) {
         if matches!(self.role, Role::Failed(_)) {
             self.known = assignment.clone();
@@ -249,7 +253,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Another replica leads, or none.
+    /// Handles an assignment in which another replica leads, or none does.
     #[cfg_attr(feature = "mutations", without(
         DeposedLeaderStays if matches!(self.role, Role::Leader(_)) => {}
     ))]
@@ -272,19 +276,20 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// This replica leads in the epoch of `assignment`, which begins where its log ends.
+    /// Becomes the leader in the epoch of `assignment`, which starts at the log end.
     pub fn become_leader(&mut self, assignment: &Assignment, now: Now, fx: &mut Effects<T>) {
         self.leave_role(assignment, fx);
         if !self.led_by_this_process(assignment.leader_epoch) {
-            // The log already knows this epoch, so a process before this one led it: it must not be
-            // resumed. The registration of this process makes the controllers begin another.
+            // The log already has this epoch, so a previous incarnation led in it and it must not
+            // be resumed. This process's registration makes the controllers start a new one.
             self.role = Role::Leaderless;
             return;
         }
         self.begin_epoch(assignment, now, fx);
     }
 
-    /// Leads from the log end on, with the high watermark that this replica knew before.
+    /// Starts a leader epoch at the log end, keeping the high watermark that this replica already
+    /// knew.
     #[cfg_attr(feature = "mutations", without(
         LatestBeforeEpochStart => before self.high_watermark = self.log.start_offset()
     ))]
@@ -306,7 +311,8 @@ impl<D: Dir, T> Partition<D, T> {
         self.ask_for_flush(now, fx);
     }
 
-    /// This replica follows `leader` in the epoch of `assignment`: first it compares histories.
+    /// Becomes a follower of `leader` in the epoch of `assignment`. It first checks for log
+    /// divergence.
     pub fn become_follower(
         &mut self,
         leader: BrokerId,
@@ -326,14 +332,15 @@ impl<D: Dir, T> Partition<D, T> {
         fx.fetcher_ready = true;
     }
 
-    /// Nobody leads, or this replica is no longer one of the partition's.
+    /// Drops the replica's role, because the partition has no leader or no longer includes this
+    /// replica.
     pub fn go_offline(&mut self, assignment: &Assignment, fx: &mut Effects<T>) {
         self.leave_role(assignment, fx);
         self.role = Role::Leaderless;
         fx.log_dirty |= self.log.flushed_end() < self.log.end_offset();
     }
 
-    /// The controllers have answered proposal `number`, or never will.
+    /// Handles the controllers' reply to ISR proposal `number`, or the lack of one.
     pub fn isr_decided(&mut self, number: u64, reply: IsrReply, now: Now, fx: &mut Effects<T>) {
         if let Role::Leader(leader) = &mut self.role {
             let step = leader.isr_decided(number, reply, now.monotonic);
@@ -341,7 +348,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Replication's settings have changed.
+    /// Updates the replication settings.
     pub fn set_terms(&mut self, terms: Terms, now: Now, fx: &mut Effects<T>) {
         self.terms = terms;
         if let Role::Leader(leader) = &mut self.role {
@@ -349,19 +356,21 @@ impl<D: Dir, T> Partition<D, T> {
             self.after(step, fx);
         }
         fx.fetcher_ready |= matches!(self.role, Role::Follower(_));
-        // What was safe in the page cache a moment ago may have to be on the disk now.
+        // The new durability setting may require flushing records that are only in the page cache.
         self.ask_for_flush(now, fx);
     }
 
-    /// The log's settings have changed.
+    /// Updates the log's settings.
     pub fn set_log_config(&mut self, config: LogConfig) {
         self.log.set_config(config);
     }
 
-    /// A move has taken this replica from the partition, and its log is about to be deleted. If
-    /// that was never compared with a leader's since the partition's last unclean election, nobody
-    /// can say any more how much of it the others have: all of it is set aside. Returns whether the
-    /// log may be deleted: not if it should have been set aside and is not.
+    /// Prepares for the log's deletion after a reassignment removed this replica.
+    ///
+    /// If the log has not been compared with a leader's since the last unclean election, it is
+    /// unknown which of its records the other replicas have, so the whole log is salvaged. Returns
+    /// whether the log may be deleted, which is `false` if the replica has failed or a required
+    /// salvage did not complete.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(
         DeletedWithoutSalvage => !matches!(self.role, Role::Failed(_))
@@ -392,12 +401,12 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// What the topic wants of its salvage has changed.
+    /// Updates the topic's salvage policy.
     pub fn set_salvage_policy(&mut self, policy: SalvagePolicy) {
         self.salvage_policy = policy;
     }
 
-    /// Ends whatever this replica was: what waits on an old epoch is told so.
+    /// Leaves the current role and fails the produces still waiting in the old epoch.
     fn leave_role(&mut self, assignment: &Assignment, fx: &mut Effects<T>) {
         if let Role::Leader(leader) = &self.role {
             self.next_proposal = leader.next_proposal();
@@ -414,7 +423,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// A produce is acknowledged in the epoch that appended it, or not at all.
+    /// Fails all waiting produces, because a produce may only be acknowledged in the epoch that
+    /// appended it.
     #[cfg_attr(feature = "mutations", without(AckOutlivesEpoch => {}))]
     fn turn_waiters_away(&mut self, fx: &mut Effects<T>) {
         let hint = self.leader_hint();

@@ -1,6 +1,7 @@
-//! What brokers ask each other, besides fetching.
-//! Law: one request at a time on each connection, so that none waits for another's answer. A broker
-//! that does not answer holds up only those who ask it.
+//! Connection pools for inter-broker requests other than fetches.
+//!
+//! Invariant: each connection carries one request at a time, so no request waits for another's
+//! response. An unresponsive broker delays only the requests sent to it.
 
 use std::collections::HashMap;
 use std::io;
@@ -17,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::cluster::MetadataCache;
 use crate::context::INTERNAL;
 
-/// So many requests to one broker are under way at a time; more wait for their turn.
+/// Maximum number of requests in flight to one broker. Further requests wait.
 const MOST: usize = 32;
 
 /// The connections to other brokers.
@@ -33,7 +34,7 @@ pub struct Peers {
 #[derive(Debug)]
 struct Line {
     turns: Semaphore,
-    /// Those that nobody uses, and where they lead.
+    /// Idle connections, with the address of each.
     idle: Mutex<Vec<(String, Connection)>>,
 }
 
@@ -47,10 +48,11 @@ impl Peers {
         }
     }
 
-    /// Asks a broker. One that closed the connection while nobody used it may be asked twice.
+    /// Sends a request to a broker. If a pooled connection turns out to be closed, the request is
+    /// resent, so the broker may receive it twice.
     ///
     /// # Errors
-    /// If it cannot be reached, or does not answer in time.
+    /// If the broker is unreachable or the request times out.
     pub async fn ask<Q: RequestMessage>(
         &self,
         to: BrokerId,
@@ -81,7 +83,7 @@ impl Peers {
             };
             match connection.call(version, request, deadline).await {
                 Err(CallError::Closed(_)) if !is_new => {}
-                // An answer that is late would still come, in the way of the next.
+                // Drop the connection: a late response would delay the next request.
                 Err(error) => return Err(error),
                 Ok(answer) => {
                     line.idle.lock().push((address, connection));

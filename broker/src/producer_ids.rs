@@ -1,7 +1,7 @@
-//! Producer ids for idempotent producers, handed out from blocks that the controllers allot to this
-//! broker.
-//! Law: no id is handed out twice in the life of the cluster; what is left of a block at a restart
-//! is never used.
+//! Allocates producer ids from blocks that the controllers assign to this broker.
+//!
+//! Invariant: no id is issued twice in the life of the cluster. Ids left over at a restart are
+//! never used.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -18,24 +18,24 @@ use crate::cluster::{ControllerClient, ControllerError, Membership};
 
 /// How long a producer's first request may wait for a block.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// With fewer ids than this in stock the next block is asked for: half a block serves while there
-/// are no controllers.
+/// The next block is prefetched when fewer ids than this remain. The remaining half block covers a
+/// controller outage.
 const LOW: i64 = BLOCK_SIZE as i64 / 2;
-/// Between two tries to get a block that nobody waits for.
+/// The retry delay for prefetching a block.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Hands out producer ids.
+/// Allocates producer ids.
 #[derive(Debug)]
 pub struct ProducerIds {
     controllers: ControllerClient,
     membership: Arc<Membership>,
-    /// An async lock, because the one who finds it empty fetches the next block while the others
-    /// wait for it.
+    /// An async lock, because the caller that finds no ids left holds it while fetching the next
+    /// block.
     stock: Mutex<Stock>,
     low: Notify,
 }
 
-/// Blocks allotted to this broker, and what is left of them.
+/// The unused ids of the blocks assigned to this broker.
 #[derive(Debug, Default)]
 struct Stock(VecDeque<Range<i64>>);
 
@@ -46,7 +46,7 @@ impl Stock {
         Some(ProducerId(id))
     }
 
-    /// Takes no empty block, so that the first always has an id.
+    /// Adds a block. Empty blocks are ignored, so that the first block always has an id.
     fn add(&mut self, block: Range<i64>) {
         self.0.extend(Some(block).filter(|block| !block.is_empty()));
     }
@@ -61,7 +61,7 @@ impl Stock {
 }
 
 impl ProducerIds {
-    /// Owns no block yet.
+    /// Starts with no ids.
     pub fn new(controllers: ControllerClient, membership: Arc<Membership>) -> Self {
         Self {
             controllers,
@@ -71,13 +71,14 @@ impl ProducerIds {
         }
     }
 
-    /// Hands over ids that no controller has allotted.
+    /// Adds a block of ids without asking the controllers.
     #[cfg(test)]
     pub(crate) async fn stock(&self, block: Range<i64>) {
         self.stock.lock().await.add(block);
     }
 
-    /// An id that nobody has. Fails when the stock is used up and no controller answers.
+    /// Returns an unused producer id. Fails if none is left and the controllers do not supply a
+    /// block.
     pub async fn next(&self) -> Result<ProducerId, ControllerError> {
         let mut stock = self.stock.lock().await;
         let id = match stock.next() {
@@ -97,14 +98,15 @@ impl ProducerIds {
         Ok(id)
     }
 
-    /// Keeps ids in stock from the registration on, so that a new producer need not wait for
+    /// Prefetches blocks once the broker is registered, so that new producers need not wait for the
     /// controllers.
     pub async fn keep_stocked(self: Arc<Self>, stop: CancellationToken) {
         let mut phase = self.membership.subscribe();
         let work = async {
             // The membership lives as long as `self`.
             while phase.wait_for(|phase| phase.epoch.is_some()).await.is_ok() {
-                // The lock is not held while controllers are asked: there may be ids for others.
+                // Do not hold the lock during the request, so that the remaining ids stay
+                // available.
                 if !self.stock.lock().await.is_low() {
                     self.low.notified().await;
                     continue;

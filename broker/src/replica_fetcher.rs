@@ -1,13 +1,13 @@
-//! The follower's hands: one task per leader, which asks that leader about all partitions that
-//! follow it.
-//! Law: what to ask is each partition's decision (`Partition::next_step`), what an answer means
-//! too; here requests are put together and carried. A partition whose disk is still flushing holds
-//! the others up for a moment at most.
+//! Replica fetchers: one task per leader, which fetches all partitions that follow that leader.
+//!
+//! Each partition decides what to request (`Partition::next_step`) and how to handle the response.
+//! This module builds and sends the requests. A partition that is still flushing delays the others
+//! by `HOLD` at most.
 //!
 //! ```text
-//!            ┌── Fetch, parked at the leader until any open question has an answer
-//! one leader ┼── Fetch of those that became ready meanwhile: the leader lets the other one go
-//!            └── OffsetForLeaderEpoch, never parked
+//!            ┌── Fetch, held by the leader until any pending partition has a result
+//! one leader ┼── Fetch for partitions that became ready meanwhile; releases the held one
+//!            └── OffsetForLeaderEpoch, never held
 //! ```
 
 mod questions;
@@ -45,31 +45,31 @@ use crate::partition::{Fetched, Partition};
 use crate::replica_manager::{Hosted, Key};
 use questions::Questions;
 
-/// What is said to have ended when a fetcher does.
+/// The task name reported if a fetcher ends.
 const FETCHER: &str = "fetcher of records from a leader";
-/// The versions brokers speak among themselves.
+/// The API versions used between brokers.
 const FETCH_VERSION: i16 = 18;
 const EPOCHS_VERSION: i16 = 4;
-/// How long those that are ready wait for those whose flush is under way, so that one request
-/// carries them all.
+/// How long ready partitions wait for flushing ones, so that one request can carry them all.
 const HOLD: Duration = Duration::from_millis(4);
-/// How often partitions that wait out an error are looked at again.
+/// How often to recheck partitions that are backing off, throttled or busy.
 const SECOND_LOOK: Duration = Duration::from_millis(50);
-/// After the first failure in a row; no rest is shorter.
+/// The initial and minimum backoff after a failed request.
 const FIRST_REST: Duration = Duration::from_millis(20);
-/// Beyond the time a leader may park a request, how long it may be silent. An answer that comes
-/// slowly is waited for.
+/// How long a leader may be silent beyond the fetch's maximum wait. A response that keeps arriving,
+/// however slowly, does not time out.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(5);
-/// How long an answer should take at most: those who need little of it wait for the others'
-/// records.
+/// The target time for one response. Partitions with little data have to wait for the others'
+/// records in it.
 const GOOD_PACE: Duration = Duration::from_secs(1);
-/// No portion is smaller. A batch that is larger still comes whole.
+/// The minimum fetch size. A larger batch is still returned whole.
 const LEAST_PORTION: usize = 64 * 1024;
 const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
-/// Partitions in one question about epochs.
+/// Maximum number of partitions in one OffsetForLeaderEpoch request.
 const EPOCHS_MOST: usize = 4000;
-/// Every partition is named again after so long, and six times within `replica.lag.time.max.ms`:
-/// the leader measures lag from the last time that it was asked.
+/// The maximum age of a fetch session, after which all partitions are listed again. Sessions are
+/// also renewed six times per `replica.lag.time.max.ms`, because the leader measures lag from a
+/// partition's last fetch.
 const LONGEST_SESSION: Duration = Duration::from_secs(5);
 
 /// The bounds of a follower's fetches.
@@ -77,24 +77,25 @@ const LONGEST_SESSION: Duration = Duration::from_secs(5);
 pub struct FetchLimits {
     /// `replica.fetch.wait.max.ms`: how long a leader may park a fetch that finds nothing.
     pub wait_max: Duration,
-    /// `replica.fetch.min.bytes`: with how little a parked fetch is answered.
+    /// `replica.fetch.min.bytes`: how much data completes a waiting fetch.
     pub min_bytes: i32,
-    /// `replica.fetch.backoff.ms`: the longest rest after a failed fetch; the first is shorter.
+    /// `replica.fetch.backoff.ms`: the maximum backoff after a failed fetch. The initial one is
+    /// shorter.
     pub backoff: Duration,
     /// `replica.fetch.max.bytes`, for one partition.
     pub partition_max_bytes: usize,
-    /// `replica.fetch.response.max.bytes`, for one answer.
+    /// `replica.fetch.response.max.bytes`, for one response.
     pub response_max_bytes: usize,
     /// `replica.lag.time.max.ms`
     pub lag_time_max: Duration,
-    /// Whether there is more than one log directory: then what came is appended in each by itself,
-    /// and none waits for another's disk.
+    /// Whether the broker has several log directories. If so, appends run in a separate task per
+    /// directory, so that one slow disk does not delay the others.
     pub several_disks: bool,
 }
 
-/// How long clients are told that nobody leads where a leader has just been lost from sight. By
-/// then it is fenced, or was found again; a leader that only this broker cannot reach is named
-/// again.
+/// How long clients are told that a partition has no leader after this broker loses its connection
+/// to that leader. By then the leader is fenced or reachable again. A leader that only this broker
+/// cannot reach is then advertised again.
 const DOUBTED: Duration = Duration::from_secs(1);
 
 /// All fetchers of this broker, one per leader that it follows.
@@ -114,11 +115,11 @@ pub struct Fetchers {
 struct State {
     addresses: HashMap<BrokerId, Arc<Mutex<String>>>,
     leaders: HashMap<BrokerId, Arc<Shared>>,
-    /// Whom each partition follows.
+    /// The leader that each partition follows.
     following: HashMap<Key, BrokerId>,
 }
 
-/// What a fetcher shares with those who give it work.
+/// State shared between a fetcher task and the code that assigns partitions to it.
 #[derive(Debug)]
 struct Shared {
     leader: BrokerId,
@@ -128,15 +129,15 @@ struct Shared {
     sight: Mutex<Sight>,
 }
 
-/// Whether a leader can be fetched from, as far as connections tell. That an answer is late does
-/// not count: it may be a slow disk's.
+/// A leader's reachability, judged by connection failures. Slow responses do not count, because a
+/// slow disk can cause them.
 #[derive(Debug, Default)]
 struct Sight {
-    /// The connection over which the last answer came.
+    /// The connection that carried the last response.
     last: Option<Watch>,
-    /// When it came.
+    /// When the last response arrived.
     heard: Option<Instant>,
-    /// Since when connections break, or are refused.
+    /// When connections started to break or be refused.
     lost: Option<Instant>,
 }
 
@@ -151,8 +152,8 @@ impl Sight {
         self.lost.get_or_insert_with(Instant::now);
     }
 
-    /// Since when it is lost, if that was a moment ago. Clients ask within a millisecond, maybe
-    /// between two fetches.
+    /// Returns when the leader became unreachable, if that was within `DOUBTED`. Checks the
+    /// connection itself, because clients may ask within a millisecond, between two fetches.
     fn just_lost(&mut self) -> Option<Instant> {
         if self.last.as_ref().is_some_and(Watch::is_broken) {
             self.broke();
@@ -162,8 +163,8 @@ impl Sight {
 }
 
 impl Fetchers {
-    /// Follows nobody yet. Leaders are reached over `network`; tasks are the supervisor's and run
-    /// on that runtime, until `stop` is cancelled.
+    /// Starts with no fetchers. They connect over `network` and run under the supervisor on the
+    /// given runtime, until `stop` is cancelled.
     pub fn new(
         clock: Clock,
         membership: Arc<Membership>,
@@ -184,7 +185,7 @@ impl Fetchers {
         }
     }
 
-    /// Where brokers listen for each other.
+    /// Updates the brokers' inter-broker addresses.
     pub fn know(&self, addresses: impl Iterator<Item = (BrokerId, String)>) {
         let mut state = self.state.lock();
         for (broker, address) in addresses {
@@ -196,8 +197,8 @@ impl Fetchers {
         }
     }
 
-    /// `hosted` follows `leader` in `epoch` from now on. In a new epoch it begins anew: it is asked
-    /// for at once, whatever request of the epoch before is still under way.
+    /// Makes `hosted` follow `leader` in `epoch`. In a new epoch it is fetched immediately, even if
+    /// a request from the previous epoch is still in flight.
     pub fn follow(&self, hosted: &Arc<Hosted>, leader: BrokerId, epoch: LeaderEpoch) {
         let mut state = self.state.lock();
         let before = state.following.insert(hosted.key(), leader);
@@ -216,7 +217,7 @@ impl Fetchers {
         shared.nudge.notify_one();
     }
 
-    /// `hosted` follows nobody.
+    /// Stops fetching `hosted`.
     pub fn leave(&self, hosted: &Arc<Hosted>) {
         let mut state = self.state.lock();
         if let Some(leader) = state.following.remove(&hosted.key())
@@ -228,7 +229,7 @@ impl Fetchers {
         }
     }
 
-    /// Lets go of every partition. The tasks must have ended.
+    /// Releases all partitions. The fetcher tasks must have ended.
     pub fn close(&self) {
         let mut state = self.state.lock();
         state.following.clear();
@@ -237,9 +238,10 @@ impl Fetchers {
         }
     }
 
-    /// Leaders that could be fetched from until a moment ago, and since when they cannot. Before a
-    /// controller may call one of them dead a client asks who leads, and if it were told the same
-    /// name again, some would not ask a second time for a second.
+    /// Returns the leaders that have just become unreachable, and since when.
+    ///
+    /// Clients refresh their metadata before a controller can fence such a leader. If they were
+    /// given the same leader again, some would wait a second before the next refresh.
     pub fn just_lost(&self) -> Vec<(BrokerId, Instant)> {
         let state = self.state.lock();
         let followed = state.leaders.values();
@@ -251,7 +253,7 @@ impl Fetchers {
         lost.collect()
     }
 
-    /// Whether `leader` has answered within that time.
+    /// Whether `leader` has responded within the last `within`.
     pub fn hears_from(&self, leader: BrokerId, within: Duration) -> bool {
         let state = self.state.lock();
         let shared = state.leaders.get(&leader);
@@ -259,8 +261,7 @@ impl Fetchers {
         heard.is_some_and(|at| at.elapsed() < within)
     }
 
-    /// The task of a leader, begun when it is first followed. There are never more than there are
-    /// brokers.
+    /// Returns the fetcher for `leader`, starting it on first use. There is at most one per broker.
     fn fetcher_of(&self, state: &mut State, leader: BrokerId) -> Arc<Shared> {
         if let Some(shared) = state.leaders.get(&leader) {
             return Arc::clone(shared);
@@ -285,11 +286,11 @@ impl Fetchers {
 struct Asked {
     hosted: Arc<Hosted>,
     step: FollowerStep,
-    /// What the leader has last told it.
+    /// The last high watermark that the partition received from the leader.
     high_watermark: Option<Offset>,
 }
 
-/// A request that has been sent, and what came of it.
+/// The outcome of a request.
 struct Returned {
     lane: usize,
     /// The connection, unless it is broken.
@@ -303,10 +304,10 @@ enum Answer {
     Epochs(OffsetForLeaderEpochResponse),
 }
 
-/// The lane of questions about epochs; those before it carry fetches.
+/// The connection used for OffsetForLeaderEpoch. The lanes before it carry fetches.
 const EPOCHS_LANE: usize = 2;
 
-/// How much a leader is asked for at once: as much as its disk and the link to it carry in
+/// The adaptive fetch size: about as much as the leader's disk and network link deliver in
 /// [`GOOD_PACE`].
 #[derive(Clone, Copy, Debug)]
 struct Portion {
@@ -320,8 +321,8 @@ impl Portion {
         Self { bytes: most, most }
     }
 
-    /// So many bytes came within that time, of which the leader may have parked the request for
-    /// `parked`.
+    /// Adjusts the size after `came` bytes arrived in `took`, of which the leader may have spent
+    /// `parked` waiting for data.
     fn learn(&mut self, came: usize, took: Duration, parked: Duration) {
         if took > parked + GOOD_PACE {
             self.bytes = (self.bytes / 2).max(LEAST_PORTION).min(self.most);
@@ -331,10 +332,10 @@ impl Portion {
     }
 }
 
-/// One connection, on which one request at a time is under way.
+/// One connection, with at most one request in flight.
 #[derive(Debug, Default)]
 struct Lane {
-    /// The session of the request that is under way.
+    /// The session id of the request in flight.
     busy: Option<i32>,
     connection: Option<Connection>,
 }
@@ -347,36 +348,36 @@ struct LeaderFetcher {
     portion: Portion,
     network: Arc<dyn Dialing>,
     lanes: [Lane; 3],
-    /// The lane of the newest fetch, until it is answered.
+    /// The lane of the newest fetch, until its response arrives.
     parked_on: Option<usize>,
-    /// Those that the request on the lane of epochs asks about.
+    /// The partitions in the OffsetForLeaderEpoch request that is in flight.
     comparing: Vec<Asked>,
-    /// Whether the leader keeps questions from one fetch to the next. An older program does not.
+    /// Whether the leader keeps pending fetches between requests. Older broker versions do not.
     leader_keeps_questions: bool,
-    /// When all partitions are named again.
+    /// When to start a new session and list all partitions again.
     renew_at: Instant,
-    /// Under which the questions were asked.
+    /// The broker epoch in which the current session started.
     broker_epoch: Option<BrokerEpoch>,
     requests: FuturesUnordered<BoxFuture<'static, Returned>>,
     backoff: Backoff,
-    /// Nobody is connected to before this.
+    /// No request is sent before this time.
     rest_until: Option<Instant>,
     supervisor: Supervisor,
-    /// Those whose records are being appended elsewhere.
+    /// Partitions whose fetched records are being appended by another task.
     appending: Arc<Mutex<HashSet<Key>>>,
-    /// Since when somebody ready has been held back for the sake of a flush.
+    /// When a ready partition was first held back to wait for a flush.
     held_since: Option<Instant>,
     turn: usize,
 }
 
-/// What the partitions want.
+/// The requests that the partitions need next.
 #[derive(Default)]
 struct Wishes {
     epochs: Vec<Asked>,
     fetches: Vec<Asked>,
-    /// A flush is under way somewhere; its end will nudge.
+    /// A partition is flushing, and will wake the fetcher when it is done.
     flushing: bool,
-    /// Somebody waits out an error.
+    /// A partition is backing off, throttled or busy, and must be rechecked.
     waiting: bool,
 }
 
@@ -418,7 +419,8 @@ impl LeaderFetcher {
         }
     }
 
-    /// Sends what can be sent now; returns when to look again if nothing happens before.
+    /// Sends the requests that are due. Returns when to check again if nothing wakes the fetcher
+    /// sooner.
     fn send_what_is_due(&mut self) -> Option<Instant> {
         let instant = Instant::now();
         if let Some(until) = self.rest_until {
@@ -446,7 +448,7 @@ impl LeaderFetcher {
             self.comparing = wishes.epochs;
             self.send(EPOCHS_LANE, questions.session(), request);
         }
-        // The leader can answer open questions only while a fetch waits there.
+        // The leader can answer pending fetches only while it holds a Fetch request.
         let is_unheard = questions.any_open() && self.parked_on.is_none();
         if wishes.fetches.is_empty() && !is_unheard {
             self.held_since = None;
@@ -503,7 +505,7 @@ impl LeaderFetcher {
                 FollowerStep::Fetch { leader, .. } if leader == self.shared.leader => {
                     wishes.fetches.push(asked);
                 }
-                // About to be given to another leader's fetcher.
+                // The partition is about to move to another leader's fetcher.
                 FollowerStep::EpochEnd { .. } | FollowerStep::Fetch { .. } => {}
                 FollowerStep::Nothing if flushing => wishes.flushing = true,
                 FollowerStep::Nothing => wishes.waiting = true,
@@ -511,7 +513,7 @@ impl LeaderFetcher {
         }
         for list in [&mut wishes.epochs, &mut wishes.fetches] {
             if !list.is_empty() {
-                // The first partitions of a request are the ones whose records are sure to fit.
+                // Rotate for fairness: only the first partitions are sure to fit in the response.
                 let first = self.turn % list.len();
                 list.rotate_left(first);
             }
@@ -627,7 +629,7 @@ impl LeaderFetcher {
         }
     }
 
-    /// Hands each partition what the leader said about it.
+    /// Handles the outcome of a request and passes each partition its part of the response.
     fn take(&mut self, returned: Returned) {
         let Returned {
             lane,
@@ -677,7 +679,7 @@ impl LeaderFetcher {
         self.shared.questions.lock().keep_earlier(is_awaited);
     }
 
-    /// Questions or answers may be lost: everything is asked again, after a rest.
+    /// Backs off and starts a new session, because requests or responses may have been lost.
     fn start_over(&mut self) {
         let rest = self.backoff.next_wait(self.clock.random());
         self.rest_until = Some(Instant::now() + rest);
@@ -776,7 +778,7 @@ impl LeaderFetcher {
             let answer = (end.end_offset >= 0)
                 .then_some((LeaderEpoch(end.leader_epoch), Offset(end.end_offset)));
             with_patience(|| {
-                // Each has all of its own time to set aside what it cuts.
+                // Read the clock for each partition, so that each gets the full salvage time limit.
                 let now = self.clock.now();
                 one.hosted.with(|partition, effects| {
                     partition.on_epoch_end(&ticket, answer, now, effects);
@@ -786,10 +788,10 @@ impl LeaderFetcher {
     }
 }
 
-/// One partition's part of an answer, and the question.
+/// A replica, the ticket of its request, and its part of the Fetch response.
 type Arrived = (Arc<Hosted>, Ticket, PartitionData);
 
-/// Gives partitions what their leader said of them.
+/// Applies a leader's responses to partitions.
 #[derive(Clone, Debug)]
 struct Hands {
     clock: Clock,
@@ -823,7 +825,8 @@ impl Hands {
         let act = || {
             hosted.with(|partition, effects| partition.on_fetched(ticket, &fetched, now, effects));
         };
-        // The leader's log may begin inside a batch, and this log anew with it.
+        // The leader's log may start inside a batch. This log then restarts with that batch, which
+        // blocks.
         let begins_anew = !fetched.records.is_empty()
             && fetched.log_start > Offset::ZERO
             && fetched.log_start >= ticket.offset;
@@ -846,7 +849,7 @@ impl Hands {
     }
 }
 
-/// Notes that these are being fetched; returns in which session.
+/// Marks these partitions as having a pending fetch, and returns the session id.
 fn open(questions: &mut Questions<Arc<Hosted>>, asked: &[Asked]) -> i32 {
     for one in asked {
         if let FollowerStep::Fetch { ticket, .. } = one.step {
@@ -857,13 +860,13 @@ fn open(questions: &mut Questions<Arc<Hosted>>, asked: &[Asked]) -> i32 {
 }
 
 enum Request {
-    /// And how long the leader may park it.
+    /// A Fetch request, and how long the leader may hold it.
     Fetch(FetchRequest, Duration),
     Epochs(OffsetForLeaderEpochRequest),
 }
 
-/// One exchange, on a new connection if there is none. The connection is returned if it can be used
-/// again.
+/// Sends one request and awaits its response, connecting first if necessary. Returns the connection
+/// if it can be reused.
 async fn ask(
     connection: Option<Connection>,
     network: &dyn Dialing,
@@ -896,7 +899,7 @@ async fn ask(
             .await
             .map(Answer::Epochs),
     };
-    // An answer that is late would still come, in the way of the next.
+    // Drop the connection after an error: a late response would delay the next request.
     let usable = answer.is_ok().then_some(connection);
     (usable, answer)
 }
@@ -910,8 +913,8 @@ fn records_in(response: &FetchResponse) -> usize {
     records.map(Bytes::len).sum()
 }
 
-/// A leader that does not know the partition, or that it leads it, mostly has not heard of it yet:
-/// it is asked again soon.
+/// Classifies a partition error from the leader. A leader that does not know the partition or its
+/// own role usually just has stale metadata, so those errors are retried soon.
 fn failure(code: i16, leader_log_start: Option<Offset>) -> FetchFailure {
     match ErrorCode::from(code) {
         ErrorCode::NotLeaderOrFollower

@@ -1,8 +1,11 @@
-//! The shell around the replicas that this broker holds: threads that may wait for disks, and
-//! whoever waits for a replica.
-//! Law: a shell, not a brain. What becomes of the replicas is decided in `replica_set`, and by each
-//! of them under its own lock; what follows (flush, propose, complete, wake) is done after the lock
-//! has ended, and no lock crosses an await.
+//! The replica manager: connects this broker's replicas to the runtime, the disk threads and
+//! waiting requests.
+//!
+//! It makes no decisions. `replica_set` decides which replicas exist, and each partition decides
+//! under its own lock.
+//!
+//! Invariant: effects (flushes, ISR proposals, completions, wakeups) are carried out after the lock
+//! is released, and no lock is held across an await.
 
 mod hosted;
 mod hosts;
@@ -45,10 +48,10 @@ use crate::throttle::Throttle;
 use hosted::Hands;
 use hosts::Hosts;
 
-/// Logs that are opened, made or flushed at the same time.
+/// The number of logs that are opened, created or flushed in parallel.
 const THREADS: usize = 8;
 
-/// What the manager works with.
+/// The replica manager's dependencies.
 #[derive(Debug)]
 pub struct Tools {
     pub clock: Clock,
@@ -62,30 +65,31 @@ pub struct Tools {
     pub salvage: Arc<Salvage>,
 }
 
-/// The shell.
+/// Owns this broker's replicas and carries out their I/O.
 #[derive(Debug)]
 pub struct ReplicaManager {
     hosts: Hosts,
     set: ReplicaSet<Hosts>,
-    /// The newest fetch of each follower that is being answered here.
+    /// For each follower, a handle that releases its newest fetch.
     newest_fetches: Mutex<HashMap<BrokerId, Arc<Notify>>>,
     failures: Mutex<Option<mpsc::UnboundedReceiver<(DirectoryId, StorageFailure)>>>,
-    /// What the replicas here were last told. Held while they are, and while one is made anew.
+    /// The image last applied to the replicas. Locked while an image is applied or a replica is
+    /// recreated.
     acted_on: Mutex<Arc<MetadataImage>>,
 }
 
 impl ReplicaManager {
-    /// Leaders that this broker could fetch from until a moment ago, and since when it cannot.
+    /// Returns the leaders that have just become unreachable, and since when.
     pub fn just_lost(&self) -> Vec<(BrokerId, Instant)> {
         self.hosts.tools.fetchers.just_lost()
     }
 
-    /// [`Fetchers::hears_from`].
+    /// See [`Fetchers::hears_from`].
     pub fn hears_from(&self, leader: BrokerId, within: Duration) -> bool {
         self.hosts.tools.fetchers.hears_from(leader, within)
     }
 
-    /// Holds nothing yet.
+    /// Creates a manager with no replicas.
     pub fn new(log_dirs: LogDirs<AnyDir>, defaults: Defaults, tools: Tools) -> Arc<Self> {
         let (failures, failed) = mpsc::unbounded_channel();
         let hands = Arc::new(Hands {
@@ -114,12 +118,12 @@ impl ReplicaManager {
         })
     }
 
-    /// [`ReplicaSet::open_found`]. Blocks.
+    /// See [`ReplicaSet::open_found`]. Blocks.
     pub fn open_found(&self) -> Opened {
         self.set.open_found(&self.hosts)
     }
 
-    /// [`ReplicaSet::log_states`].
+    /// See [`ReplicaSet::log_states`].
     pub fn log_states(&self, opened: &Opened, image: &MetadataImage) -> LogStates {
         self.set.log_states(&self.hosts, opened, image)
     }
@@ -134,12 +138,13 @@ impl ReplicaManager {
         self.set.all()
     }
 
-    /// Those with a deadline or a lagging follower to watch.
+    /// Returns the replicas that need timer ticks, because they have a deadline or a lagging
+    /// follower.
     pub fn not_at_rest(&self) -> Vec<Arc<Hosted>> {
         self.set.all_that(|hosted| !hosted.is_at_rest())
     }
 
-    /// [`ReplicaSet::checkpoint`]. Blocks.
+    /// See [`ReplicaSet::checkpoint`]. Blocks.
     pub fn checkpoint(&self) {
         self.set.checkpoint(&self.hosts);
     }
@@ -172,9 +177,9 @@ impl ReplicaManager {
         set.close(&hosts);
     }
 
-    /// A fetch of follower `broker` begins here. An older one of the same follower that is still
-    /// parked is to be let go at once, because this one asks for its partitions too; when this
-    /// one's turn comes, what is returned is notified.
+    /// Registers a new fetch from follower `broker`. Its previous fetch, if still waiting, is
+    /// released at once, because the new one covers those partitions too. The returned handle is
+    /// notified when a later fetch supersedes this one.
     pub fn fetch_begins(&self, broker: BrokerId) -> Arc<Notify> {
         let newest = Arc::new(Notify::new());
         let older = self
@@ -187,9 +192,9 @@ impl ReplicaManager {
         newest
     }
 
-    /// Those of these replicas whose place is settled: their logs outlast a power cut, which new
-    /// ones are made to do, or are offline for good with the directory that they were made in. A
-    /// log that was still empty then is lost, and nothing with it.
+    /// Syncs the new logs and returns the placements that are final: the log would survive a power
+    /// failure, or its directory has failed. An empty log in a failed directory is reported as
+    /// lost, which loses no records.
     pub async fn settled(self: &Arc<Self>, placements: Vec<Placement>) -> Vec<Placement> {
         let this = Arc::clone(self);
         let made = tokio::task::spawn_blocking(move || {
@@ -213,8 +218,8 @@ impl ReplicaManager {
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
     }
 
-    /// Moves the starts of logs that are led here, several at a time, on threads that may wait for
-    /// the disk, then waits for the other replicas in service until `deadline`. Answers in order.
+    /// Handles DeleteRecords: advances the log starts in parallel on blocking threads, then waits
+    /// until `deadline` for the other live replicas. Returns the results in request order.
     pub async fn delete_records(
         &self,
         asked: Vec<(Arc<Hosted>, Option<Offset>)>,
@@ -248,7 +253,7 @@ impl ReplicaManager {
         everywhere
     }
 
-    /// [`Hosted::with`].
+    /// See [`Hosted::with`].
     pub fn with<R>(
         &self,
         hosted: &Arc<Hosted>,
@@ -257,9 +262,9 @@ impl ReplicaManager {
         hosted.with(act)
     }
 
-    /// Takes directories whose disk failed offline, all their partitions with them, until `stop` is
-    /// cancelled. One whose disk does not answer is reported like that, too, until it does. The
-    /// others go on; while none works the broker stays up, fenced.
+    /// Takes failed log directories and their partitions offline, until `stop` is cancelled. A hung
+    /// directory is reported as offline until it recovers. The other directories keep serving. If
+    /// none works, the broker stays up but fenced.
     pub async fn watch_disks(self: Arc<Self>, stop: CancellationToken) {
         let Some(mut failed) = self.failures.lock().take() else {
             return;
@@ -276,7 +281,8 @@ impl ReplicaManager {
                     None => return,
                 },
                 _ = look.tick() => {
-                    // What failed on behalf of no partition, as a checkpoint does.
+                    // Pick up failures that no partition reported, such as a failed checkpoint
+                    // write.
                     for (directory, failure) in self.log_dirs().failed() {
                         self.take_offline(directory, &failure, &mut offline);
                     }
@@ -300,7 +306,7 @@ impl ReplicaManager {
         if !offline.insert(directory) {
             return;
         }
-        // First the controllers: one of the partitions may still wait for the disk.
+        // Notify the controllers first, because a partition may still be blocked on the disk.
         self.hosts.tools.membership.directory_failed(directory);
         let mut mine = self.all();
         mine.retain(|hosted| hosted.directory == directory);
@@ -325,7 +331,7 @@ impl ReplicaManager {
         });
     }
 
-    /// Looks whether the disks still answer.
+    /// Checks whether each disk has hung or recovered.
     #[cfg_attr(feature = "mutations", without(DiskFailureGoesUntold => {}))]
     fn look_for_silence(self: &Arc<Self>, watches: &mut HashMap<DirectoryId, DiskWatch>) {
         let roots = self.log_dirs().roots();
@@ -338,7 +344,7 @@ impl ReplicaManager {
             let watch = watches.entry(directory).or_default();
             let hangs = watch.look(&under_way, pulse.answered());
             if hangs && under_way.is_empty() {
-                // Nobody else asks it any more.
+                // Probe the disk, because nothing else uses it while it counts as hung.
                 let (_, threads) = self.hosts.disk_threads(directory);
                 let dir = dir.clone();
                 tokio::spawn(async move { threads.run(move || drop(dir.sync())).await });
@@ -349,8 +355,8 @@ impl ReplicaManager {
             if hangs {
                 error!(%directory, path = dir.path(), "a log directory's disk does not answer; others are to lead its partitions until it does");
             } else if self.is_still_counted_on(directory) {
-                // The controllers have not heard of it yet, and would not begin the new leader
-                // epochs that its partitions need.
+                // The controllers have not seen the hang yet. Recovering now would skip the new
+                // leader epochs that its partitions need.
                 continue;
             } else {
                 info!(%directory, path = dir.path(), "a log directory's disk answers again");
@@ -361,15 +367,15 @@ impl ReplicaManager {
                 .membership
                 .directory_hangs(directory, hangs);
             if !hangs {
-                // What was news meanwhile has not reached its partitions.
+                // Apply the metadata changes that its partitions missed during the hang.
                 let this = Arc::clone(self);
                 tokio::task::spawn_blocking(move || this.act_again());
             }
         }
     }
 
-    /// Whether the newest metadata calls a directory of this broker online. While somebody acts on
-    /// metadata that is not known.
+    /// Whether the last applied image lists this directory as online. Assumes so while an image is
+    /// being applied.
     fn is_still_counted_on(&self, directory: DirectoryId) -> bool {
         let Some(image) = self.acted_on.try_lock() else {
             return true;

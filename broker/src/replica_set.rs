@@ -1,7 +1,7 @@
-//! The replicas of one broker: which of them it holds, and what its disks and the metadata make of
-//! each.
-//! Law: synchronous, generic over the disk, given the time. What a replica asks for is carried out
-//! by the shell once its lock has ended. The simulation drives this very type.
+//! The set of replicas on one broker, kept consistent with its disks and the cluster metadata.
+//!
+//! The code is synchronous, generic over the disk and given the time, so the simulation runs this
+//! same type. The `Shell` carries out a replica's effects after releasing its lock.
 
 mod checkpoints;
 mod news;
@@ -27,20 +27,20 @@ use crate::topic_settings::TopicSettings;
 /// A partition's identity on this broker.
 pub type Key = (TopicId, PartitionIndex);
 
-/// Who keeps the replicas, each behind a lock of its own, and carries out what they ask for: with
-/// threads in production, with events in the simulation.
+/// Hosts the replicas, each behind its own lock, and carries out their effects: with threads in
+/// production, and with events in the simulation.
 pub trait Shell: Debug + Send + Sync {
     type Dir: Dir;
-    /// What is parked with a produce.
+    /// The token that is parked with a waiting produce.
     type Token: Debug + Send;
-    /// A replica, and what is kept beside it.
+    /// A replica together with the shell's state for it.
     type Hosted: Debug + Send + Sync;
 
-    /// What time it is.
+    /// Returns the current time.
     fn now(&self) -> Now;
 
-    /// Takes in a replica whose log lies in `directory`; `new` is what the metadata says of one
-    /// that was just made.
+    /// Wraps a replica whose log is in `directory`. `new` is the partition's metadata if the
+    /// replica was just created.
     fn host(
         &self,
         replica: Partition<Self::Dir, Self::Token>,
@@ -48,24 +48,25 @@ pub trait Shell: Debug + Send + Sync {
         new: Option<&PartitionImage>,
     ) -> Arc<Self::Hosted>;
 
-    /// Gives back a replica that nobody uses any more.
+    /// Unwraps a replica that is no longer in use.
     fn take_back(hosted: Self::Hosted) -> Partition<Self::Dir, Self::Token>;
 
-    /// Runs `act` on a replica, then carries out what that has led to.
+    /// Runs `act` on a replica, then carries out its effects.
     fn with<R>(
         &self,
         hosted: &Arc<Self::Hosted>,
         act: impl FnOnce(&mut Partition<Self::Dir, Self::Token>, &mut Effects<Self::Token>) -> R,
     ) -> R;
 
-    /// The replica has been told what the image says of it.
+    /// Called after an assignment from the image has been applied to the replica.
     fn told(&self, _: &Arc<Self::Hosted>, _: &MetadataImage, _: &PartitionImage) {}
 
-    /// The replica is being deleted. When this returns nothing more of it is flushed.
+    /// Called when the replica is being deleted. Once this returns, its log must not be flushed
+    /// again.
     fn leaves(&self, _: &Arc<Self::Hosted>) {}
 }
 
-/// What the broker's file says of its replicas; what is set live wins.
+/// Replica settings from the broker's config file. Dynamic configs override them.
 #[derive(Clone, Copy, Debug)]
 pub struct Defaults {
     /// `replica.lag.time.max.ms`.
@@ -80,14 +81,14 @@ pub struct ReplicaSet<S: Shell> {
     me: BrokerId,
     log_dirs: LogDirs<S::Dir>,
     defaults: Defaults,
-    /// So many logs are opened, made or closed at the same time.
+    /// The number of logs that are opened, created or closed in parallel.
     threads: usize,
     held: RwLock<BTreeMap<Key, Held<S>>>,
-    /// Held from the look at what is here until the checkpoints that say so are written.
+    /// Held for a whole checkpoint round, from reading the replicas' state to writing the files.
     checkpoints: Mutex<()>,
 }
 
-/// A replica, and where it lies.
+/// A replica and its location.
 type Held<S> = (Place, Arc<<S as Shell>::Hosted>);
 
 #[derive(Clone, Debug)]
@@ -97,7 +98,7 @@ struct Place {
 }
 
 impl<S: Shell> ReplicaSet<S> {
-    /// Holds nothing yet.
+    /// Creates an empty set.
     pub fn new(
         me: BrokerId,
         log_dirs: LogDirs<S::Dir>,
@@ -114,7 +115,7 @@ impl<S: Shell> ReplicaSet<S> {
         }
     }
 
-    /// The broker that holds them.
+    /// Returns this broker's id.
     pub fn me(&self) -> BrokerId {
         self.me
     }
@@ -135,24 +136,24 @@ impl<S: Shell> ReplicaSet<S> {
         self.all_that(|_| true)
     }
 
-    /// Those that `is_wanted` chooses, which must not wait for anything.
+    /// Returns the replicas that match `is_wanted`, which must not block.
     pub fn all_that(&self, is_wanted: impl Fn(&S::Hosted) -> bool) -> Vec<Arc<S::Hosted>> {
         let held = self.held.read();
         let all = held.values().map(|(_, hosted)| hosted);
         all.filter(|hosted| is_wanted(hosted)).cloned().collect()
     }
 
-    /// How many there are.
+    /// Returns the number of replicas.
     pub fn len(&self) -> usize {
         self.held.read().len()
     }
 
-    /// Whether there is none.
+    /// Whether the set has no replicas.
     pub fn is_empty(&self) -> bool {
         self.held.read().is_empty()
     }
 
-    /// Those of them that `is_wanted` chooses, with their places.
+    /// Returns the replicas that match `is_wanted`, with their keys and locations.
     fn chosen(&self, is_wanted: impl Fn(&Key, &Place) -> bool) -> Vec<(Key, Held<S>)> {
         let held = self.held.read();
         let chosen = held
@@ -186,14 +187,13 @@ impl<S: Shell> ReplicaSet<S> {
         }
     }
 
-    /// Whether a directory's disk has stopped answering: whoever asks a replica in it for anything
-    /// would wait with it.
+    /// Whether a directory's disk is hung. If so, any call into one of its replicas may block.
     fn hangs(&self, directory: DirectoryId) -> bool {
         let mut roots = self.log_dirs.roots();
         roots.any(|(known, dir)| known == directory && dir.hangs())
     }
 
-    /// What a topic's replicas here live by.
+    /// Returns the effective settings for a topic's replicas on this broker.
     fn settings(&self, image: &MetadataImage, topic: &str) -> TopicSettings {
         let mut settings = TopicSettings::of(image, topic, self.defaults.replica_lag_time_max);
         let of_the_file = self.defaults.producer_id_expiration.as_millis();

@@ -1,7 +1,10 @@
-//! How fast replicas that are not in sync may be fetched and served (`*.replication.throttled.rate`
-//! and `.replicas`).
-//! Law: a replica in sync is never held up. What was let through is charged afterwards, so an
-//! answer is never cut; a debt is waited for. Time comes in as an argument.
+//! Replication throttling for out-of-sync replicas (`*.replication.throttled.rate` and
+//! `.replicas`).
+//!
+//! Bytes are charged after they are transferred, so a response is never cut short. Later transfers
+//! wait until the debt is repaid. Callers pass in the time.
+//!
+//! Invariant: an in-sync replica is never throttled.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -11,10 +14,10 @@ use kuorum_metadata::control::reassignment::{FOLLOWER_RATE, LEADER_RATE};
 use kuorum_protocol::{BrokerId, Monotonic};
 use parking_lot::Mutex;
 
-/// A rate at which nothing is held up.
+/// The rate that disables throttling.
 const UNLIMITED: i64 = i64::MAX;
 
-/// Both directions of one broker.
+/// One broker's leader and follower throttles.
 #[derive(Debug, Default)]
 pub struct Throttle {
     /// What this broker serves as a leader.
@@ -24,24 +27,24 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// Takes over the rates that are in force for a broker.
+    /// Updates the rates from the broker's configs in the image.
     pub fn configure(&self, image: &MetadataImage, me: BrokerId) {
         self.leader.set(image.broker_number(me, LEADER_RATE));
         self.follower.set(image.broker_number(me, FOLLOWER_RATE));
     }
 }
 
-/// A budget of bytes that fills at a rate, up to one second's worth.
+/// A token bucket of bytes that holds up to one second's worth.
 #[derive(Debug)]
 pub struct RateLimit {
-    /// Bytes a second.
+    /// Bytes per second.
     rate: AtomicI64,
     budget: Mutex<Budget>,
 }
 
 #[derive(Debug, Default)]
 struct Budget {
-    /// What is left; below 0 there is a debt.
+    /// The remaining budget. Negative when in debt.
     bytes: f64,
     as_of: Option<Monotonic>,
 }
@@ -56,17 +59,17 @@ impl Default for RateLimit {
 }
 
 impl RateLimit {
-    /// Sets the rate, in bytes a second. What is left of the budget stays.
+    /// Sets the rate in bytes per second, keeping the remaining budget.
     pub fn set(&self, rate: i64) {
         self.rate.store(rate, Ordering::Relaxed);
     }
 
-    /// Whether more may pass now; if not, how long until it may.
+    /// Checks whether more bytes may be transferred now.
     ///
     /// # Errors
     /// The time to wait.
     pub fn admit(&self, now: Monotonic) -> Result<(), Duration> {
-        /// With a rate near 0 it is looked at again after so long: it may have been raised.
+        /// Caps the wait, so that a very low rate is rechecked in case it has been raised.
         const MOST: Duration = Duration::from_secs(1);
         let rate = self.rate.load(Ordering::Relaxed);
         if rate == UNLIMITED {
@@ -80,7 +83,7 @@ impl RateLimit {
         Err(wait.map_or(MOST, |wait| wait.clamp(Duration::from_millis(1), MOST)))
     }
 
-    /// So many bytes have passed.
+    /// Deducts transferred bytes from the budget.
     pub fn charge(&self, bytes: usize, now: Monotonic) {
         let rate = self.rate.load(Ordering::Relaxed);
         if rate == UNLIMITED || bytes == 0 {
@@ -90,7 +93,7 @@ impl RateLimit {
         self.budget.lock().bytes -= bytes as f64;
     }
 
-    /// What there is to spend, as of now.
+    /// Refills the budget up to `now` and returns it.
     fn filled(&self, rate: i64, now: Monotonic) -> f64 {
         let mut budget = self.budget.lock();
         let most = rate as f64;
@@ -98,7 +101,7 @@ impl RateLimit {
             Some(as_of) => now.since(as_of).as_secs_f64() * rate as f64,
             None => most,
         };
-        // The clocks of two threads may have been read in the other order.
+        // Two threads may arrive here in the opposite order to their clock readings.
         budget.as_of = budget.as_of.max(Some(now));
         budget.bytes = (budget.bytes + earned).min(most);
         budget.bytes
@@ -131,11 +134,10 @@ mod tests {
                 Err(wait) => now += u64::try_from(wait.as_millis()).unwrap_or(1).max(1),
             }
         }
-        // Twenty seconds, the second's worth it began with, and one answer that was let through
-        // last.
+        // Allow for twenty seconds, the initial one-second budget, and the last response.
         assert!((19_000..=22_000).contains(&passed), "{passed} bytes");
 
-        // A large answer is not cut, and its debt is waited for.
+        // A large response passes whole, and later ones wait for the debt to be repaid.
         limit.charge(5_000, at(now));
         let wait = limit.admit(at(now)).expect_err("a debt");
         assert!(

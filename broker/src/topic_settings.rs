@@ -1,5 +1,6 @@
-//! One topic's effective configuration, as the log and as replication understand it.
-//! Law: translation only; the one effective value of every key comes from the metadata image.
+//! Converts a topic's effective configuration into settings for the log, replication and salvage.
+//!
+//! This is only a translation. The effective value of every key comes from the metadata image.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use kuorum_storage::{LogConfig, TimestampType};
 
 use crate::partition::SalvagePolicy;
 
-/// What a topic's partitions live by.
+/// The settings of a topic's partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSettings {
     pub log: LogConfig,
@@ -48,7 +49,7 @@ fn durability(configured: config_def::Durability) -> Durability {
 fn log_config(config: &TopicConfig) -> LogConfig {
     LogConfig {
         segment_bytes: u64::try_from(config.segment_bytes).unwrap_or(0),
-        // What is in the active segment is not compacted.
+        // The active segment is never compacted, so roll it within the maximum compaction lag.
         segment_ms: match config.cleanup_policy.compact {
             true => config.segment_ms.min(config.max_compaction_lag_ms),
             false => config.segment_ms,

@@ -1,7 +1,8 @@
-//! What an operator sees of transactions here, asked by controllers: those that this broker
-//! coordinates, and the producers of the partitions that it leads.
-//! Law: answers are bounded. What ends a transaction is asked for by a caller that names this
-//! cluster.
+//! Internal HTTP routes through which the controllers inspect and abort transactions: those that
+//! this broker coordinates, and the producers of the partitions that it leads.
+//!
+//! Invariant: responses are bounded, and a request that aborts a transaction must carry this
+//! cluster's id.
 
 pub(crate) mod producers;
 #[cfg(test)]
@@ -25,12 +26,12 @@ use serde_json::json;
 use crate::context::Rooms;
 use crate::http::{Visit, going_down, is_of, reply, stranger, unhex};
 
-/// Transactional ids in one answer.
+/// Maximum number of transactional ids per response.
 const MOST: usize = 1_001;
-/// The largest list of questions.
+/// Maximum size of a request body, which is a list of producer lookups at its largest.
 const QUESTIONS_BYTES: usize = 8 * 1024 * 1024;
 
-/// The routes.
+/// Returns the transaction routes.
 pub fn routes() -> Router<Weak<Rooms>> {
     Router::new()
         .route("/internal/v1/transactions", get(list))
@@ -41,7 +42,7 @@ pub fn routes() -> Router<Weak<Rooms>> {
         .layer(DefaultBodyLimit::max(QUESTIONS_BYTES))
 }
 
-/// A transactional id. Its fields are those of the admin API.
+/// The state of a transactional id. The fields match the admin API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Listed {
     id: String,
@@ -74,15 +75,15 @@ impl Listed {
 
 #[derive(Debug, Deserialize)]
 struct ListQuery {
-    /// The id before the first wanted, in hex: ids may hold anything.
+    /// List the ids after this one. Hex-encoded, because ids may contain any character.
     #[serde(default)]
     after: String,
     limit: Option<usize>,
-    /// Only those that have been open for so long.
+    /// List only transactions that have been open for at least this long.
     open_for_ms: Option<i64>,
 }
 
-/// The transactional ids that this broker coordinates, in their order.
+/// Lists the transactional ids that this broker coordinates, sorted by id.
 async fn list(State(rooms): Visit, Query(query): Query<ListQuery>) -> Response {
     let Some(rooms) = rooms.upgrade() else {
         return going_down();
@@ -126,7 +127,7 @@ async fn describe(State(rooms): Visit, Json(Named { id }): Json<Named>) -> Respo
     reply(found.map_err(|error| refused(&id, error)))
 }
 
-/// Aborts what is open of an id, and fences its producer.
+/// Aborts a transactional id's open transaction and fences its producer.
 async fn abort(
     State(rooms): Visit,
     headers: HeaderMap,
@@ -168,7 +169,8 @@ fn refused(id: &str, error: ErrorCode) -> RpcError {
     RpcError::new(error, sentence)
 }
 
-/// Whose is this, and will its coordinator end it there?
+/// A lookup of a producer's transactional id, and of whether its open transaction includes this
+/// partition.
 #[derive(Clone, Debug, Deserialize)]
 struct Question {
     producer_id: ProducerId,
@@ -185,7 +187,7 @@ struct Holder {
     holds: bool,
 }
 
-/// Whose these producers are, in the order of the questions.
+/// Looks up the transactional id of each producer. Results are in request order.
 async fn holders(State(rooms): Visit, Json(questions): Json<Vec<Question>>) -> Response {
     let Some(rooms) = rooms.upgrade() else {
         return going_down();

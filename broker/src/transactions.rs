@@ -1,6 +1,7 @@
-//! The transactions that this broker coordinates (KIP-98), as what is coordinated, and how
-//! producers and leaders ask for them.
-//! Law: what becomes of a transaction is decided in its shard; here its decisions are carried out.
+//! The transaction coordinator's implementation of `Coordinated` (KIP-98), and its entry points for
+//! producers and partition leaders.
+//!
+//! The shard decides each transaction's outcome, and this module carries out the decisions.
 
 pub mod markers;
 pub mod verifier;
@@ -26,19 +27,20 @@ use crate::producer_ids::ProducerIds;
 use crate::replica_manager::Hosted;
 use markers::Decided;
 
-/// How long what a producer asks for may wait for the replicas of its coordinator.
+/// How long a producer's request may wait for the coordinator's write to be replicated.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Transactions, which live in `__transaction_state`.
 #[derive(Debug)]
 pub struct Transactions {
     settings: Settings,
-    /// Each transactional id has one outcome in it at most.
+    /// Unbounded, but holds at most one outcome per transactional id.
     decided: mpsc::UnboundedSender<Decided>,
 }
 
 impl Transactions {
-    /// And the outcomes that partitions are to hear of, for a [`markers::MarkerSender`].
+    /// Returns the coordinator, and the receiver of decided outcomes for a
+    /// [`markers::MarkerSender`].
     pub fn new(settings: Settings) -> (Self, mpsc::UnboundedReceiver<Decided>) {
         let (decided, told) = mpsc::unbounded_channel();
         (Self { settings, decided }, told)
@@ -59,7 +61,7 @@ impl Coordinated for Transactions {
 
     fn learn(&self, _: &mut Self::Shard, _: Arc<MetadataImage>) {}
 
-    /// Partitions that are gone are found out when they are to hear of an outcome.
+    /// Does nothing. Deleted partitions are detected when their markers are sent.
     fn forget(&self, _: &mut Self::Shard, _: &BTreeSet<String>, _: &mut Effects<Token<Answer>>) {}
 
     fn happened(&self, event: Event, hosted: &Hosted, epoch: LeaderEpoch, now: Now) {
@@ -69,8 +71,8 @@ impl Coordinated for Transactions {
                     coordinator: (hosted.index, epoch),
                     markers,
                 };
-                // Nobody listens any more when the broker goes down. The next coordinator tells the
-                // partitions.
+                // The receiver is gone only during shutdown. The next coordinator then sends the
+                // markers.
                 let _ = self.decided.send(decided);
             }
             Event::Fenced(fenced) => tell(fenced, hosted, now),
@@ -78,8 +80,8 @@ impl Coordinated for Transactions {
     }
 }
 
-/// Has the cluster remember that a producer was cut off, unless it has heard of that id often
-/// enough.
+/// Reports a fenced producer as an event, unless events for that transactional id are being
+/// rate-limited.
 fn tell(fenced: Fenced, hosted: &Hosted, now: Now) {
     let timeout_ms = match fenced.why {
         Why::TimedOut(timeout_ms) => Some(timeout_ms),
@@ -113,11 +115,11 @@ fn tell(fenced: Fenced, hosted: &Hosted, now: Now) {
 }
 
 impl Coordinators<Transactions> {
-    /// Asks the coordinator of a transactional id, if that is this broker. What makes no sense is
-    /// refused anywhere.
+    /// Handles a request for a transactional id that this broker coordinates. Invalid requests are
+    /// rejected on any broker.
     ///
     /// # Errors
-    /// As [`Ask::check`] and [`Coordinators::act`], and what the shard answers.
+    /// As [`Ask::check`] and [`Coordinators::act`], plus any error that the shard responds with.
     pub async fn take(&self, id: &str, ask: Ask, fresh: &ProducerIds) -> Result<Answer, ErrorCode> {
         ask.check(id, &self.what().settings)?;
         let mut again = ask.clone();
@@ -127,7 +129,7 @@ impl Coordinators<Transactions> {
         }
         let fresh = fresh.next().await.map_err(|error| {
             warn!(cause = %error, "no producer id could be had");
-            // Clients ask again; they would give up on most other codes.
+            // Clients retry on this code, but treat most others as fatal.
             ErrorCode::CoordinatorLoadInProgress
         })?;
         again.give(fresh);
@@ -142,10 +144,10 @@ impl Coordinators<Transactions> {
     }
 }
 
-/// Who an answer says that the producer is now.
+/// Extracts the producer id and epoch from a shard's response.
 ///
 /// # Errors
-/// If it says something else, which nobody has asked for.
+/// UNKNOWN_SERVER_ERROR if the response is of another kind.
 pub fn producer_of(answer: Answer) -> Result<Producer, ErrorCode> {
     match answer {
         Answer::Producer(producer) => Ok(producer),

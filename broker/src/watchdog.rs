@@ -1,7 +1,8 @@
-//! Has the broker fenced while the runtime that serves requests is stuck. Heartbeats have a thread
-//! of their own, so they do not prove that it runs.
-//! Law: any progress, however slow, counts as alive. Time is counted in checks, so a process that
-//! was paused as a whole does not take itself for stuck.
+//! Asks for the broker to be fenced while the request runtime is stuck. Heartbeats run on their own
+//! thread, so they do not prove that it is alive.
+//!
+//! Any progress, however slow, counts as alive. Time is measured in checks, so a process that was
+//! paused as a whole is not mistaken for stuck.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +20,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// After this many checks in a row without progress, the runtime is stuck.
 const CHECKS: u32 = 10;
 
-/// Watches `runtime` from another one, until it is dropped.
+/// Monitors `runtime` from another runtime, until this future is dropped.
 ///
-/// Progress is a probe task that has run, or a Produce that has begun: large ones can keep the
-/// probe in the run queue for longer than the limit.
+/// Progress means that a probe task has run or a Produce request has started. Large produces can
+/// keep the probe in the run queue for longer than the limit.
 pub(crate) async fn run(runtime: Handle, produce_requests: Counter, membership: Arc<Membership>) {
     let spawn_probe = || AbortOnDropHandle::new(runtime.spawn(async {}));
     let mut probe = spawn_probe();

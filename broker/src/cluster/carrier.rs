@@ -1,7 +1,7 @@
-//! How requests to the controllers leave this broker: over HTTP as the system has it, or over a
-//! simulated network.
-//! Law: carries and understands nothing. Deadlines are the caller's: a request that is dropped is
-//! given up.
+//! The transport for requests to the controllers: real HTTP, or a simulated network.
+//!
+//! The transport does not interpret requests. Callers enforce timeouts, and dropping a request's
+//! future cancels it.
 
 use std::error::Error;
 use std::fmt::Debug;
@@ -13,16 +13,16 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
 
-/// What a carrier met with.
+/// A transport error.
 pub type Cause = Box<dyn Error + Send + Sync>;
 
-/// The body of an answer, as it comes; a stream of the controllers has no end.
+/// A streaming response body. The controllers' session and metadata streams are unbounded.
 pub type Body = BoxStream<'static, Result<Bytes, Cause>>;
 
-/// Carries requests to controllers: the broker's one door to them.
+/// The transport for all of a broker's requests to the controllers.
 pub trait Carrier: Debug + Send + Sync + 'static {
-    /// Sends a request to the host and port of its URI. Ends with the head of the answer, whatever
-    /// its status.
+    /// Sends a request to the host and port of its URI. Resolves when the response headers arrive,
+    /// whatever the status.
     fn carry(&self, request: Request<Vec<u8>>)
     -> BoxFuture<'static, Result<Response<Body>, Cause>>;
 }
@@ -46,17 +46,17 @@ impl Carrier for reqwest::Client {
     }
 }
 
-/// The HTTP client all of a broker's requests to controllers go through.
+/// Builds the HTTP client for requests to the controllers.
 ///
 /// # Errors
-/// If the system has no randomness or the like.
+/// If the client cannot be initialized, for example without a source of randomness.
 pub fn http_client() -> Result<reqwest::Client, reqwest::Error> {
     reqwest::Client::builder()
         .no_proxy()
         .connect_timeout(Duration::from_millis(500))
         .tcp_nodelay(true)
-        // Controllers close what is idle for a minute; never send into a connection that is about
-        // to go.
+        // Controllers close connections after a minute of idleness. Expire them sooner, so that a
+        // request never races with the close.
         .pool_idle_timeout(Duration::from_secs(30))
         .build()
 }

@@ -1,7 +1,7 @@
-//! How a broker talks to the controllers: one call to whoever is active, retried until its
-//! deadline.
-//! Law: it carries requests and finds the active controller; what an answer means is its caller's
-//! business.
+//! The broker's RPC client for the controllers.
+//!
+//! Each call finds the active controller and retries until its deadline. The caller interprets the
+//! response.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -28,10 +28,9 @@ use uuid::Uuid;
 
 use super::carrier::{Body, Carrier, Cause};
 
-/// How long one controller may keep a request before another is asked.
+/// Timeout for one attempt, after which the next controller is tried.
 const ATTEMPT: Duration = Duration::from_secs(2);
-/// How long to wait before asking again when nobody is known to be active; it doubles up to
-/// `PAUSE_MOST`.
+/// Initial retry backoff while no active controller is known. Doubles up to `PAUSE_MOST`.
 const PAUSE_LEAST: Duration = Duration::from_millis(10);
 const PAUSE_MOST: Duration = Duration::from_millis(250);
 
@@ -42,14 +41,13 @@ pub struct ControllerPeer {
     pub address: String,
 }
 
-/// Why there is no answer to use.
+/// Why a controller request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ControllerError {
-    /// The active controller said no.
+    /// The active controller rejected the request.
     #[error(transparent)]
     Refused(#[from] RpcError),
-    /// Nobody answered as the active controller before the deadline. The request may have been
-    /// carried out.
+    /// No active controller responded before the deadline. The request may still have been applied.
     #[error("no active controller answered in time: {0}")]
     Unreachable(String),
 }
@@ -70,7 +68,7 @@ impl From<&ControllerError> for ErrorCode {
     }
 }
 
-/// The controllers as one broker sees them. Cheap to clone.
+/// A broker's client for the controller quorum. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ControllerClient {
     carrier: Arc<dyn Carrier>,
@@ -87,29 +85,29 @@ struct Shared {
     active: watch::Sender<Option<u64>>,
     /// Where in `controllers` the next search for the active one begins.
     search_from: AtomicUsize,
-    /// The controllers whose last answer was that they are of another cluster, and how each said
-    /// it.
+    /// Controllers whose last response reported a cluster id mismatch, with their error messages.
     strangers: watch::Sender<BTreeMap<u64, String>>,
 }
 
-/// Most of the configured controllers are of another cluster than this broker's directories, so it
-/// will never be let in.
+/// A majority of the configured controllers belong to a different cluster than this broker's log
+/// directories, so the broker can never register.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "log.dirs is of cluster {cluster_id}, but {controllers} say: {answer}. Point log.dirs or controller.quorum.voters \
      elsewhere; nothing in the directories was changed"
 )]
 pub struct ForeignCluster {
-    /// What the directories were formatted for.
+    /// The cluster id that the directories were formatted with.
     pub cluster_id: String,
-    /// `controller-1 at 127.0.0.1:9122, …`
+    /// The mismatching controllers, as in `controller-1 at 127.0.0.1:9122, …`.
     pub controllers: String,
-    /// What one of them says.
+    /// The error message from one of those controllers.
     pub answer: String,
 }
 
 impl ControllerClient {
-    /// A client of `controllers` (never empty) that speaks as broker `me` of `cluster_id`.
+    /// Creates a client that identifies itself as broker `me` of `cluster_id`. `controllers` must
+    /// not be empty.
     pub fn new(
         carrier: Arc<dyn Carrier>,
         cluster_id: String,
@@ -149,13 +147,13 @@ impl ControllerClient {
         *self.shared.quorum_id.lock() = id;
     }
 
-    /// Who is believed to be active, and when that belief changes.
+    /// Returns a watch on the id of the controller believed to be active.
     pub fn active(&self) -> watch::Receiver<Option<u64>> {
         self.shared.active.subscribe()
     }
 
-    /// Ends when most of the controllers have said that they are of another cluster. One alone may
-    /// be a wrong address.
+    /// Waits until a majority of the controllers report a different cluster id. A single mismatch
+    /// may just be a wrong address.
     pub async fn foreign(&self) -> ForeignCluster {
         let mut strangers = self.shared.strangers.subscribe();
         loop {
@@ -169,13 +167,13 @@ impl ControllerClient {
         }
     }
 
-    /// Every controller, in the order of the configuration.
+    /// Returns all controllers, in configuration order.
     pub fn controllers(&self) -> &[ControllerPeer] {
         &self.shared.controllers
     }
 
-    /// Asks the active controller to decide something a client wants. `request_id` must be unique:
-    /// controllers recognise retries by it.
+    /// Forwards a client's command to the active controller. `request_id` must be unique, because
+    /// controllers use it to detect retries.
     pub async fn command(
         &self,
         command: &Command,
@@ -186,7 +184,7 @@ impl ControllerClient {
         self.call(&path, command, patience).await
     }
 
-    /// Introduces this broker process.
+    /// Registers this broker process.
     pub async fn register(
         &self,
         request: &RegisterRequest,
@@ -195,7 +193,7 @@ impl ControllerClient {
         self.call(rpc::PATH_REGISTER, request, patience).await
     }
 
-    /// Says that this broker is alive, and how far it has come.
+    /// Sends a heartbeat with this broker's state and metadata offset.
     pub async fn heartbeat(
         &self,
         request: &HeartbeatRequest,
@@ -213,7 +211,7 @@ impl ControllerClient {
         self.call(rpc::PATH_GOODBYE, request, patience).await
     }
 
-    /// Proposes changes of ISRs.
+    /// Proposes ISR changes.
     pub async fn alter_partition(
         &self,
         request: &AlterPartitionRequest,
@@ -223,7 +221,7 @@ impl ControllerClient {
             .await
     }
 
-    /// Tells where replicas have been placed.
+    /// Reports the log directories of replicas.
     pub async fn assign_directories(
         &self,
         request: &AssignDirectoriesRequest,
@@ -233,7 +231,7 @@ impl ControllerClient {
             .await
     }
 
-    /// Tells what happened on this broker.
+    /// Reports events that occurred on this broker.
     pub async fn report_events(
         &self,
         request: &ReportEventsRequest,
@@ -251,7 +249,7 @@ impl ControllerClient {
         self.call(rpc::PATH_PRODUCER_IDS, request, patience).await
     }
 
-    /// Asks for the quorum as the active controller sees it.
+    /// Returns the active controller's view of the quorum.
     pub async fn describe_quorum(
         &self,
         patience: Duration,
@@ -259,7 +257,7 @@ impl ControllerClient {
         self.call(rpc::PATH_QUORUM, &(), patience).await
     }
 
-    /// Opens the session stream to one controller. `Ok` is its endless body.
+    /// Opens the session stream to one controller and returns its unbounded response body.
     pub async fn session(
         &self,
         controller: &ControllerPeer,
@@ -286,7 +284,7 @@ impl ControllerClient {
         }
     }
 
-    /// Opens the feed of one controller, beginning at offset `from`.
+    /// Opens one controller's metadata feed, starting at offset `from`.
     pub async fn feed(
         &self,
         controller: &ControllerPeer,
@@ -311,9 +309,9 @@ impl ControllerClient {
         }
     }
 
-    /// Sends `request` to the active controller, looking for it until `patience` runs out. A
-    /// request whose answer was lost is sent again, so it may be carried out twice: every one of
-    /// them is safe to repeat.
+    /// Sends `request` to the active controller, retrying until `patience` elapses. A request whose
+    /// response was lost is resent and may be applied twice, so every request must be safe to
+    /// repeat.
     async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         path: &str,
@@ -349,8 +347,8 @@ impl ControllerClient {
                         .and_then(|hinted| self.position(hinted))
                         && pause < PAUSE_MOST
                     {
-                        // A fresh hint is followed at once; `pause` still grows, so two that point
-                        // at each other do not keep this loop spinning.
+                        // Follow a leader hint immediately. `pause` still grows, so that two
+                        // controllers that point at each other cannot make this loop spin.
                         turn = hinted;
                         pause = (pause * 2).min(PAUSE_MOST);
                         continue;
@@ -399,7 +397,7 @@ impl ControllerClient {
         }
     }
 
-    /// Sends a request and waits a moment for the head of its answer.
+    /// Sends a request and waits up to `ATTEMPT` for the response headers.
     async fn open(
         &self,
         controller: &ControllerPeer,
@@ -439,8 +437,9 @@ impl ControllerClient {
         self.carrier.carry(request.body(body)?).await
     }
 
-    /// The one believed active, or else the one after the last that failed to answer: a frozen
-    /// controller would use up the patience of every call that began with it.
+    /// Returns the index of the controller to try first: the one believed active, or else the one
+    /// after the last that failed to respond. Otherwise a frozen controller would consume the
+    /// timeout of every call that started with it.
     fn first_choice(&self) -> usize {
         let active = *self.shared.active.borrow();
         let known = active.and_then(|id| self.position(id));
@@ -454,7 +453,7 @@ impl ControllerClient {
             .position(|peer| peer.id == id)
     }
 
-    /// Notes whether a controller that answered is of this broker's cluster.
+    /// Records whether the responding controller belongs to this broker's cluster.
     fn greet(&self, id: u64, refusal: Option<&RpcError>) {
         let strange = refusal.filter(|refusal| is_stranger(refusal));
         self.shared
@@ -496,7 +495,8 @@ impl ControllerClient {
         });
     }
 
-    /// Takes the hint of a NOT_CONTROLLER, or at least stops believing in the one that sent it.
+    /// Follows the hint in a NOT_CONTROLLER error. Without a hint, stops treating the sender as
+    /// active.
     fn heed(&self, from: u64, refusal: &RpcError) {
         if refusal.code != i16::from(ErrorCode::NotController) {
             return;
@@ -521,7 +521,7 @@ fn written<Q: Serialize>(request: &Q) -> Result<Vec<u8>, ControllerError> {
     serde_json::to_vec(request).map_err(|error| ControllerError::Unreachable(error.to_string()))
 }
 
-/// Streams are sent as anything but a JSON document; refusals are one.
+/// Returns whether the response is a stream. Errors are sent as JSON, and streams never are.
 fn is_stream(response: &Response<Body>) -> bool {
     let content_type = response
         .headers()
@@ -551,7 +551,7 @@ async fn answer<A: DeserializeOwned>(
     })
 }
 
-/// reqwest hides the cause behind its first line.
+/// Formats an error with its chain of sources, which reqwest's `Display` omits.
 fn describe(error: &(dyn Error + Send + Sync + 'static)) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

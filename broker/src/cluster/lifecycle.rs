@@ -1,6 +1,8 @@
-//! A broker's life in its cluster (KIP-631): it registers, catches up, is unfenced, stays in touch,
-//! and takes its leave.
-//! Law: it says what is so and asks; whether the broker may serve is the controllers' decision.
+//! The broker lifecycle (KIP-631): registration, metadata catch-up, unfencing, heartbeats and
+//! controlled shutdown.
+//!
+//! Invariant: the broker only reports its state and makes requests. The controllers decide whether
+//! it may serve.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,44 +25,45 @@ use tracing::{debug, error, info, warn};
 use super::controller_client::{ControllerClient, ControllerPeer};
 use super::metadata_cache::MetadataCache;
 
-/// The session stream carries a newline a second; silent for this long, it is taken for dead.
+/// The session stream carries a newline every second. After this much silence it is considered
+/// dead.
 const SESSION_SILENCE: Duration = Duration::from_secs(3);
-/// While fenced there is something to wait for, so heartbeats come faster.
+/// A shorter heartbeat interval while fenced, so that the broker is unfenced sooner.
 const FENCED_INTERVAL: Duration = Duration::from_millis(200);
-/// While shutting down likewise.
+/// A shorter heartbeat interval during controlled shutdown.
 const LEAVING_INTERVAL: Duration = Duration::from_millis(100);
-/// A broker that is leaving and finds no active controller for so long does not wait for one.
+/// Controlled shutdown is abandoned once no active controller has responded for this long.
 const UNHEARD_MOST: Duration = Duration::from_secs(3);
 const REGISTER_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Where this broker process stands; shared by everybody who must name its epoch or ask whether it
-/// may serve.
+/// This process's registration state, shared by all components that need the broker epoch or the
+/// fenced state.
 #[derive(Debug)]
 pub struct Membership {
-    /// The broker's number.
+    /// The broker id.
     pub id: BrokerId,
-    /// This run of the process.
+    /// Identifies this run of the process.
     pub incarnation: IncarnationId,
     phase: watch::Sender<Phase>,
     offline: Mutex<Vec<DirectoryId>>,
-    /// Directories whose disk does not answer (`true`), or did not and does again.
+    /// Directories whose disk is hung (`true`) or has recovered from a hang (`false`).
     hanging: Mutex<BTreeMap<DirectoryId, bool>>,
     wants_fence: AtomicBool,
     stalled: AtomicBool,
     nudge: Notify,
 }
 
-/// What the controllers last said about this broker.
+/// This broker's state, as last reported by the controllers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Phase {
     /// `None` before the registration.
     pub epoch: Option<BrokerEpoch>,
-    /// Whether the broker is in service.
+    /// Whether the broker is unfenced.
     pub unfenced: bool,
 }
 
 impl Membership {
-    /// Not registered yet.
+    /// Creates the state of an unregistered broker.
     pub fn new(id: BrokerId, incarnation: IncarnationId) -> Self {
         Self {
             id,
@@ -79,17 +82,17 @@ impl Membership {
         self.phase.borrow().epoch
     }
 
-    /// What the controllers last said.
+    /// Returns the state last reported by the controllers.
     pub fn phase(&self) -> Phase {
         *self.phase.borrow()
     }
 
-    /// Whether the broker is registered and in service.
+    /// Whether the broker is registered and unfenced.
     pub fn is_unfenced(&self) -> bool {
         self.phase.borrow().unfenced
     }
 
-    /// Wakes whenever the phase changes.
+    /// Returns a watch on the phase.
     pub fn subscribe(&self) -> watch::Receiver<Phase> {
         self.phase.subscribe()
     }
@@ -104,13 +107,13 @@ impl Membership {
         self.nudge.notify_one();
     }
 
-    /// Reports in the same way a directory whose disk does not answer, or does again.
+    /// Reports a hung or recovered log directory with the next heartbeat, which is sent at once.
     pub fn directory_hangs(&self, directory: DirectoryId, hangs: bool) {
         self.hanging.lock().insert(directory, hangs);
         self.nudge.notify_one();
     }
 
-    /// Whether the broker has no log directory left to work with, and therefore asks to be fenced.
+    /// Sets whether the broker asks to be fenced because it has no usable log directory.
     pub fn wish_fence(&self, wants_fence: bool) {
         let before = self.wants_fence.swap(wants_fence, Ordering::Relaxed);
         if before != wants_fence {
@@ -118,8 +121,7 @@ impl Membership {
         }
     }
 
-    /// Whether the runtime that serves requests has stopped, for which the broker also asks to be
-    /// fenced.
+    /// Sets whether the request runtime is stalled. A stalled broker asks to be fenced.
     pub fn set_stalled(&self, stalled: bool) {
         self.stalled.store(stalled, Ordering::Relaxed);
         self.nudge.notify_one();
@@ -130,7 +132,7 @@ impl Membership {
         self.wants_fence.load(Ordering::Relaxed) || self.stalled.load(Ordering::Relaxed)
     }
 
-    /// The log directories that have failed, and those whose disk does not answer.
+    /// Returns the log directories that have failed or are hung.
     pub fn offline_directories(&self) -> Vec<DirectoryId> {
         let mut offline = self.offline.lock().clone();
         offline.extend(self.hanging(true));
@@ -152,7 +154,7 @@ impl Membership {
     }
 }
 
-/// What a broker says of itself when it registers.
+/// The information that a broker sends when it registers.
 #[derive(Clone, Debug)]
 pub struct Introduction {
     pub listeners: Vec<Listener>,
@@ -162,15 +164,15 @@ pub struct Introduction {
     /// The online log directories.
     pub directories: Vec<DirectoryId>,
     pub version: String,
-    /// What is left of the replicas.
+    /// The state of the replica logs at startup.
     pub logs: LogStates,
     /// A log directory could not be read, or has failed since.
     pub some_offline: bool,
-    /// How many replicas this process can carry.
+    /// The maximum number of replicas that this process can host.
     pub replica_limit: Option<u32>,
 }
 
-/// Leads a broker through its life.
+/// Drives a broker's registration, heartbeats and controlled shutdown.
 #[derive(Debug)]
 pub struct Lifecycle {
     pub controllers: ControllerClient,
@@ -178,21 +180,21 @@ pub struct Lifecycle {
     pub membership: Arc<Membership>,
     pub introduction: Introduction,
     pub heartbeat_interval: Duration,
-    /// How long a controlled shutdown may take before the broker goes anyway.
+    /// How long a controlled shutdown may take before the broker exits anyway.
     pub shutdown_patience: Duration,
 }
 
-/// Why a registered life ended.
+/// Why the heartbeat loop of a registration ended.
 enum Ended {
     /// The controllers do not know this registration any more.
     Forgotten,
-    /// The controlled shutdown is over, or its time was.
+    /// The controlled shutdown completed or timed out.
     Left,
 }
 
 impl Lifecycle {
-    /// Lives until `leave` is cancelled and the controlled shutdown that follows is over. The
-    /// caller then closes what is open and says `goodbye`.
+    /// Runs until `leave` is cancelled and the controlled shutdown that follows has ended. Sends
+    /// `goodbye` before it closes the session stream.
     pub async fn run(self, leave: CancellationToken) {
         loop {
             let Some(epoch) = self.register(&leave).await else {
@@ -210,7 +212,8 @@ impl Lifecycle {
             let heartbeats = async {
                 let ended = self.heartbeats(epoch, &leave).await;
                 if matches!(ended, Ended::Left)
-                    // While the stream is still open, so that its end is understood.
+                    // Send this while the stream is still open, so that closing it is not taken for
+                    // a crash.
                     && let Err(cause) = self
                         .controllers
                         .goodbye(&request, Duration::from_secs(1))
@@ -235,7 +238,7 @@ impl Lifecycle {
         }
     }
 
-    /// Registers, however long it takes; `None` when told to leave first.
+    /// Registers, retrying indefinitely. Returns `None` if `leave` is cancelled first.
     async fn register(&self, leave: &CancellationToken) -> Option<BrokerEpoch> {
         let offline = self.membership.offline_directories();
         let mut directories = self.introduction.directories.clone();
@@ -298,7 +301,8 @@ impl Lifecycle {
         }
     }
 
-    /// Waits until the image contains this broker's registration; `false` when told to leave first.
+    /// Waits until the image contains this broker's registration. Returns `false` if `leave` is
+    /// cancelled first.
     async fn catch_up(&self, epoch: BrokerEpoch, leave: &CancellationToken) -> bool {
         let mut offset = self.cache.subscribe();
         tokio::select! {
@@ -404,9 +408,9 @@ impl Lifecycle {
     }
 }
 
-/// Keeps one session stream open to the active controller. Its unannounced end is how a death is
-/// noticed, so after the death of a controller it is opened anew well within the grace that the
-/// next one gives.
+/// Keeps one session stream open to the active controller, which treats an unannounced close as a
+/// broker crash. After a controller failover, the stream is reopened well within the new
+/// controller's grace period.
 async fn hold_session(
     controllers: ControllerClient,
     request: SessionRequest,
@@ -457,7 +461,7 @@ async fn hold_session(
     }
 }
 
-/// The active controller if known (every other try), otherwise one after the other.
+/// Picks the active controller on even attempts, if it is known. Otherwise picks round-robin.
 fn peer_to_hold(
     controllers: &ControllerClient,
     active: Option<u64>,

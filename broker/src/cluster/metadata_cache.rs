@@ -1,6 +1,7 @@
-//! The broker's newest view of what the cluster agreed on, readable by every request without a
-//! lock.
-//! Law: the image only moves forward, and it is published here after the broker has acted on it.
+//! The broker's latest metadata image, which requests read without locking.
+//!
+//! Invariant: the image only moves forward, and is published only after the broker has applied its
+//! changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,7 @@ impl Default for MetadataCache {
 }
 
 impl MetadataCache {
-    /// Knows nothing yet: an empty image as of offset −1.
+    /// Creates a cache with an empty image at offset −1.
     pub fn new() -> Self {
         Self {
             image: ArcSwap::from_pointee(MetadataImage::default()),
@@ -35,13 +36,13 @@ impl MetadataCache {
         }
     }
 
-    /// The newest image. Hold it for one request, so that the request sees one state of the
-    /// cluster.
+    /// Returns the latest image. Hold it for a whole request, so that the request sees a consistent
+    /// view of the cluster.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.image.load_full()
     }
 
-    /// The metadata log is applied up to and including this offset; −1 before the first entry.
+    /// Returns the last applied offset of the metadata log, or −1 before the first entry.
     pub fn offset(&self) -> i64 {
         *self.offset.borrow()
     }
@@ -62,19 +63,19 @@ impl MetadataCache {
         });
     }
 
-    /// A controller has said that there is nothing more to tell for now.
+    /// Records that a controller has reported the end of the metadata log.
     pub fn mark_caught_up(&self) {
         self.caught_up
             .send_if_modified(|known| !std::mem::replace(known, true));
     }
 
-    /// Waits until a controller has said for the first time that there is nothing more to tell.
+    /// Waits until the broker has caught up with the metadata log for the first time.
     pub async fn caught_up(&self) {
         // The sender lives as long as this cache.
         drop(self.caught_up.subscribe().wait_for(|known| *known).await);
     }
 
-    /// Waits until the image satisfies `shown`; `false` when `patience` ran out first.
+    /// Waits until the image satisfies `shown`. Returns `false` if `patience` elapses first.
     pub async fn wait_until(
         &self,
         shown: impl Fn(&MetadataImage) -> bool,
@@ -91,12 +92,12 @@ impl MetadataCache {
         tokio::time::timeout(patience, satisfied).await.is_ok()
     }
 
-    /// Wakes whenever a broker goes out of service.
+    /// Returns a watch that fires whenever an unfenced broker is fenced or unregistered.
     pub fn departures(&self) -> watch::Receiver<()> {
         self.departures.subscribe()
     }
 
-    /// Wakes whenever the offset moves.
+    /// Returns a watch on the applied offset.
     pub fn subscribe(&self) -> watch::Receiver<i64> {
         self.offset.subscribe()
     }

@@ -1,7 +1,8 @@
-//! The broker's ear: it streams the committed metadata log from a controller and applies it in
-//! order.
-//! Law: every entry is applied once and in order; first this broker acts on a change, then requests
-//! may see it. Metadata of a quorum that did not create this broker's logs is never published.
+//! Streams the committed metadata log from a controller and applies it.
+//!
+//! Invariant: every entry is applied once and in order, and the broker acts on a change before
+//! requests can see it. Metadata from a quorum that did not create this broker's logs is never
+//! published.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,19 +25,18 @@ use super::lifecycle::Membership;
 use super::metadata_cache::MetadataCache;
 use crate::replica_manager::ReplicaManager;
 
-/// A feed says something at least every second; one that is silent for this long is given up.
+/// A feed sends a line at least once a second. After this much silence it is abandoned.
 const SILENCE: Duration = Duration::from_secs(3);
-/// A feed of another than the active controller is good for this long, then the active one is tried
-/// again.
+/// How long to follow a standby controller's feed before trying the active controller again.
 const SECOND_THOUGHT: Duration = Duration::from_secs(5);
-/// A line longer than this is not ours. A snapshot is one line.
+/// Maximum length of a feed line. It is large because a whole snapshot is one line.
 const LINE_MOST: usize = 1 << 30;
 const PAUSE_LEAST: Duration = Duration::from_millis(20);
 const PAUSE_MOST: Duration = Duration::from_millis(500);
-/// How often lasting trouble is said again.
+/// How often a persistent error is logged again.
 const REMINDER: Duration = Duration::from_secs(30);
 
-/// Follows the metadata log until told to stop.
+/// Follows the metadata log until stopped.
 #[derive(Debug)]
 pub struct MetadataFollower {
     pub controllers: ControllerClient,
@@ -45,15 +45,15 @@ pub struct MetadataFollower {
     pub membership: Arc<Membership>,
 }
 
-/// What is known so far, and what of it has been acted on.
+/// The metadata received so far, and the changes that the broker has yet to act on.
 #[derive(Debug)]
 pub(super) struct Progress {
     pub(super) image: MetadataImage,
-    /// Applied up to here.
+    /// The last offset applied to `image`.
     pub(super) offset: i64,
-    /// Whether a controller has said that there is nothing more to tell.
+    /// Whether a controller has reported the end of the metadata log.
     pub(super) caught_up: bool,
-    /// What changed since the replica manager last acted; `None` when it has to look at everything.
+    /// Changes not yet passed to the replica manager. `None` means it must process the whole image.
     pub(super) pending: Option<MetadataDelta>,
     /// Whether the image is known to come from the quorum that created this broker's logs.
     accepted: bool,
@@ -61,11 +61,11 @@ pub(super) struct Progress {
     recorded: bool,
 }
 
-/// Why a feed was left.
+/// Why the broker stopped reading a feed.
 #[derive(Debug)]
 enum Left {
     Stopping,
-    /// Another controller is active now, and hears of commits first.
+    /// Another controller is active, and its feed delivers commits sooner.
     Elsewhere,
     Trouble(String),
     /// The controller belongs to another quorum than this broker's logs.
@@ -129,8 +129,8 @@ impl MetadataFollower {
         }
     }
 
-    /// The active controller hears of commits first; any other is as good when it is unknown or
-    /// does not answer.
+    /// Picks the controller to follow. Prefers the active one, which learns of commits first, but
+    /// any other will do if the active one is unknown or unreachable.
     fn choose(&self, turn: &mut usize) -> ControllerPeer {
         let all = self.controllers.controllers();
         let active = *self.controllers.active().borrow();
@@ -227,7 +227,7 @@ impl MetadataFollower {
         Ok(())
     }
 
-    /// What the log directories said about their quorum when they were opened.
+    /// Returns the owning quorum, according to the log directories when they were opened.
     fn owner(&self) -> Owner {
         let log_dirs = self.replicas.log_dirs();
         let unrecorded = || Owner::Unrecorded {
@@ -242,7 +242,7 @@ impl MetadataFollower {
         log_dirs.quorum_id().map_or_else(unrecorded, Owner::Quorum)
     }
 
-    /// Lets the broker act on what changed, then shows the image to requests.
+    /// Applies pending changes to the replicas, then publishes the image to requests.
     async fn publish(&self, progress: &mut Progress) {
         if !progress.accepted {
             return;
@@ -258,9 +258,9 @@ impl MetadataFollower {
             return;
         }
         let image = Arc::new(progress.image.clone());
-        // Until the image contains this process's own registration it may still name the roles of
-        // its predecessor, and a restarted leader never resumes its epoch: nothing is acted on
-        // before.
+        // An image that predates this process's registration may still list the previous
+        // incarnation's roles. A restarted leader must never resume its epoch, so apply nothing
+        // until the registration appears.
         if self.registration_is_in(progress.offset) {
             match progress.pending.replace(MetadataDelta::default()) {
                 Some(delta) => self.replicas.apply(&image, Some(delta)).await,
@@ -279,14 +279,15 @@ impl MetadataFollower {
             .is_some_and(|epoch| offset >= epoch.0)
     }
 
-    /// Registered and caught up, but nothing acted on yet.
+    /// Returns whether the image contains this broker's registration and is still waiting to be
+    /// applied in full.
     fn may_begin(&self, progress: &Progress) -> bool {
         progress.pending.is_none() && self.registration_is_in(progress.offset)
     }
 }
 
 impl Progress {
-    /// Knows nothing.
+    /// Starts with an empty image.
     pub(super) fn new() -> Self {
         Self {
             image: MetadataImage::default(),
@@ -331,7 +332,7 @@ impl Progress {
                 self.pending = None;
             }
             FeedLine::Entry { offset, records } => {
-                // A feed opened anew may begin with what was already applied.
+                // A reopened feed may start with entries that were already applied.
                 if offset <= self.offset {
                     return;
                 }

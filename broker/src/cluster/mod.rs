@@ -1,6 +1,7 @@
-//! The broker as a member of its cluster: how it introduces itself, how it learns what was agreed,
-//! whom it asks.
-//! Law: this room follows the metadata log and reports facts; it decides nothing about partitions.
+//! Cluster membership: registration, the metadata log and the controller client.
+//!
+//! This module follows the metadata log and reports the broker's state. It makes no decisions about
+//! partitions.
 
 pub mod carrier;
 pub mod controller_client;

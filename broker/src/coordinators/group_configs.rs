@@ -1,4 +1,5 @@
-//! The settings of single groups: what the metadata image has, and what this broker allows.
+//! Per-group configs: reads them from the metadata image and checks them against this broker's
+//! limits.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use super::topics::KnownTopics;
 use crate::context::Context;
 
-/// What is set for a group.
+/// Returns a group's config overrides.
 pub fn stored(image: &MetadataImage, group: &str) -> GroupOverrides {
     let mut overrides = GroupOverrides::default();
     let values = image.configs_of(&ConfigResource::Group(group.to_owned()));
@@ -39,7 +40,8 @@ pub fn check_limits<'a>(
     })
 }
 
-/// Sets or unsets one value. Keys without effect are ignored, and what is no number unsets.
+/// Sets or unsets one value. Keys without effect are ignored, and a non-numeric value unsets the
+/// key.
 fn set(overrides: &mut GroupOverrides, name: &str, value: Option<&str>) {
     let millis = value.and_then(|value| value.trim().parse().ok());
     match name {

@@ -1,4 +1,4 @@
-//! Consumer groups, as what is coordinated.
+//! The group coordinator's implementation of `Coordinated`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -87,7 +87,8 @@ impl Coordinated for Groups {
     }
 }
 
-/// What the coordinator of a transaction is told, which knows partitions and their leaders only.
+/// Maps coordinator errors to partition errors for the transaction coordinator, which only deals
+/// with partitions and their leaders.
 fn as_partition(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::CoordinatorLoadInProgress | ErrorCode::NotCoordinator => {
@@ -98,11 +99,12 @@ fn as_partition(error: ErrorCode) -> ErrorCode {
 }
 
 impl Coordinators<Groups> {
-    /// Commits offsets in a transaction, if `is_open` says that it is open and has them. A marker
-    /// that comes meanwhile ends it.
+    /// Commits offsets in a transaction, once `is_open` confirms that the transaction is open and
+    /// includes the offsets partition. A marker that arrives during the check ends the transaction.
     ///
     /// # Errors
-    /// TRANSACTION_ABORTABLE if it has ended; what `is_open` and the group say.
+    /// TRANSACTION_ABORTABLE if the transaction has ended, or any error from `is_open` or the
+    /// group.
     pub async fn commit_in_transaction(
         &self,
         group: &str,
@@ -126,12 +128,12 @@ impl Coordinators<Groups> {
         asked.await.map(drop)
     }
 
-    /// Ends a transaction in a partition of `__consumer_offsets`, and waits until that is
-    /// committed. What it has committed for groups counts from then on, or never.
+    /// Writes a transaction marker to a partition of `__consumer_offsets` and waits until it is
+    /// committed. The transaction's offsets then take effect or are discarded.
     ///
     /// # Errors
-    /// As a produce to the partition: whoever coordinates the transaction asks again, there or
-    /// elsewhere.
+    /// The same errors as a produce to the partition. The transaction coordinator retries, on this
+    /// broker or the new leader.
     pub async fn end_transaction(
         &self,
         index: PartitionIndex,
@@ -147,7 +149,8 @@ impl Coordinators<Groups> {
         }
     }
 
-    /// Every group here, and the partitions of `__consumer_offsets` that they belong to.
+    /// Returns an overview of each group on this broker, and the loaded partitions of
+    /// `__consumer_offsets`.
     pub fn overview(&self) -> (Vec<Overview>, Vec<PartitionIndex>) {
         let mut groups = Vec::new();
         let partitions = self.for_each_loaded(|shard| groups.extend(shard.overview()));

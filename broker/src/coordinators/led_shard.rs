@@ -1,7 +1,7 @@
-//! A shard and the partition that it lives in, for as long as one leader epoch lasts.
-//! Law: what the shard decides is appended under the same lock, so that the log has it in the order
-//! of the decisions. Of what was appended only two things can become: it is committed, or this
-//! leadership ends.
+//! Binds a coordinator shard to its partition for one leader epoch.
+//!
+//! Invariant: records are appended under the shard's lock, so the log order matches the order of
+//! its decisions. An appended record is either committed, or the leadership ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,13 +27,13 @@ use crate::cluster::MetadataCache;
 use crate::partition::{Appended, Effects, Partition, ProduceError};
 use crate::replica_manager::Hosted;
 
-/// So many writes may wait for replicas at a time.
+/// Maximum number of writes waiting for replication.
 const MOST_WAITING: usize = 10_000;
 
-/// A write is given up by the end of the leadership and never by time.
+/// Writes never time out. They fail only when the leadership ends.
 const FOR_EVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// What was appended, and who tells when it is committed.
+/// An appended write, and the channel that signals when it is committed.
 #[derive(Debug)]
 pub(super) struct Waiting {
     what: What,
@@ -42,9 +42,10 @@ pub(super) struct Waiting {
 
 #[derive(Debug)]
 enum What {
-    /// The shard's write of that number.
+    /// The shard's write with this number.
     Write(u64),
-    /// The end of a producer's transaction, unless the shard has heard of it, and who waits for it.
+    /// A transaction marker: the producer and outcome (`None` for a duplicate), and the waiting
+    /// caller.
     End(Option<(ProducerId, bool)>, oneshot::Sender<()>),
 }
 
@@ -52,11 +53,11 @@ enum What {
 enum State<S> {
     Loading,
     Serving(Box<S>),
-    /// Another broker coordinates this, or will.
+    /// Another broker is, or will be, the coordinator.
     Ended,
 }
 
-/// What one partition coordinates in one leader epoch.
+/// The coordinator shard of one partition in one leader epoch.
 #[derive(Debug)]
 pub(super) struct LedShard<C: Coordinated> {
     hosted: Arc<Hosted>,
@@ -66,13 +67,13 @@ pub(super) struct LedShard<C: Coordinated> {
     metadata: Arc<MetadataCache>,
     state: Mutex<State<C::Shard>>,
     appended: mpsc::Sender<Waiting>,
-    /// Whose transactions are being asked about; locked after the state.
+    /// Producers with a transaction verification in flight. Lock this after `state`.
     asked: Mutex<BTreeMap<u64, Producer>>,
     ended: CancellationToken,
 }
 
-/// Somebody asks the coordinator of a transaction whether it is open. A marker that comes meanwhile
-/// ends that transaction, and what is heard of it counts no more.
+/// An in-flight check with the transaction coordinator that a transaction is open. A marker that
+/// arrives meanwhile ends the transaction and invalidates the result.
 #[derive(Debug)]
 pub(super) struct Question<C: Coordinated> {
     shard: Arc<LedShard<C>>,
@@ -88,7 +89,7 @@ impl<C: Coordinated> Question<C> {
         Self { shard, number }
     }
 
-    /// Whether the answer counts; to be asked where the shard acts.
+    /// Returns whether the verification is still valid. Call this under the shard's lock.
     pub fn counts(&self) -> bool {
         self.shard.asked.lock().contains_key(&self.number)
     }
@@ -151,7 +152,7 @@ impl<C: Coordinated> LedShard<C> {
             if matches!(*state, State::Loading) {
                 self.let_act(&mut shard, |shard, now, fx| {
                     shard.loaded(now, fx);
-                    // Topics may have been deleted while nobody looked after this partition.
+                    // Topics may have been deleted while this partition had no coordinator.
                     self.what.forget(shard, &BTreeSet::new(), fx);
                 });
                 *state = State::Serving(Box::new(shard));
@@ -170,7 +171,7 @@ impl<C: Coordinated> LedShard<C> {
                 committed = committed => committed,
             };
             match committed {
-                // With too few replicas left it is as committed as it can be.
+                // The write is committed even if the ISR has since shrunk below the minimum.
                 Ok(Ok(()) | Err(ProduceError::NotEnoughReplicasAfterAppend)) => {
                     let _ = self.act(|shard, now, fx| match &what {
                         What::Write(number) => shard.written(*number, Ok(()), now, fx),
@@ -180,7 +181,7 @@ impl<C: Coordinated> LedShard<C> {
                         What::End(None, _) => {}
                     });
                     if let What::End(_, token) = what {
-                        // A coordinator that has given up asks again.
+                        // A transaction coordinator that has stopped waiting will retry.
                         let _ = token.send(());
                     }
                 }
@@ -189,7 +190,7 @@ impl<C: Coordinated> LedShard<C> {
         }
     }
 
-    /// Nobody is answered here any more, and who waits is sent to the next coordinator.
+    /// Stops the shard and fails pending requests, so that their clients find the new coordinator.
     pub fn end(&self) {
         self.ended.cancel();
         let before = std::mem::replace(&mut *self.state.lock(), State::Ended);
@@ -201,7 +202,7 @@ impl<C: Coordinated> LedShard<C> {
         }
     }
 
-    /// Lets the shard act, appends what it writes and sends its answers.
+    /// Runs `act` on the shard, appends its writes and sends its responses.
     ///
     /// # Errors
     /// NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS.
@@ -216,7 +217,8 @@ impl<C: Coordinated> LedShard<C> {
         }
     }
 
-    /// To be called under the lock, so that nobody's older image follows a newer one.
+    /// Must be called under the lock, so that the shard never sees an older image after a newer
+    /// one.
     fn let_act<R>(
         &self,
         shard: &mut C::Shard,
@@ -240,17 +242,17 @@ impl<C: Coordinated> LedShard<C> {
         result
     }
 
-    /// Ends a producer's transaction in this partition. `token` hears when that is committed, and
-    /// nothing if this leadership ends before.
+    /// Appends a transaction marker. `token` is signalled when the marker is committed, and dropped
+    /// if the leadership ends first.
     ///
     /// # Errors
-    /// As [`Self::act`], and why there is no marker.
+    /// As [`Self::act`], plus any error from appending the marker.
     pub fn end_transaction(
         &self,
         end: &TransactionEnd,
         token: oneshot::Sender<()>,
     ) -> Result<(), ErrorCode> {
-        // Held until the end, so that the shard hears of it in the order of the log.
+        // Hold the lock throughout, so that the shard sees the marker in log order.
         let state = self.state.lock();
         match &*state {
             State::Loading => return Err(ErrorCode::CoordinatorLoadInProgress),
@@ -290,7 +292,7 @@ impl<C: Coordinated> LedShard<C> {
         appended.map_err(as_coordinator)
     }
 
-    /// Appends something, unless this broker does not lead in the shard's epoch any more.
+    /// Runs `append` on the partition, unless this broker no longer leads it in the shard's epoch.
     fn append(
         &self,
         now: Now,
@@ -334,12 +336,12 @@ impl<C: Coordinated> LedShard<C> {
 
 fn answer<A>(answers: Vec<(Token<A>, Result<A, ErrorCode>)>) {
     for (token, outcome) in answers {
-        // A client that has gone away wants no answer.
+        // The client may have disconnected.
         let _ = token.send(outcome);
     }
 }
 
-/// Whether somebody writes who has been fenced, or whose transaction is over.
+/// Whether the error means that the writer was fenced or its transaction has ended.
 fn is_producers_fault(error: ErrorCode) -> bool {
     use ErrorCode::{
         InvalidProducerEpoch, InvalidTxnState, TransactionAbortable, TransactionCoordinatorFenced,
@@ -353,8 +355,7 @@ fn is_producers_fault(error: ErrorCode) -> bool {
     )
 }
 
-/// What a client is told when the partition of its coordinator refuses a write, as Kafka's
-/// coordinator does.
+/// Maps a failed append to the error returned to the client, as Kafka's coordinator does.
 fn as_coordinator(error: ErrorCode) -> ErrorCode {
     match error {
         error if is_producers_fault(error) => error,

@@ -1,6 +1,7 @@
-//! Replays a partition into its shard.
-//! Law: everything below the end of the log must be committed first. What an earlier leader
-//! acknowledged is below it.
+//! Replays a partition into its coordinator shard.
+//!
+//! Invariant: loading completes only when the whole log is committed, so the shard includes
+//! everything that an earlier leader acknowledged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +19,14 @@ use crate::disk_threads::with_patience;
 use crate::partition::{Isolation, ReadError, ReadSpec, Reader};
 use crate::replica_manager::Hosted;
 
-/// How much is read at a time.
+/// Bytes per read.
 const CHUNK: usize = 1024 * 1024;
 
-/// How long until it is looked again whether the replicas have all that the log holds.
+/// How often to check whether the high watermark has reached the log end.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
-/// The shard as the log has it; `None` if this broker does not lead in that epoch any more.
+/// Rebuilds the shard from the log. Returns `None` if this broker no longer leads in `epoch` or the
+/// read fails.
 pub(super) async fn load<C: Coordinated>(
     what: &C,
     hosted: &Arc<Hosted>,
@@ -42,7 +44,7 @@ pub(super) async fn load<C: Coordinated>(
                 tokio::task::yield_now().await;
             }
             Ok(Read::End) => return Some(shard),
-            // The partition may hear of its role a moment later than its coordinator.
+            // The partition may learn of its new epoch slightly after the coordinator does.
             Ok(Read::NotCommitted) | Err(ReadError::UnknownLeaderEpoch) => {
                 tokio::time::sleep(LOOK_AGAIN).await;
             }
@@ -56,10 +58,10 @@ pub(super) async fn load<C: Coordinated>(
 }
 
 enum Read {
-    /// Up to there.
+    /// Records were replayed up to this offset.
     Records(Offset),
     End,
-    /// There is more, which the replicas do not have yet.
+    /// More records exist, but they are not committed yet.
     NotCommitted,
 }
 
@@ -96,8 +98,8 @@ fn read(
     Ok(Read::Records(replay(&records, hosted, now, shard)))
 }
 
-/// Hands the records to the shard; returns the offset after them. What cannot be read is passed
-/// over: everything else is worth more.
+/// Replays records into the shard and returns the next offset. Unreadable records are skipped, so
+/// that the rest of the state still loads.
 fn replay(records: &Bytes, hosted: &Hosted, now: Now, shard: &mut impl Machine) -> Offset {
     let mut next = Offset::ZERO;
     let mut from = 0;

@@ -1,4 +1,4 @@
-//! The topics of the metadata image, as groups ask for them.
+//! Topic lookups for the group coordinator, backed by the metadata image.
 
 use std::sync::Arc;
 

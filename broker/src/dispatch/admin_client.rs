@@ -15,7 +15,7 @@ use tokio::sync::watch;
 /// Time for a client that refreshes by itself to do so, and keep its connection.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// What the requests on one connection reveal of its client.
+/// The kind of client, inferred from the requests on its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Unknown,

@@ -1,5 +1,6 @@
-//! A leader's counts of unread records, kept from one request to the next.
-//! Law: counting runs on disk threads and for a bounded time per request. A count that is cut short
+//! Caches a leader's counts of unread records between requests.
+//!
+//! Invariant: counting runs on disk threads, for a bounded time per request. An unfinished count
 //! gives an upper bound, and the next request continues it.
 
 use std::collections::{BTreeMap, HashMap};
@@ -17,13 +18,14 @@ use crate::replica_manager::{self, Hosted};
 
 /// How long one request counts in each log directory.
 const COUNT_TIME: Duration = Duration::from_millis(200);
-/// How long it waits for that; a disk may be slow or its threads busy.
+/// How long a request waits for the counts. A disk may be slow, or its threads busy.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(300);
-/// Batches that one step examines however short its share of the time is.
+/// Minimum number of batches that one step examines, however short its share of the time.
 const MIN_BATCHES: usize = 8;
-/// Batches that one step examines at most.
+/// Maximum number of batches that one step examines.
 const MAX_BATCHES: usize = 10_000;
-/// The size and age at which the cache drops the entries that were not used since it last did.
+/// The size and age at which the cache starts a new generation, dropping entries not written during
+/// the last one.
 const GENERATION: (usize, Duration) = (100_000, Duration::from_secs(10 * 60));
 
 /// A partition, its leader epoch, and a committed offset.
@@ -46,7 +48,7 @@ struct Cache {
     current: HashMap<Key, Backlog>,
     previous: HashMap<Key, Backlog>,
     started: Monotonic,
-    /// Counts begin at a different place in each request, so that none is always left out.
+    /// Rotates the starting count between requests, so that none is starved.
     steps: usize,
 }
 
@@ -84,7 +86,7 @@ impl Backlogs {
                     .await
             }
         });
-        // What is counted after the timeout serves the next request.
+        // Counts that finish after the timeout are cached for the next request.
         let _ = timeout(COUNT_TIMEOUT, join_all(jobs)).await;
     }
 

@@ -1,7 +1,9 @@
-//! Letting a group go on somewhere else, and deleting it.
-//! Law: only while nobody is in it, and whoever is in it is named. Everything is planned before
-//! anything is written; an offset that is not in the log is moved to the nearest that is, and that
-//! is said.
+//! Resets a consumer group's offsets, and deletes groups.
+//!
+//! An offset outside the log is clamped to the nearest valid one, with a remark in the result.
+//!
+//! Invariant: only an empty group is changed; otherwise the error lists its members. The whole
+//! reset is planned before anything is written.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,10 +18,10 @@ use super::leaders::{Place, Question};
 use super::{GroupWatch, elsewhere, no_group, report};
 use crate::handlers::group::WRITE_PATIENCE;
 
-/// So many members are named by a refusal.
+/// Maximum number of members listed in an error.
 const NAMED: usize = 10;
 
-/// Where a group is to go on.
+/// The target of an offset reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum To {
@@ -30,7 +32,7 @@ pub(super) enum To {
     Shift,
 }
 
-/// A topic, and which of its partitions; all if none is named.
+/// A topic and a selection of its partitions. All partitions if the selection is omitted.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct Chosen {
     pub topic: String,
@@ -38,35 +40,35 @@ pub(super) struct Chosen {
     pub partitions: Option<Vec<PartitionIndex>>,
 }
 
-/// What is asked for. Its fields are those of the admin API.
+/// An offset reset request. The fields match the admin API.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Reset {
     pub group: String,
     pub to: To,
-    /// The offset, the time or the number of records.
+    /// The offset, timestamp or shift amount, depending on `to`.
     #[serde(default)]
     pub value: i64,
-    /// All that the group has committed offsets of if left out.
+    /// Defaults to all partitions for which the group has committed offsets.
     #[serde(default)]
     pub topics: Option<Vec<Chosen>>,
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// What becomes of one partition. Its fields are those of the admin API.
+/// The planned reset of one partition. The fields match the admin API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Step {
     pub topic: String,
     pub partition: PartitionIndex,
     pub committed_offset: Option<i64>,
-    /// Where the group goes on; `None` if that stays as it is.
+    /// The offset to commit, or `None` to leave it unchanged.
     pub new_offset: Option<i64>,
-    /// How much there is to read from there.
+    /// The lag from the new offset.
     pub lag: Option<i64>,
     pub remark: Option<String>,
 }
 
-/// The new offset, if there is to be one, and what a person should know of it.
+/// Returns the new offset, if any, and an optional remark for the operator.
 fn planned(
     (to, value): (To, i64),
     committed: Option<i64>,
@@ -97,7 +99,7 @@ fn planned(
     (Some(wanted.max(start).min(end)), remark)
 }
 
-/// The partitions that are meant.
+/// Returns the partitions that a reset applies to.
 fn meant(
     image: &MetadataImage,
     chosen: Option<&[Chosen]>,
@@ -132,7 +134,7 @@ fn meant(
     Ok(partitions)
 }
 
-/// Refuses what only a group without members may have done to it, and names them.
+/// Fails with NON_EMPTY_GROUP, listing the members, unless the group is empty.
 fn empty(group: &str, description: &GroupDescription) -> Result<(), RpcError> {
     let members = &description.members;
     if description.state == State::Empty && members.is_empty() {
@@ -155,12 +157,12 @@ fn empty(group: &str, description: &GroupDescription) -> Result<(), RpcError> {
 }
 
 impl GroupWatch {
-    /// Plans where a group goes on, and has it go on there unless that is only to be shown.
+    /// Plans an offset reset and, unless it is a dry run, commits the new offsets.
     ///
     /// # Errors
-    /// NON_EMPTY_GROUP with who is in it; UNKNOWN_TOPIC_OR_PARTITION; LEADER_NOT_AVAILABLE if a
-    /// partition's place is not known; REQUEST_TIMED_OUT if nobody knows whether it was done; as
-    /// [`Self::describe`].
+    /// NON_EMPTY_GROUP with the members; UNKNOWN_TOPIC_OR_PARTITION; LEADER_NOT_AVAILABLE if a
+    /// partition's start and end offsets are unknown; REQUEST_TIMED_OUT if the outcome is unknown;
+    /// otherwise as [`Self::describe`].
     pub(super) async fn reset(&self, reset: &Reset) -> Result<Vec<Step>, RpcError> {
         let group = reset.group.as_str();
         let found = self.coordinators.act(group, |shard, _, _| {
@@ -168,7 +170,7 @@ impl GroupWatch {
         });
         let committed: BTreeMap<(String, PartitionIndex), i64> = match found {
             Err(error) => return Err(elsewhere(group, error)),
-            // One that is not there yet begins where it is told.
+            // A group that does not exist yet is created if the request names topics.
             Ok(None) if reset.topics.is_some() => BTreeMap::new(),
             Ok(None) => return Err(no_group(group)),
             Ok(Some((description, overview))) => {
@@ -223,7 +225,7 @@ impl GroupWatch {
         Ok(steps)
     }
 
-    /// Replaces the distance to the end with the number of records, where the leader tells it.
+    /// Replaces each offset-based lag with the record count, where the leader provides one.
     async fn count_unread(&self, steps: &mut [Step]) {
         let question = |step: &Step| Question {
             next: step.new_offset.map(Offset),
@@ -271,7 +273,7 @@ impl GroupWatch {
             .map_err(|error| self.refused(group, error))
     }
 
-    /// Deletes a group with all that it has committed.
+    /// Deletes a group and its committed offsets.
     ///
     /// # Errors
     /// As [`Self::reset`].
@@ -290,7 +292,7 @@ impl GroupWatch {
             .map_err(|error| self.refused(group, error))
     }
 
-    /// Why a write was refused that seemed possible a moment ago.
+    /// Builds the error for a write that failed although the earlier checks passed.
     fn refused(&self, group: &str, error: ErrorCode) -> RpcError {
         match error {
             ErrorCode::GroupIdNotFound => no_group(group),
@@ -325,7 +327,7 @@ mod tests {
     #[test]
     fn a_group_goes_on_at_a_record_that_is_there() {
         let rows = [
-            // (to, committed, new, whether something is said of it); the log has records 10 to 99
+            // (to, committed, new, expected remark); the log has records 10 to 99
             ((To::Earliest, 0), Some(50), Some(10), None),
             ((To::Latest, 0), None, Some(100), None),
             ((To::Offset, 70), Some(50), Some(70), None),
@@ -337,7 +339,7 @@ mod tests {
             ((To::Shift, -45), Some(50), Some(10), Some("before")),
             ((To::Shift, i64::MAX), Some(50), Some(100), Some("past")),
             ((To::Shift, -5), None, None, Some("nothing is committed")),
-            // Retention went on, or an unclean election took the end away.
+            // Retention advanced the log start, or an unclean election truncated the end.
             ((To::Shift, 0), Some(4), Some(10), Some("before")),
             ((To::Shift, 0), Some(200), Some(100), Some("past")),
         ];

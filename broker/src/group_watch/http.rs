@@ -1,6 +1,8 @@
-//! What controllers ask this broker about consumer groups, and what other brokers ask about the
-//! partitions that it leads.
-//! Law: answers are bounded. What changes a group is asked for by a caller that names this cluster.
+//! Internal HTTP routes: consumer group operations for the controllers, and partition offset
+//! queries for other brokers.
+//!
+//! Invariant: responses are bounded, and a request that changes a group must carry this cluster's
+//! id.
 
 use std::sync::Weak;
 
@@ -18,12 +20,12 @@ use super::report::Report;
 use crate::context::Rooms;
 use crate::http::{Visit, going_down, is_of, reply, stranger, unhex};
 
-/// Groups in one answer.
+/// Maximum number of groups per response.
 const GROUPS: usize = 1_001;
-/// The largest list of questions.
+/// Maximum size of a request body, which is a list of partition queries at its largest.
 const QUESTIONS_BYTES: usize = 8 * 1024 * 1024;
 
-/// The routes.
+/// Returns the consumer group routes.
 pub fn routes() -> Router<Weak<Rooms>> {
     Router::new()
         .route("/internal/v1/groups", get(list))
@@ -44,16 +46,16 @@ async fn places(State(rooms): Visit, Json(questions): Json<Vec<Question>>) -> Re
 
 #[derive(Debug, Deserialize)]
 struct ListQuery {
-    /// The name before the first wanted, in hex: names may hold anything.
+    /// List the groups after this name. Hex-encoded, because names may contain any character.
     #[serde(default)]
     after: String,
     limit: Option<usize>,
-    /// Only those that are stuck.
+    /// List only stuck groups.
     #[serde(default)]
     stuck: bool,
 }
 
-/// The groups that this broker coordinates, by name.
+/// Lists the groups that this broker coordinates, sorted by name.
 async fn list(State(rooms): Visit, Query(query): Query<ListQuery>) -> Response {
     let Some(rooms) = rooms.upgrade() else {
         return going_down();

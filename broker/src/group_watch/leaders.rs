@@ -1,6 +1,7 @@
-//! Asking the leaders of partitions where these begin and end, and what is unread in them.
-//! Law: requests are bounded in size and time, their number is not. A leader that does not answer
-//! is named.
+//! Queries partition leaders for start offsets, end offsets and unread record counts.
+//!
+//! Each request is bounded in size and time, but the number of requests is not. Leaders that do not
+//! respond are listed in the result.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -22,22 +23,22 @@ use crate::cluster::carrier::Carrier;
 use crate::partition::{Isolation, OffsetQuery, Reader};
 use crate::replica_manager::ReplicaManager;
 
-/// Where leaders are asked.
+/// The HTTP path for queries to leaders.
 pub(super) const PATH: &str = "/internal/v1/places";
-/// How long another broker has to answer.
+/// The base timeout for a request to another broker.
 const DEADLINE: Duration = Duration::from_millis(600);
-/// How much longer it has for each question.
+/// Added to the timeout for each query in the request.
 const PER_QUESTION: Duration = Duration::from_micros(100);
-/// Questions in one request.
+/// Maximum number of queries per request.
 const PER_REQUEST: usize = 10_000;
 /// Requests in flight to one leader.
 const IN_FLIGHT: usize = 4;
-/// The largest answer taken.
+/// Maximum size of a response.
 const ANSWER_BYTES: usize = 8 * 1024 * 1024;
-/// Others get their turn after so many partitions.
+/// Yield to the runtime after this many partitions.
 const AT_A_TIME: usize = 64;
 
-/// What is asked of a partition's leader.
+/// A query to a partition's leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Question {
     pub topic: String,
@@ -45,13 +46,13 @@ pub(super) struct Question {
     /// A committed offset, from which to count unread records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Offset>,
-    /// Where is the first record from this time on?
+    /// A timestamp for which to find the first offset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Timestamp>,
 }
 
 impl Question {
-    /// Where does it begin and end?
+    /// Creates a query for only the start and end offsets.
     pub fn new(topic: &str, partition: PartitionIndex) -> Self {
         Self {
             topic: topic.to_owned(),
@@ -62,23 +63,24 @@ impl Question {
     }
 }
 
-/// What a leader says of its partition.
+/// A leader's response for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Place {
     pub start: Offset,
-    /// Where consumers may read up to.
+    /// The high watermark.
     pub end: Offset,
     /// The records from `next` on. Leaders of earlier versions do not count them.
     #[serde(default)]
     pub unread: Option<Unread>,
-    /// The timestamp of the first of them; `None` if there is none, or it is not known.
+    /// The timestamp of the first unread record. `None` if there is none or it is unknown.
     pub unread_since: Option<Timestamp>,
-    /// The first record from the time on that was asked for, if there is one.
+    /// The offset of the first record at or after the queried timestamp, if any.
     pub at_time: Option<Offset>,
 }
 
 impl Place {
-    /// The records from `next` on, which is the offset that was asked about.
+    /// Returns the unread records from `next`, which must be the queried offset. Falls back to an
+    /// estimate from the offsets.
     pub fn unread_from(self, next: Offset) -> Unread {
         let offsets = (self.end.0 - next.max(self.start).0).max(0);
         self.unread.unwrap_or(Unread {
@@ -107,16 +109,16 @@ pub(super) struct Unread {
     pub estimated: bool,
 }
 
-/// What was learned.
+/// The results of a set of queries.
 #[derive(Debug, Default)]
 pub(super) struct Answers {
-    /// In the order of the questions.
+    /// One result per query, in order.
     pub places: Vec<Option<Place>>,
-    /// Who was asked and did not answer.
+    /// Leaders that did not respond.
     pub silent: BTreeSet<BrokerId>,
 }
 
-/// Asks the leaders of partitions, this broker among them.
+/// Queries partition leaders, including this broker.
 #[derive(Debug)]
 pub(super) struct Leaders {
     pub me: BrokerId,
@@ -128,11 +130,11 @@ pub(super) struct Leaders {
 }
 
 impl Leaders {
-    /// Asks the leaders, each distinct question once.
+    /// Sends each distinct query once to its partition's leader.
     pub async fn ask(&self, questions: &[Question]) -> Answers {
         let image = self.metadata.image();
         let mut led: BTreeMap<BrokerId, Vec<&Question>> = BTreeMap::new();
-        // For each question its leader, and its position among that leader's.
+        // For each query, its leader and its index among that leader's queries.
         let mut slots = HashMap::new();
         let slots: Vec<Option<(BrokerId, usize)>> = questions
             .iter()
@@ -163,7 +165,7 @@ impl Leaders {
         }
     }
 
-    /// One answer for each question, or `None`.
+    /// Queries one leader. Returns one result per query, or `None` if the request fails.
     async fn ask_one(
         &self,
         image: &MetadataImage,
@@ -198,7 +200,7 @@ impl Leaders {
         timeout(deadline, exchange).await.ok()?
     }
 
-    /// Answers for the partitions that this broker leads, in the order of the questions.
+    /// Answers queries in order, with `None` for partitions that this broker does not lead.
     pub async fn answer(&self, questions: &[&Question]) -> Vec<Option<Place>> {
         let image = self.metadata.image();
         let mut places = Vec::with_capacity(questions.len());
@@ -223,7 +225,8 @@ impl Leaders {
         places
     }
 
-    /// The answer as far as it is known without counting, and what is left to count.
+    /// Returns the result that is available without scanning the log, and any count still to be
+    /// done.
     fn place(
         &self,
         image: &MetadataImage,

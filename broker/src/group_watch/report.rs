@@ -1,6 +1,7 @@
-//! A group in the numbers that the admin API and the metrics show.
-//! Law: pure. A lag that is not known is never 0. A sum is of what is known, and says how many
-//! partitions are not in it.
+//! Computes a group's lag and status for the admin API and the metrics. This is pure logic.
+//!
+//! Invariant: an unknown lag is never reported as 0. Totals cover the partitions with a known lag
+//! and state how many are missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,10 +12,10 @@ use serde::Serialize;
 
 use super::leaders::{Place, Question, Unread};
 
-/// Partitions that the description of a group lists. Its totals cover all of them.
+/// Maximum number of partitions listed in a group's description. Its totals cover all partitions.
 const MAX_LISTED: usize = 20_000;
 
-/// A group in a list. Its fields are those of the admin API.
+/// A group's summary in a list. The fields match the admin API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Report {
     pub name: String,
@@ -25,26 +26,26 @@ pub struct Report {
     pub members: usize,
     pub generation: i32,
     pub rebalances: u64,
-    /// Records left to read, in all partitions of which that is known.
+    /// The total of unread records, over the partitions where it is known.
     pub lag: Option<i64>,
-    /// `lag` is an upper bound.
+    /// Whether `lag` is an upper bound.
     pub lag_estimated: bool,
-    /// How old the oldest of them is, at most.
+    /// The age of the oldest unread record.
     pub lag_ms: Option<i64>,
     pub unknown_partitions: usize,
     pub last_commit_ms: Option<i64>,
     pub stuck: Option<String>,
-    /// All partitions that it has committed offsets of or reads. Lists do not show them.
+    /// All partitions that have a committed offset or are assigned to a member. Omitted from lists.
     #[serde(skip)]
     pub readings: Vec<Reading>,
 }
 
-/// How far a group is in one partition.
+/// A group's progress in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Reading {
     pub topic: String,
     pub partition: PartitionIndex,
-    /// The next record that the group reads, if it has committed one.
+    /// The offset that the group reads next, if it has committed one.
     pub committed_offset: Option<i64>,
     pub metadata: Option<String>,
     pub committed_at_ms: Option<i64>,
@@ -55,15 +56,15 @@ pub struct Reading {
     pub lag_ms: Option<i64>,
     /// Kafka's lag: the end offset minus the committed one.
     pub offset_lag: Option<i64>,
-    /// The group has left the topic, so it has nothing to read there.
+    /// The group no longer subscribes to the topic, so its `lag` is 0.
     pub unsubscribed: bool,
-    /// The log ends before what was read.
+    /// The committed offset is beyond the end offset.
     pub past_end: bool,
-    /// Who reads it.
+    /// The member that the partition is assigned to.
     pub member_id: Option<String>,
 }
 
-/// All that a group has committed offsets of or reads.
+/// Returns the partitions that have a committed offset or are assigned to a member.
 fn partitions(group: &Overview) -> BTreeMap<(&str, PartitionIndex), Option<&CommittedOffset>> {
     let read = group.readers.keys();
     let read = read.map(|(topic, partition)| ((topic.as_str(), *partition), None));
@@ -72,7 +73,7 @@ fn partitions(group: &Overview) -> BTreeMap<(&str, PartitionIndex), Option<&Comm
     read.chain(committed).collect()
 }
 
-/// What the leaders are asked about it.
+/// Returns the leader queries needed to compute a group's lag.
 pub(super) fn questions(group: &Overview) -> Vec<Question> {
     let question = |((topic, partition), committed): (_, Option<&CommittedOffset>)| Question {
         next: committed
@@ -86,10 +87,11 @@ pub(super) fn questions(group: &Overview) -> Vec<Question> {
 /// The distance from the committed offset to the end, if it is known.
 fn offset_lag(committed: Option<&CommittedOffset>, place: Place) -> Option<i64> {
     match committed {
-        // After an unclean election the log may end before what was read: nobody knows where its
-        // reader goes on.
+        // After an unclean election the log may end before the committed offset. Where the consumer
+        // resumes is then unknown.
         Some(committed) => Some(place.end.0 - committed.offset.0).filter(|lag| *lag >= 0),
-        // Its reader may begin anywhere.
+        // Without a committed offset the consumer may start anywhere, so only an empty log has a
+        // known lag.
         None => (place.start == place.end).then_some(0),
     }
 }
@@ -139,7 +141,7 @@ impl Reading {
 }
 
 impl Report {
-    /// `next` gives what the leaders say, in the order of the [`questions`].
+    /// Builds a group's report. `next` yields the leaders' results in the order of [`questions`].
     pub(super) fn new(
         group: &Overview,
         mut next: impl FnMut() -> Option<Place>,
@@ -175,7 +177,7 @@ impl Report {
     }
 }
 
-/// Why a group is stuck, for people.
+/// Explains to an operator why a group is stuck.
 fn words(stuck: Stuck) -> String {
     let minutes = |time: Duration| match time.as_secs() / 60 {
         0 => format!("{} seconds", time.as_secs()),
@@ -202,23 +204,24 @@ pub struct Member {
     pub client_host: String,
     #[serde(rename = "type")]
     pub kind: &'static str,
-    /// By topic; `None` if it shares out something else than partitions, in a form of its own.
+    /// The assigned partitions by topic. `None` if the group uses its own assignment format for
+    /// something other than partitions.
     pub assignment: Option<Vec<Assigned>>,
 }
 
-/// What a member reads of a topic.
+/// A member's assigned partitions in one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Assigned {
     pub topic: String,
     pub partitions: Vec<PartitionIndex>,
 }
 
-/// A group with its members and partitions. Its fields are those of the admin API.
+/// A group with its members and partitions. The fields match the admin API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Detail {
     #[serde(flatten)]
     pub report: Report,
-    /// How the members share the partitions out.
+    /// The group's assignment protocol, such as `range`.
     pub protocol: String,
     pub member_details: Vec<Member>,
     pub partitions: Vec<Reading>,
@@ -257,13 +260,14 @@ impl Detail {
     }
 }
 
-/// Kafka writes `/10.0.0.1` for an address without a name.
+/// Returns the member's host without the leading slash of Kafka's `/10.0.0.1` format.
 fn host(member: &MemberDescription) -> &str {
     let host = &member.client_host;
     host.strip_prefix('/').unwrap_or(host)
 }
 
-/// `reader on 10.0.0.1 (reader-5f0c)`, to tell a person whom to stop.
+/// Formats a member as `reader on 10.0.0.1 (reader-5f0c)`, so that an operator knows which process
+/// to stop.
 pub(super) fn name(member: &MemberDescription) -> String {
     let (client, id) = (&member.client_id, &member.member_id);
     format!("{client} on {} ({id})", host(member))
@@ -282,7 +286,8 @@ mod tests {
 
     const NOW: Timestamp = Timestamp(1_000_000_000);
 
-    /// The offsets of partitions from 0 on; `reader-1` reads these others.
+    /// Builds a group with `committed` offsets for partitions 0 and up, and `read` assigned to
+    /// `reader-1`.
     fn overview(committed: &[i64], read: &[i32]) -> Overview {
         let mut offsets = Offsets::default();
         for (partition, offset) in (0..).zip(committed) {
@@ -326,8 +331,8 @@ mod tests {
 
     #[test]
     fn the_lag_of_a_group_is_that_of_the_partitions_that_are_known() {
-        // The committed offsets, what else is read, what the leaders say; then lag, its age, how
-        // much is unknown, and whether it is stuck.
+        // Committed offsets, assigned partitions and leader results; then the expected lag, age,
+        // unknown partition count and stuck flag.
         type Row<'a> = (
             &'a [i64],
             &'a [i32],
@@ -354,7 +359,7 @@ mod tests {
                 &[Some(place(9, Some(70))), Some(place(6, Some(600_000)))],
                 (Some(5), Some(600_000), 0, true),
             ),
-            // A leader does not answer; one does not know the time.
+            // A leader does not respond; another does not know the timestamp.
             (&[5], &[], &[None], (None, None, 1, false)),
             (
                 &[5, 5],
@@ -362,7 +367,7 @@ mod tests {
                 &[None, Some(place(7, None))],
                 (Some(2), None, 1, false),
             ),
-            // The log ends before what was read; a record is of tomorrow.
+            // The log ends before the committed offset; a record has a future timestamp.
             (&[5], &[], &[Some(place(3, None))], (None, None, 1, false)),
             (
                 &[5],
@@ -370,7 +375,7 @@ mod tests {
                 &[Some(place(6, Some(-9)))],
                 (Some(1), Some(0), 0, false),
             ),
-            // Nothing is committed of a partition that is read: one has records, one has none.
+            // An assigned partition has no committed offset: first with records, then empty.
             (
                 &[5],
                 &[1],
@@ -416,7 +421,7 @@ mod tests {
             ("t", counted(0, false, None), (0, false, Some(0), false)),
             ("t", counted(2, false, old), (2, false, old, true)),
             ("other", counted(2, false, old), (0, false, Some(0), false)),
-            // No record has been found so far, which is no reason for a verdict.
+            // The count has found no record yet, so the group is not marked stuck.
             ("t", counted(3, true, None), (3, true, None, false)),
             // A leader of an earlier version.
             ("t", deleted, (2, true, Some(1), false)),

@@ -1,6 +1,6 @@
-//! Open connections of clients by their software, as they introduce themselves (KIP-511).
-//! Law: what somebody calls itself is a label only when it is short and plain, and there are only
-//! so many labels.
+//! Counts open client connections by the software name and version that clients report (KIP-511).
+//!
+//! Invariant: client-supplied labels are sanitized and truncated, and their number is bounded.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,11 +10,12 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 
-/// How many kinds of software are told apart at once.
+/// Maximum number of distinct name and version pairs tracked at once.
 const MOST: usize = 100;
-/// The most letters of a name or a version.
+/// Maximum length of a name or version.
 const LONGEST: usize = 40;
-/// Who says nothing of itself, or came when there were too many already.
+/// The label for clients that do not identify themselves. `OTHER` is for clients beyond the `MOST`
+/// limit.
 const UNKNOWN: &str = "unknown";
 const OTHER: &str = "other";
 
@@ -22,14 +23,14 @@ const OTHER: &str = "other";
 type Software = (String, String);
 type Labels = [(&'static str, String); 2];
 
-/// How many connections there are of each software.
+/// Connection counts by client software.
 #[derive(Debug, Default)]
 pub struct Clients {
     open: Mutex<HashMap<Software, i64>>,
     shown: Family<Labels, Gauge>,
 }
 
-/// A connection that is counted for as long as this is kept.
+/// A guard that counts a connection until it is dropped.
 #[derive(Debug)]
 pub struct Counted {
     clients: Arc<Clients>,
@@ -37,17 +38,17 @@ pub struct Counted {
 }
 
 impl Clients {
-    /// The numbers, to be registered.
+    /// Returns the gauge family to register.
     pub(super) fn shown(&self) -> Family<Labels, Gauge> {
         self.shown.clone()
     }
 
-    /// Counts a connection whose client has said nothing of itself yet.
+    /// Counts a connection whose client has not identified itself yet.
     pub fn connected(self: &Arc<Self>) -> Counted {
         self.count(UNKNOWN, UNKNOWN)
     }
 
-    /// Counts a connection by what its client says it is.
+    /// Counts a connection under the software named in its ApiVersions request.
     pub fn introduced(self: &Arc<Self>, client: &ApiVersionsRequest) -> Counted {
         self.count(
             &client.client_software_name,
@@ -95,7 +96,7 @@ fn labels((name, version): &Software) -> Labels {
     ]
 }
 
-/// The letters, digits, dots and hyphens of `word`, and not too many of them.
+/// Keeps only the ASCII letters, digits, dots and hyphens of `word`, up to `LONGEST` characters.
 fn plain(word: &str) -> String {
     let is_plain = |letter: &char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-');
     let plain: String = word.chars().filter(is_plain).take(LONGEST).collect();

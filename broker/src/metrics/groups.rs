@@ -1,5 +1,6 @@
-//! Consumer groups in numbers, under the names of Kafka's beans and of kafka_exporter.
-//! Law: only the coordinator of a group tells of it, so that a sum over the brokers counts it once.
+//! Consumer group metrics, named after Kafka's MBeans and kafka_exporter's metrics.
+//!
+//! Invariant: only a group's coordinator reports it, so a sum over the brokers counts it once.
 
 use kuorum_coordinator::State;
 use prometheus_client::metrics::counter::Counter;
@@ -11,12 +12,13 @@ use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
 use crate::group_watch::Survey;
 
-/// Partitions of groups with series of their own; the others are in the totals per topic.
+/// Maximum number of group partitions with their own series. The rest count only in the per-topic
+/// totals.
 const MOST_PARTITIONS: usize = 10_000;
-/// Groups with series of their own.
+/// Maximum number of groups with their own series.
 const MOST_GROUPS: usize = 10_000;
 
-/// How many groups there are, by what they do.
+/// Group counts by state.
 #[derive(Debug, Default)]
 pub(super) struct GroupCounts {
     all: Gauge,
@@ -69,7 +71,7 @@ type OfGroup = [(&'static str, String); 1];
 type OfTopic = [(&'static str, String); 2];
 type OfPartition = [(&'static str, String); 3];
 
-/// Adds what each group has, in one topic or in all.
+/// Registers the per-group series, for one topic or all.
 pub(super) fn tell(registry: &mut Registry, survey: &Survey, topic: Option<&str>) {
     let members = Family::<OfGroup, Gauge>::default();
     let rebalances = Family::<OfGroup, Counter>::default();

@@ -23,7 +23,7 @@ pub(crate) struct ListenerReport {
     name: &'static str,
     connections: i64,
     limit: usize,
-    /// What raises the limit.
+    /// Advice on how to raise the limit.
     advice: &'static str,
 }
 
@@ -43,7 +43,7 @@ impl Listeners {
         listeners
     }
 
-    /// A listener begins to accept connections.
+    /// Records that a listener has started accepting connections.
     pub(crate) fn opened(&self, name: &'static str, limit: ConnectionLimit) {
         self.limits.lock().push((name, limit));
         self.connections(name).set(0);

@@ -1,7 +1,9 @@
-//! `/metrics/partitions`: the numbers that each partition has, under the names of Kafka's beans and
-//! of kafka_exporter.
-//! Law: made at each scrape and not kept. One set of series for each replica here; what is true of
-//! a partition, not of a replica, only its leader says, so that a sum over the brokers counts it
+//! `/metrics/partitions`: per-partition metrics, named after Kafka's MBeans and kafka_exporter's
+//! metrics.
+//!
+//! The page is built at each scrape, with one set of series for each local replica.
+//!
+//! Invariant: only the leader reports partition-level values, so a sum over the brokers counts them
 //! once.
 
 use std::collections::HashMap;
@@ -45,8 +47,8 @@ impl Page {
     }
 }
 
-/// The page, of one topic's replicas here or of all, with what the groups that are coordinated here
-/// read of them.
+/// Builds the page for the local replicas of one topic or all, plus the lag of the groups that this
+/// broker coordinates.
 pub fn scrape(
     rooms: &Rooms,
     topic: Option<&str>,
@@ -157,7 +159,7 @@ pub fn scrape(
     format.encode(&page.registry)
 }
 
-/// What clients have written to these topics here, and read from them.
+/// Registers the produce and consume counters of these topics.
 fn tell_traffic(registry: &mut Registry, topics: impl Iterator<Item = (String, Arc<Traffic>)>) {
     let mut family = |name: &str, help: &str| {
         let family = Family::<OfTopic, Counter>::default();

@@ -1,6 +1,7 @@
-//! What clients write to each topic and read from it.
-//! Law: counting costs atomic additions. The replicas of a topic here share one count, which ends
-//! with the last of them.
+//! Per-topic produce and consume counters.
+//!
+//! Counting costs only atomic additions. A topic's local replicas share one set of counters, which
+//! is dropped with the last of them.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -23,13 +24,13 @@ pub struct Traffic {
 pub struct Topics(Mutex<HashMap<TopicId, Weak<Traffic>>>);
 
 impl Traffic {
-    /// A producer has written so many records.
+    /// Counts produced bytes and records.
     pub fn produced(&self, bytes: usize, records: u64) {
         self.bytes_in.inc_by(bytes as u64);
         self.messages_in.inc_by(records);
     }
 
-    /// A consumer is sent so many.
+    /// Counts bytes and records sent to a consumer.
     pub fn consumed(&self, bytes: usize, records: u64) {
         self.bytes_out.inc_by(bytes as u64);
         self.messages_out.inc_by(records);
@@ -37,13 +38,13 @@ impl Traffic {
 }
 
 impl Topics {
-    /// The traffic of a topic, for a replica of it to keep.
+    /// Returns a topic's counters, creating them if needed. Replicas keep them alive.
     pub fn of(&self, topic: TopicId) -> Arc<Traffic> {
         let mut topics = self.0.lock();
         if let Some(known) = topics.get(&topic).and_then(Weak::upgrade) {
             return known;
         }
-        // Those that are gone make room before the map would grow.
+        // Remove dead entries before the map would have to grow.
         if topics.len() == topics.capacity() {
             topics.retain(|_, traffic| traffic.strong_count() > 0);
         }

@@ -1,6 +1,7 @@
-//! What a partition asks of its surroundings.
-//! Law: a partition does nothing itself; whoever called it carries out every effect after the lock
-//! has ended.
+//! The side effects that a partition requests from its caller.
+//!
+//! Invariant: a partition never performs these itself. The caller carries out every effect after
+//! releasing the lock.
 
 use kuorum_protocol::{LeaderEpoch, Offset};
 use kuorum_replication::IsrProposal;
@@ -10,59 +11,61 @@ use tokio::sync::oneshot;
 
 use super::error::ProduceError;
 
-/// What the shell parks with a produce, and answers when it is over.
+/// The channel that is parked with a waiting produce and receives its outcome.
 pub type ProduceToken = oneshot::Sender<Result<(), ProduceError>>;
 
-/// Everything one or more steps of a partition have led to.
+/// The accumulated effects of one or more partition operations.
 #[must_use]
 #[derive(Debug)]
 pub struct Effects<T = ProduceToken> {
-    /// Parked produces that are over, in the order of their offsets.
+    /// Waiting produces that have completed, in offset order.
     pub completed: Vec<(T, Result<(), ProduceError>)>,
     /// To be sent to the controllers; the reply goes to `Partition::isr_decided`.
     pub propose_isr: Option<IsrProposal>,
-    /// Readers below the high watermark have something new.
+    /// The high watermark advanced, so consumers have new records.
     pub high_watermark_advanced: bool,
-    /// `begin_flush` has something to do.
+    /// A flush is needed; call `begin_flush`.
     pub log_dirty: bool,
-    /// A flush is due that nobody waits for.
+    /// A background flush is due. No request waits for it.
     pub write_behind: bool,
-    /// Replicas have something new to fetch.
+    /// Records were appended, so followers can fetch them.
     pub appended: bool,
-    /// What was deleted may be deleted on more replicas by now, or fewer are waited for.
+    /// Waiting DeleteRecords requests should be rechecked: a follower's log start or the set of
+    /// live replicas may have changed.
     pub deletions_advanced: bool,
-    /// `next_step` has something new to say: the fetcher of this partition is to look again.
+    /// The result of `next_step` may have changed, so the partition's fetcher should be woken.
     pub fetcher_ready: bool,
-    /// The role, the leader or its epoch changed: every parked fetch is to be looked at again.
+    /// The role, leader or leader epoch changed, so all waiting fetches must be rechecked.
     pub role_changed: bool,
-    /// The ISR or the standing of a replica may have changed, in the same leader epoch.
+    /// The ISR or a replica's status may have changed within the same leader epoch.
     pub replicas_changed: bool,
-    /// What was cut off, for the event log.
+    /// A truncation to report as an event.
     pub truncated: Option<Truncation>,
-    /// What became of what was to be cut off and may be wanted back.
+    /// The outcomes of salvaging records before a truncation or deletion.
     pub set_aside: Vec<Aside>,
-    /// What the leader sent did not fit this log, and was not appended; histories are compared
-    /// again. For the log.
+    /// An error to log: the leader's records did not fit this log and were not appended. The
+    /// follower checks for divergence again.
     pub misfit: Option<AppendError>,
-    /// The disk failed: the directory is to be taken offline.
+    /// The disk failed, so the directory must be taken offline.
     pub storage_failed: Option<StorageFailure>,
 }
 
-/// A follower cut off its end.
+/// A truncation of a follower's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Truncation {
-    /// The log ended here.
+    /// The log end before the truncation.
     pub from: Offset,
-    /// It ends here now.
+    /// The log end after the truncation.
     pub to: Offset,
-    /// The newest epoch that was cut into.
+    /// The log's latest epoch before the truncation.
     pub epoch: Option<LeaderEpoch>,
-    /// The leader's epoch for whose sake it was cut.
+    /// The epoch of the leader that caused the truncation.
     pub leader_epoch: LeaderEpoch,
-    /// Committed records may be among it: it was written before the partition's last unclean
-    /// election.
+    /// The removed records predate the partition's last unclean election, so some may have been
+    /// committed.
     pub unclean: bool,
-    /// Committed records are among it, and nothing explains that but a damaged disk.
+    /// Committed records were removed without an unclean election, which only a damaged disk
+    /// explains.
     pub unexplained: bool,
 }
 

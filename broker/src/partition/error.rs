@@ -1,16 +1,17 @@
-//! Why a partition did not do what was asked, by what the caller can do about it.
-//! Law: one wire code each, mapped here and nowhere else.
+//! Partition errors, distinguished by what the caller can do about them.
+//!
+//! Each maps to one protocol error code, and that mapping lives only here.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, LeaderEpoch, Offset};
 use kuorum_storage::{AppendError, ReadError as LogReadError, StorageFailure};
 use thiserror::Error;
 
-/// Who leads, as far as this replica knows: the hint clients get with NOT_LEADER_OR_FOLLOWER
+/// The current leader as far as this replica knows. Clients receive it with NOT_LEADER_OR_FOLLOWER
 /// (KIP-951).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderHint {
-    /// `None` when nobody leads.
+    /// `None` if the partition has no leader.
     pub leader: Option<BrokerId>,
     pub leader_epoch: LeaderEpoch,
 }
@@ -18,8 +19,8 @@ pub struct LeaderHint {
 /// How a produce failed.
 #[derive(Clone, Debug, Error)]
 pub enum ProduceError {
-    /// This replica does not lead, or led no longer when the answer was due. After an append the
-    /// outcome is unknown.
+    /// This replica is not the leader, or lost leadership before the produce completed. If the
+    /// batch was already appended, its outcome is unknown.
     #[error("not the leader")]
     NotLeader(LeaderHint),
     /// Fewer than min.insync.replicas are in sync; nothing was appended.
@@ -28,7 +29,7 @@ pub enum ProduceError {
     /// Appended and replicated, but by now fewer than min.insync.replicas are in sync.
     #[error("not enough replicas are in sync any more")]
     NotEnoughReplicasAfterAppend,
-    /// Appended, and not replicated in the time the request allows. It may still be.
+    /// Appended, but not replicated within the request's timeout. It may still be replicated later.
     #[error("not replicated in time")]
     TimedOut,
     /// The log refused the batch.
@@ -40,7 +41,8 @@ pub enum ProduceError {
 }
 
 impl ProduceError {
-    /// Refused because of what this log lacks, so that only who leads may say so.
+    /// Whether the batch was rejected for a sequence gap. Only a confirmed leader may report this,
+    /// because a deposed leader's log may be missing batches.
     pub fn is_gap(&self) -> bool {
         matches!(self, Self::Refused(AppendError::OutOfOrderSequence { .. }))
     }
@@ -79,32 +81,32 @@ impl From<&ProduceError> for ErrorCode {
     }
 }
 
-/// Why nothing was read, listed or looked up.
+/// Why a read or an offset lookup failed.
 #[derive(Clone, Debug, Error)]
 pub enum ReadError {
     /// This replica does not lead.
     #[error("not the leader")]
     NotLeader(LeaderHint),
-    /// The caller knows an older leader epoch.
+    /// The caller's leader epoch is older than this replica's.
     #[error("the leader epoch asked for is over")]
     FencedLeaderEpoch(LeaderHint),
-    /// The caller knows a newer leader epoch, or this leader does not know the caller as a replica
-    /// yet.
+    /// The caller's leader epoch is newer than this replica's, or the leader does not yet know the
+    /// caller as a replica.
     #[error("the leader epoch asked for is not known here")]
     UnknownLeaderEpoch,
-    /// A later incarnation of the asking broker is registered.
+    /// A later incarnation of the fetching broker is registered.
     #[error("a later incarnation of the broker is registered")]
     StaleBrokerEpoch,
-    /// Below the start of the log or beyond its end. A Fetch answer to a *replica* must carry
-    /// `log_start` as the partition's log_start_offset: a follower whose log ends before it starts
-    /// anew there.
+    /// The offset is below the log start or beyond the log end. A Fetch response to a *replica*
+    /// must carry `log_start` as its `log_start_offset`, because a follower whose log ends before
+    /// that offset restarts its log there.
     #[error("outside of the log, which is [{log_start}, {log_end}]")]
     OffsetOutOfRange { log_start: Offset, log_end: Offset },
     /// A new leader does not know the true high watermark yet (LEADER_NOT_AVAILABLE in ListOffsets
     /// up to v4).
     #[error("the high watermark is not known yet")]
     OffsetNotAvailable,
-    /// What lies on the disk is not what was written.
+    /// The data on disk is corrupt.
     #[error("the log is damaged at offset {offset}")]
     Corrupt { offset: Offset },
     /// The disk failed; the partition is offline here.

@@ -1,5 +1,8 @@
-//! The follower's side: what it asks the leader, and what the answers do to its log.
-//! Law: an answer to a question of another epoch or another log changes nothing.
+//! The follower side of a partition: what to request from the leader, and how responses change the
+//! log.
+//!
+//! Invariant: a response to a request from another epoch, or from an earlier state of the log, is
+//! ignored.
 
 use bytes::Bytes;
 use kuorum_protocol::{LeaderEpoch, Now, Offset};
@@ -10,7 +13,7 @@ use kuorum_storage::{AppendError, Dir, LogError};
 use super::salvager::{Loss, Why};
 use super::{Effects, Partition, Role, Truncation};
 
-/// What a leader answered to a fetch.
+/// One partition's data from the leader's Fetch response.
 #[derive(Clone, Debug)]
 pub struct Fetched {
     pub records: Bytes,
@@ -20,7 +23,7 @@ pub struct Fetched {
 }
 
 impl<D: Dir, T> Partition<D, T> {
-    /// What to ask the leader now.
+    /// Returns the next request to send to the leader.
     #[must_use]
     pub fn next_step(&self, now: Now) -> FollowerStep {
         match &self.role {
@@ -31,13 +34,14 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// The high watermark that the leader has last told this follower, if it has in this epoch.
+    /// Returns the last high watermark received from the leader in this epoch, if any.
     #[must_use]
     pub fn leaders_high_watermark(&self) -> Option<Offset> {
         self.leaders_high_watermark
     }
 
-    /// The leader has answered [`FollowerStep::EpochEnd`]; `None` when it knows no such epoch.
+    /// Handles the leader's response to [`FollowerStep::EpochEnd`]. `answer` is `None` if the
+    /// leader does not know the epoch.
     pub fn on_epoch_end(
         &mut self,
         ticket: &Ticket,
@@ -59,7 +63,7 @@ impl<D: Dir, T> Partition<D, T> {
         self.cut(cut, now, fx);
     }
 
-    /// The leader has answered [`FollowerStep::Fetch`].
+    /// Handles the leader's response to [`FollowerStep::Fetch`].
     pub fn on_fetched(
         &mut self,
         ticket: &Ticket,
@@ -76,7 +80,7 @@ impl<D: Dir, T> Partition<D, T> {
             return;
         }
         if let Some(diverging) = fetched.diverging {
-            // Nothing else of this answer counts: its high watermark belongs to another history
+            // Ignore the rest of the response: its high watermark refers to a diverged log
             // (KAFKA-14704).
             let cut = follower.on_diverging(ticket, diverging, &view, |epoch| {
                 log.leader_epochs().end_offset_for(epoch, view.log_end)
@@ -125,8 +129,9 @@ impl<D: Dir, T> Partition<D, T> {
         self.agreed_in = Some(follower.leader_epoch());
         self.learn_high_watermark(fetched.high_watermark, fx);
         let log_start = fetched.log_start.min(self.high_watermark);
-        // Not made durable here, where the fetches of all others wait: the leader says it again
-        // after a restart, and retention notes it before it deletes anything.
+        // The new log start is not synced here, because that would stall the fetches of other
+        // partitions. The leader resends it after a restart, and retention persists it before
+        // deleting anything.
         if log_start > self.log.start_offset()
             && let Err(error) = self.log.raise_start(log_start)
         {
@@ -137,7 +142,7 @@ impl<D: Dir, T> Partition<D, T> {
         fx.fetcher_ready = true;
     }
 
-    /// Takes over the leader's high watermark, as far as this log reaches.
+    /// Adopts the leader's high watermark, capped at this log's end.
     #[cfg_attr(feature = "mutations", without(AckOutlivesEpoch => after self.release_waiters(fx)))]
     fn learn_high_watermark(&mut self, leaders: Offset, fx: &mut Effects<T>) {
         self.leaders_high_watermark = Some(leaders);
@@ -149,10 +154,11 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// The leader has deleted everything before its `start`, all of this log lies there, and it was
-    /// not compared before that since an unclean election: nobody can say any more how much of it
-    /// was the leader's, too. All of it is set aside, and the log begins anew, so that no restart
-    /// brings it back.
+    /// Salvages the whole log and restarts it at the leader's log `start`, so that a broker restart
+    /// cannot bring the old records back.
+    ///
+    /// Used when this log lies entirely below `start` and has not been compared with the leader's
+    /// since an unclean election, so it is unknown which records the two shared.
     fn leave_behind(
         &mut self,
         view: &LogView,
@@ -166,10 +172,12 @@ impl<D: Dir, T> Partition<D, T> {
         Ok(())
     }
 
-    /// Appends what the leader sent. The leader's log may start inside a batch (DeleteRecords), and
-    /// whoever fetches from there gets the whole batch. If nothing here is beyond that start, the
-    /// log begins anew with that batch: what it held is deleted anyway, and may even be of an epoch
-    /// that the leader no longer remembers the end of.
+    /// Appends fetched records.
+    ///
+    /// After DeleteRecords, the leader's log may start in the middle of a batch, and a fetch from
+    /// there returns the whole batch. If this log has nothing beyond the leader's start, it
+    /// restarts with that batch. Its old records are deleted anyway, and the leader may no longer
+    /// know where their epoch ended.
     fn append_fetched(
         &mut self,
         fetched: &Fetched,
@@ -201,7 +209,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// The leader answered a step with an error, or did not answer it.
+    /// Handles an error response from the leader, or a missing response.
     pub fn on_fetch_error(
         &mut self,
         ticket: &Ticket,
@@ -233,7 +241,8 @@ impl<D: Dir, T> Partition<D, T> {
         self.cut_from(first_cut, cut, before, now, fx);
     }
 
-    /// Cuts even if that takes no record: epochs that begin there must go too (KAFKA-10706).
+    /// Truncates even if no record is removed, because epochs that start at that offset must be
+    /// removed too (KAFKA-10706).
     #[cfg_attr(feature = "mutations", without(
         EmptyEpochsStay if before.log_end <= first_cut => fx.fetcher_ready = true
     ))]
@@ -285,10 +294,12 @@ impl<D: Dir, T> Partition<D, T> {
         fx.fetcher_ready = true;
     }
 
-    /// Before a cut from `first` on: what was written before the partition's last unclean election
-    /// is set aside. Committed records may be among it, and nobody else may have them. An ordinary
-    /// cut takes only what was never committed; one that takes more has no explanation but a
-    /// damaged disk, here or at the leader.
+    /// Salvages the records from `first` on before they are removed, if they predate the
+    /// partition's last unclean election. Such records may be committed, and no other replica may
+    /// have them.
+    ///
+    /// An ordinary truncation removes only uncommitted records. One that removes committed records
+    /// indicates a damaged disk, here or on the leader, and is salvaged too.
     #[cfg_attr(feature = "mutations", without(CutWithoutSalvage => Ok(())))]
     pub(super) fn set_aside(
         &mut self,
@@ -322,7 +333,7 @@ impl<D: Dir, T> Partition<D, T> {
             .end_offset_for(epoch, self.log.end_offset())
     }
 
-    /// Where the log begins and ends; of a failed one, where it did.
+    /// Returns the log's offsets. For a failed log, returns the values from before the failure.
     #[must_use]
     pub fn log_view(&self) -> LogView {
         if let Some(last_words) = self.last_words {

@@ -1,8 +1,11 @@
-//! The leader's side of a produce: admit, append, wait.
-//! Law: the three are called under one hold of the lock, and what waits, waits in the epoch that
-//! appended it. Who is told that a sequence does not fit is told by who leads at that moment: a
-//! deposed leader lacks what its successor has acknowledged, and a producer that believed it would
-//! write under a new number what is there already.
+//! The leader side of a produce: admit, append, then wait for replication.
+//!
+//! Invariant: all three steps run under one acquisition of the lock, and a produce waits only
+//! within the epoch that appended it.
+//!
+//! Invariant: only a confirmed leader reports an out-of-order sequence. A deposed leader lacks
+//! batches that its successor acknowledged, and a producer that trusted its error would write them
+//! again under a new sequence number.
 
 use kuorum_protocol::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use kuorum_replication::acks::{Acks, Completion};
@@ -10,23 +13,23 @@ use kuorum_storage::{AppendError, AppendInfo, Dir, Log};
 
 use super::{Effects, Partition, ProduceError, Role};
 
-/// What an append did.
+/// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// Offset of the first record; of the first time, if the batch is a duplicate.
+    /// The offset of the first record. For a duplicate, the offset from the original append.
     pub base_offset: Offset,
-    /// The offset after the last record: what acks=all waits for.
+    /// The offset after the last record. `acks=all` waits for the high watermark to reach it.
     pub until: Offset,
     /// `Timestamp::NONE` with CreateTime.
     pub log_append_time: Timestamp,
     pub log_start: Offset,
     pub leader_epoch: LeaderEpoch,
-    /// The batch was here already; nothing was appended.
+    /// The batch is a duplicate, so nothing was appended.
     pub duplicate: bool,
 }
 
 impl<D: Dir, T> Partition<D, T> {
-    /// Whether a produce with these acks may append now.
+    /// Checks whether a produce with these acks may append now.
     ///
     /// # Errors
     /// `NotLeader`, `NotEnoughReplicas`, `Storage`.
@@ -41,13 +44,13 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Appends one validated batch, patching its offset and epoch where it lies. [`Self::admit`]
-    /// comes first, and [`Self::park`] after, under the same lock.
+    /// Appends one validated batch, setting its offset and epoch in place. Call [`Self::admit`]
+    /// before and [`Self::park`] after, under the same lock.
     ///
     /// # Errors
-    /// `NotLeader`; `Refused` for what the log does not take, with nothing changed, and for the
-    /// first batch of a transaction, which goes through [`Self::append_verified`]; `Storage`, and
-    /// the partition is offline.
+    /// `NotLeader`. `Refused`, with nothing changed, if the log rejects the batch or it is the
+    /// first of a transaction, which must use [`Self::append_verified`]. `Storage`, which takes the
+    /// partition offline.
     pub fn append(
         &mut self,
         batch: &mut [u8],
@@ -100,8 +103,8 @@ impl<D: Dir, T> Partition<D, T> {
         self.leader().is_some_and(|it| it.awaits_only_flush(until))
     }
 
-    /// Waits for the high watermark to reach `until` (what [`Appended`] says); `token` comes back
-    /// in `Effects::completed`, perhaps at once.
+    /// Parks a produce until the high watermark reaches `until` (from [`Appended`]). `token` is
+    /// returned in `Effects::completed`, possibly immediately.
     pub fn park(&mut self, until: Offset, deadline: Monotonic, token: T, fx: &mut Effects<T>) {
         match &self.role {
             Role::Leader(leader) => match leader.completion(until) {
@@ -115,10 +118,9 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Waits, after [`Self::append`] refused something for what this log lacks
-    /// ([`ProduceError::is_gap`]), until the controllers have confirmed that this replica leads.
-    /// `token` comes back with `Ok` when the refusal holds, with an error when that is to be said
-    /// instead.
+    /// Holds back a sequence gap error from [`Self::append`] (see [`ProduceError::is_gap`]) until
+    /// the controllers confirm that this replica still leads. `token` completes with `Ok` if the
+    /// original error stands, or with the error to return instead.
     #[cfg_attr(feature = "mutations", without(
         GapsUnconfirmed if matches!(self.role, Role::Leader(_))
             => fx.completed.push((token, Ok(())))

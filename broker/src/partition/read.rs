@@ -1,7 +1,8 @@
-//! What a leader tells those who read: records, offsets, where epochs end. And DeleteRecords, which
-//! bounds them.
-//! Law: a consumer sees nothing beyond the high watermark, and only in the epoch that it knows.
-//! A follower may hand out records; whatever else there is to say, only the leader says it.
+//! The read side of a partition: Fetch, ListOffsets and OffsetForLeaderEpoch, plus DeleteRecords.
+//!
+//! Invariant: a consumer never sees records beyond the high watermark, and is served only in the
+//! leader epoch that it names. A follower may serve records, but only the leader answers offset
+//! queries or reports divergence.
 
 use bytes::Bytes;
 use kuorum_protocol::record::{HEADER_SIZE, batches};
@@ -22,12 +23,12 @@ pub enum Isolation {
     ReadCommitted,
 }
 
-/// Who reads.
+/// The kind of client that is reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reader {
     /// A consumer sees committed records only.
     Consumer { isolation: Isolation },
-    /// A replica sees everything, and tells by its offset what it has.
+    /// A follower reads up to the log end, and its fetch offset reports its progress.
     Replica {
         broker: BrokerId,
         /// −1 when the request's version does not carry it.
@@ -44,10 +45,10 @@ pub struct ReadSpec {
     pub at_least_one: bool,
     /// The leader epoch the caller knows (v9+).
     pub current_leader_epoch: Option<LeaderEpoch>,
-    /// The epoch of the record before `from` (v12+): a difference in history is told instead of
-    /// records.
+    /// The epoch of the record before `from` (v12+). If the logs diverge, the response reports that
+    /// instead of records.
     pub last_fetched_epoch: Option<LeaderEpoch>,
-    /// Where the log of a replica that reads begins, if it says so.
+    /// The fetching replica's log start offset, if it sent one.
     pub log_start: Option<Offset>,
     pub reader: Reader,
     /// A follower may serve this consumer (KIP-392).
@@ -55,9 +56,10 @@ pub struct ReadSpec {
 }
 
 impl ReadSpec {
-    /// Whether records may go to this reader unread, although a cut could change them on their way.
-    /// Consumers get committed records, which are protected. A follower whose log has reached this
-    /// epoch takes only this epoch's batches, and checks their CRC: it refuses changed bytes.
+    /// Whether records may be sent to this reader zero-copy, although a truncation could change
+    /// them in flight. Consumers get committed records, which are protected. A follower whose log
+    /// has reached this epoch accepts only this epoch's batches and checks their CRC, so it rejects
+    /// changed bytes.
     fn takes_unread(&self) -> bool {
         let is_in_epoch = self.last_fetched_epoch.is_some()
             && self.last_fetched_epoch == self.current_leader_epoch;
@@ -65,20 +67,21 @@ impl ReadSpec {
     }
 }
 
-/// What a read found.
+/// The result of a read.
 #[derive(Clone, Debug)]
 pub struct ReadOutcome {
     pub records: Bytes,
-    /// Instead of `records`, if they go to the socket unread.
+    /// A file range to send zero-copy, in place of `records`.
     pub range: Option<FileRange>,
-    /// Up to here this reader could have read.
+    /// The offset up to which this reader was allowed to read.
     pub readable_until: Offset,
     pub high_watermark: Offset,
     pub last_stable_offset: Offset,
     pub log_start: Offset,
-    /// The histories part: the caller's last epoch ends here in this log. `records` is empty then.
+    /// Set if the logs diverge: where the caller's last epoch ends in this log. `records` is then
+    /// empty.
     pub diverging: Option<(LeaderEpoch, Offset)>,
-    /// The transactions among the records that were given up, for one who reads what was committed.
+    /// The aborted transactions among the records, for a `read_committed` consumer.
     pub aborted: Vec<EndedTransaction>,
     /// The reader is a replica in the ISR.
     pub is_in_sync: bool,
@@ -87,19 +90,19 @@ pub struct ReadOutcome {
 }
 
 impl ReadOutcome {
-    /// Bytes of the batches that were found.
+    /// Returns the size of the batches in bytes.
     pub fn size(&self) -> usize {
         self.range
             .as_ref()
             .map_or(self.records.len(), |range| range.size)
     }
 
-    /// Whether all that was found is one batch without records.
+    /// Whether the result is a single batch without records.
     pub fn is_empty_batch(&self) -> bool {
         self.records.len() == HEADER_SIZE
     }
 
-    /// How many records they hold.
+    /// Returns the number of records in the batches.
     pub fn record_count(&self) -> u64 {
         let batches = batches(&self.records).filter_map(Result::ok);
         let counts = batches.map(|batch| u64::try_from(batch.record_count()).unwrap_or(0));
@@ -108,8 +111,8 @@ impl ReadOutcome {
             .map_or(counts.sum(), |range| range.records)
     }
 
-    /// Whether a read from `from` left something that it could have read: at a limit, or at the end
-    /// of a segment.
+    /// Whether a read from `from` stopped before `readable_until`, at a size limit or at the end of
+    /// a segment.
     pub fn is_cut_short(&self, from: Offset) -> bool {
         let last = batches(&self.records).filter_map(Result::ok).last();
         let next = last.map_or(from, |batch| batch.next_offset());
@@ -117,12 +120,12 @@ impl ReadOutcome {
     }
 }
 
-/// A read that has been decided and not been carried out.
+/// A read that has been planned but not yet executed.
 #[derive(Debug)]
 pub struct PlannedRead<D: Dir> {
-    /// All it will say but the records.
+    /// The result, without the records.
     pub outcome: ReadOutcome,
-    /// Where these are, if there are any.
+    /// The location of the records, if there are any.
     pub plan: Option<ReadPlan<D>>,
     leader_epoch: LeaderEpoch,
 }
@@ -130,9 +133,9 @@ pub struct PlannedRead<D: Dir> {
 /// What ListOffsets may ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetQuery {
-    /// The end: the bound of what the reader may see.
+    /// The offset up to which the reader may read.
     Latest,
-    /// The start.
+    /// The log start offset.
     Earliest,
     /// The record with the highest timestamp.
     MaxTimestamp,
@@ -149,8 +152,8 @@ pub struct FoundOffset {
 }
 
 impl<D: Dir, T> Partition<D, T> {
-    /// [`Self::plan_read`], the reading itself and [`Self::finish_read`] in one, for one who may
-    /// hold the lock while the disk is read.
+    /// Runs [`Self::plan_read`], the read and [`Self::finish_read`] in one call, for callers that
+    /// may hold the lock during disk I/O.
     ///
     /// # Errors
     /// As `plan_read`.
@@ -166,15 +169,15 @@ impl<D: Dir, T> Partition<D, T> {
         };
         let read = plan.read();
         let finished = self.finish_read(&planned, read, fx)?;
-        // Nothing can have changed in between.
+        // The lock was held throughout, so the plan is still valid.
         Ok(finished.unwrap_or(planned.outcome))
     }
 
-    /// Decides what a consumer or a replica reads, and touches no disk. A replica's fetch is also
-    /// its report of what it has.
+    /// Plans a read for a consumer or a follower, without disk I/O. A follower's fetch also updates
+    /// its replication progress.
     ///
     /// # Errors
-    /// Every one of [`ReadError`] but `OffsetNotAvailable`.
+    /// Any [`ReadError`] except `OffsetNotAvailable`.
     #[cfg_attr(feature = "mutations", without(
         DivergenceIsProgress
             if let Reader::Replica { broker, broker_epoch } = spec.reader
@@ -205,7 +208,8 @@ impl<D: Dir, T> Partition<D, T> {
         };
         let log_end = self.log.end_offset();
         if let Some(diverging) = self.diverging(&spec, log_end)? {
-            // Not progress: what the caller has is of another history (KAFKA-13141).
+            // Do not count this fetch as progress, because the caller's log has diverged
+            // (KAFKA-13141).
             return Ok(planned(
                 self.read_outcome(spec.reader, spec.from, Some(diverging)),
                 None,
@@ -226,7 +230,8 @@ impl<D: Dir, T> Partition<D, T> {
             }
         };
         if spec.from >= until {
-            // Here nothing more would ever come. It is to ask the others who leads now.
+            // A leader that is cut off will get no new records, so make the consumer refresh its
+            // metadata.
             if is_cut_off && matches!(spec.reader, Reader::Consumer { .. }) {
                 return Err(ReadError::NotLeader(LeaderHint {
                     leader: None,
@@ -250,8 +255,8 @@ impl<D: Dir, T> Partition<D, T> {
         Ok(planned(self.read_outcome(spec.reader, until, None), plan))
     }
 
-    /// The records of a planned read are here. `None` if the log was cut or another leader epoch
-    /// began meanwhile: then it is to be planned again.
+    /// Completes a planned read with the data from disk. Returns `None` if the log was truncated or
+    /// the leader epoch changed meanwhile, and the caller must then plan again.
     ///
     /// # Errors
     /// `NotLeader`, `Corrupt`, `Storage`.
@@ -285,11 +290,11 @@ impl<D: Dir, T> Partition<D, T> {
         }))
     }
 
-    /// Answers ListOffsets. `replica` sees up to the log end.
+    /// Handles ListOffsets. A replica sees offsets up to the log end.
     ///
     /// # Errors
-    /// As [`Self::read`]; `OffsetNotAvailable` for all but `Earliest` until the high watermark is
-    /// known to be true.
+    /// As [`Self::read`]. Consumers also get `OffsetNotAvailable`, for all queries but `Earliest`,
+    /// until a new leader knows the true high watermark.
     pub fn list_offset(
         &mut self,
         query: OffsetQuery,
@@ -338,8 +343,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Answers OffsetsForLeaderEpoch: the newest epoch not above `epoch` and where it ends, `None`
-    /// if unknown.
+    /// Handles OffsetForLeaderEpoch. Returns the latest epoch not above `epoch` and its end offset,
+    /// or `None` if it is unknown.
     ///
     /// # Errors
     /// `NotLeader`, `FencedLeaderEpoch`, `UnknownLeaderEpoch`, `Storage`.
@@ -356,8 +361,8 @@ impl<D: Dir, T> Partition<D, T> {
         Ok(self.own_end_of(epoch))
     }
 
-    /// Moves the log's start to `before`, or to the high watermark if `None`. Returns where it is
-    /// now, durably. Blocks. The followers hear of it with their next fetch: see
+    /// Durably advances the log start to `before`, or to the high watermark if `None`, and returns
+    /// the new start. Blocks. Followers learn of it with their next fetch: see
     /// [`Self::is_deleted_everywhere`].
     ///
     /// # Errors
@@ -375,7 +380,7 @@ impl<D: Dir, T> Partition<D, T> {
                 log_end: self.high_watermark,
             });
         }
-        // One that was raised while this replica followed becomes durable here.
+        // This also persists a log start that was raised while this replica was a follower.
         match self.log.advance_start(start) {
             Ok(start) => {
                 fx.role_changed = true; // parked fetches below it must learn that they are out of range
@@ -388,8 +393,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Whether every replica in service has deleted what lies before `start`, so that no leader
-    /// elected among them has it.
+    /// Whether every live replica has deleted the records before `start`, so that a leader election
+    /// among them cannot bring those records back.
     ///
     /// # Errors
     /// `NotLeader`, `Storage`.
@@ -397,7 +402,7 @@ impl<D: Dir, T> Partition<D, T> {
         Ok(self.check_leader(None)?.all_begin_at(start))
     }
 
-    /// Leads, and in the epoch the caller knows? KIP-320.
+    /// Checks that this replica leads, and in the caller's leader epoch if one is given (KIP-320).
     #[cfg_attr(feature = "mutations", without(EpochsNotCompared => let current = None))]
     pub(super) fn check_leader(&self, current: Option<LeaderEpoch>) -> Result<&Leader, ReadError> {
         if let Role::Failed(failure) = &self.role {
@@ -415,8 +420,9 @@ impl<D: Dir, T> Partition<D, T> {
         self.leader().ok_or(ReadError::NotLeader(hint))
     }
 
-    /// Whether this follower is in sync, agrees with this epoch's leader, and holds the consumer's
-    /// position. It may lag, so it never calls a position out of range or diverged.
+    /// Whether this follower may serve the consumer: it is in sync, matches this epoch's leader,
+    /// and has the fetch offset. A follower may lag, so it never reports an offset as out of range
+    /// or diverged.
     fn serves_as_follower(&self, spec: &ReadSpec) -> bool {
         let Role::Follower(follower) = &self.role else {
             return false;
@@ -430,7 +436,8 @@ impl<D: Dir, T> Partition<D, T> {
             && matches!(self.diverging(spec, log_end), Ok(None))
     }
 
-    /// Whether the caller's history parts from this one before `from` (KIP-595).
+    /// Returns the diverging epoch and its end offset if the caller's log diverges from this one
+    /// before `from` (KIP-595).
     fn diverging(
         &self,
         spec: &ReadSpec,

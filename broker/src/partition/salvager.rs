@@ -1,5 +1,7 @@
-//! How a replica sets aside what an unclean election makes it cut off.
-//! Law: bounded in bytes and in time; what goes wrong is told and never stops the cut.
+//! Salvage: saves a replica's records before an unclean election truncates them.
+//!
+//! Invariant: salvage is bounded in bytes and in time. A failure to save records is reported and
+//! does not prevent the truncation.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,12 +13,12 @@ use kuorum_storage::{Dir, Log, LogError};
 
 use super::Identity;
 
-/// Reads a monotonic clock while something takes its time.
+/// A monotonic clock that can be read during a long operation.
 #[derive(Clone)]
 pub struct Stopwatch(Arc<dyn Fn() -> Monotonic + Send + Sync>);
 
 impl Stopwatch {
-    /// One that reads this clock.
+    /// Creates a stopwatch that calls `read` for the time.
     pub fn new(read: impl Fn() -> Monotonic + Send + Sync + 'static) -> Self {
         Self(Arc::new(read))
     }
@@ -28,38 +30,38 @@ impl fmt::Debug for Stopwatch {
     }
 }
 
-/// Why something is set aside.
+/// Why records are being salvaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Why {
-    /// It is cut off where the leader's history parts from it.
+    /// The log is truncated where it diverges from the leader's.
     Cut,
-    /// The same, but it was committed, and there was no unclean election: a disk has lost or
-    /// changed something, here or at the leader.
+    /// Committed records are truncated without an unclean election. A disk has lost or changed
+    /// data, here or on the leader.
     Unexplained,
-    /// The leader, elected uncleanly, has deleted everything before its start, and this log ends
-    /// there: what it shared with the leader's cannot be told from what it did not.
+    /// This log ends at or before the log start of an uncleanly elected leader, so it is unknown
+    /// which records the two shared.
     Outrun,
-    /// A move has taken the replica away, and nobody compares its history any more: what others
-    /// have may be among it.
+    /// A reassignment removed the replica before its log was compared with the leader's. Other
+    /// replicas may have some of the records.
     Leaves,
 }
 
-/// What a replica is about to lose.
+/// The records that a replica is about to lose.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Loss {
-    /// All from here on.
+    /// The first offset to be lost.
     pub(super) first: Offset,
-    /// By whose election, or for whose sake.
+    /// The epoch of the unclean election, or the current leader epoch if the loss is unexplained.
     pub(super) unclean_epoch: LeaderEpoch,
     pub(super) why: Why,
 }
 
-/// What a topic wants of its salvage.
+/// A topic's salvage settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SalvagePolicy {
     /// `salvage.enable`.
     pub enable: bool,
-    /// `salvage.retention.bytes`: no item is larger than all that may be kept; `None` for no limit.
+    /// `salvage.retention.bytes`, which also caps the size of a single item. `None` means no limit.
     pub item_bytes: Option<u64>,
 }
 
@@ -72,20 +74,20 @@ impl Default for SalvagePolicy {
     }
 }
 
-/// Where things are set aside, and what that may cost.
+/// The destination and limits for salvaged records.
 #[derive(Clone, Debug)]
 pub struct Salvager<D> {
     /// The salvage directory beside the log.
     pub dir: D,
-    /// The largest item, in bytes.
+    /// The maximum size of an item, in bytes.
     pub item_bytes: u64,
-    /// How long copying may take, from the moment at which the work that needs it began.
+    /// The time limit for copying, measured from the start of the operation that triggered it.
     pub copy_max: Duration,
     pub stopwatch: Stopwatch,
 }
 
 impl<D: Dir> Salvager<D> {
-    /// Sets aside what `log` is about to lose.
+    /// Salvages the records that `log` is about to lose.
     ///
     /// # Errors
     /// As [`Log::set_aside`].

@@ -1,12 +1,11 @@
-//! A replica as an operator sees it.
-//! Law: only looked at, never changed.
+//! Read-only snapshots of a replica's state, for operators and metrics.
 
 use kuorum_protocol::{BrokerId, LeaderEpoch, Monotonic, Now, Offset, PartitionEpoch, Timestamp};
 use kuorum_storage::Dir;
 
 use super::{Partition, Role};
 
-/// A replica as an operator sees it. Ages count from `now`.
+/// A replica's state for operators. Ages are relative to `now`.
 #[derive(Clone, Debug)]
 pub struct Status {
     pub role: &'static str,
@@ -23,24 +22,25 @@ pub struct Status {
     pub followers: Vec<FollowerStatus>,
 }
 
-/// A replica in numbers, for the metrics: cheap enough to ask of every partition at each scrape.
+/// A replica's metrics. Cheap enough to collect from every partition at each scrape.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// Bytes of the log.
+    /// The size of the log.
     pub size_bytes: u64,
     pub log_start: Offset,
     pub high_watermark: Offset,
     /// Produces that wait for the high watermark.
     pub parked: usize,
-    /// Idempotent producers that the log knows.
+    /// The number of idempotent producers that the log tracks.
     pub producers: usize,
-    /// On the leader: since when the producer has been silent whose open transaction holds back
-    /// consumers of committed records.
+    /// On the leader: the last append time of the producer whose open transaction holds back
+    /// `read_committed` consumers.
     pub silent_since: Option<Timestamp>,
-    /// Of a follower: records below the high watermark its leader last told that are not here yet.
+    /// On a follower: the number of offsets from the log end to the leader's last reported high
+    /// watermark.
     pub lag: u64,
-    /// On the leader: records that the follower furthest behind lacks, of those that have fetched
-    /// in this epoch.
+    /// On the leader: the largest lag, in offsets, among the followers that have fetched in this
+    /// epoch.
     pub followers_lag: u64,
 }
 
@@ -55,7 +55,7 @@ pub struct FollowerStatus {
 }
 
 impl<D: Dir, T> Partition<D, T> {
-    /// The replica in numbers.
+    /// Returns the replica's metrics.
     #[must_use]
     pub fn figures(&self) -> Figures {
         let view = self.log_view();
@@ -73,7 +73,7 @@ impl<D: Dir, T> Partition<D, T> {
             .map(|end| behind(view.log_end, end))
             .max();
         let (size_bytes, producers) = match &self.role {
-            // Of a log that failed nothing else is sound.
+            // A failed log's size and producer state are unreliable.
             Role::Failed(_) => (0, 0),
             _ => (self.log.size_bytes(), self.log.producers().len()),
         };
@@ -92,7 +92,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// The replica as an operator sees it.
+    /// Returns the replica's state for operators.
     #[must_use]
     pub fn status(&self, now: Now) -> Status {
         let ago = |at: Option<Monotonic>| at.map(|at| now.monotonic.since(at).as_millis() as u64);

@@ -1,6 +1,6 @@
-//! Transactions as one partition sees them: how far they let a read_committed consumer read, and
-//! how a coordinator ends them.
-//! Law: a marker is admitted and waited for like a produce with acks=all.
+//! A partition's transaction support: the last stable offset and transaction markers.
+//!
+//! Invariant: a marker is admitted and awaited like an `acks=all` produce.
 
 use kuorum_protocol::record::TransactionEnd;
 use kuorum_protocol::{Now, Offset};
@@ -9,16 +9,16 @@ use kuorum_storage::{Dir, ProducerStates};
 use super::{Appended, Effects, Partition, ProduceError, ReadError};
 
 impl<D: Dir, T> Partition<D, T> {
-    /// The bound of read_committed: whatever lies before it is decided, and every replica in sync
-    /// knows how.
+    /// Returns the last stable offset, the limit for `read_committed`. Every transaction before it
+    /// has a marker on all in-sync replicas.
     #[must_use]
     pub fn last_stable_offset(&self) -> Offset {
         self.log.last_stable_offset(self.high_watermark)
     }
 
-    /// Ends a producer's transaction here. [`Self::admit`] comes first, and [`Self::park`] after,
-    /// under the same lock: also if the marker is here already, because its first answer may have
-    /// been lost on the way to the other replicas.
+    /// Appends a transaction marker. Call [`Self::admit`] before and [`Self::park`] after, under
+    /// the same lock. This also applies to a duplicate marker, because the original may not be
+    /// replicated yet.
     ///
     /// # Errors
     /// As [`Self::append`].
@@ -32,7 +32,7 @@ impl<D: Dir, T> Partition<D, T> {
         self.append_with(now, fx, |log, epoch| log.end_transaction(end, epoch, now))
     }
 
-    /// Who writes here under a producer id, as far as it is remembered.
+    /// Returns the partition's producer state.
     ///
     /// # Errors
     /// `NotLeader`, `Storage`.

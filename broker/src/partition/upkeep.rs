@@ -1,6 +1,7 @@
-//! What disk and time do to a replica: flushes, checkpoints, retention, deadlines, and the end.
-//! Law: a disk that failed once has failed; from that step on nothing is appended, acknowledged or
-//! read.
+//! Replica maintenance: flushes, checkpoints, retention, compaction, timeouts and disk failures.
+//!
+//! Invariant: a disk failure is permanent. From the step that detects it, nothing is appended,
+//! acknowledged or read.
 
 use std::io;
 use std::sync::Arc;
@@ -16,20 +17,20 @@ use kuorum_storage::{
 use super::produce::outcome;
 use super::{Effects, Partition, ProduceError, Role};
 
-/// What the checkpoints of a directory are to say of one replica.
+/// One replica's entries for its directory's checkpoint files.
 #[derive(Clone, Copy, Debug)]
 pub struct Checkpoint {
     pub high_watermark: Offset,
     pub log_start: Offset,
     pub cleaned: Offset,
     pub recovery_point: Offset,
-    /// What the log has got ready for.
+    /// The new recovery point, if the log prepared one.
     pub prepared: Option<RecoveryPoint>,
 }
 
 impl<D: Dir, T> Partition<D, T> {
-    /// What to flush, if anything and if no flush is under way. Run the job without the lock, then
-    /// hand it back.
+    /// Returns a flush job, unless there is nothing to flush or a flush is running. Run the job
+    /// without the lock, then pass it to `finish_flush`.
     pub fn begin_flush(&mut self) -> Option<FlushJob<D>> {
         match self.role {
             Role::Failed(_) => None,
@@ -37,7 +38,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// A flush has ended. An error is final: the partition is offline.
+    /// Completes a flush. An error takes the partition offline permanently.
     pub fn finish_flush(
         &mut self,
         job: FlushJob<D>,
@@ -59,9 +60,9 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// What the checkpoints are to say of this replica, for which its log gets ready. One that has
-    /// not moved since the last time is asked for nothing. Write them, then call
-    /// [`Self::finish_checkpoint`] with what was prepared.
+    /// Prepares the log for a checkpoint and returns the entries to write. Preparation is skipped
+    /// if the flushed end has not moved since the last checkpoint. Write the entries, then call
+    /// [`Self::finish_checkpoint`] with the prepared point.
     pub fn begin_checkpoint(&mut self, fx: &mut Effects<T>) -> Checkpoint {
         let has_moved = self.checkpointed != Some(self.log_view().flushed_end);
         let prepared = match self.role {
@@ -78,11 +79,11 @@ impl<D: Dir, T> Partition<D, T> {
         let flushed_end = self.log.flushed_end();
         let start = self.log.start_offset();
         Checkpoint {
-            // Never more than would survive a power cut.
+            // Never checkpoint beyond what would survive a power failure.
             high_watermark: self.high_watermark.min(flushed_end),
-            // A log that ends before its start has lost records. A power cut loses what is only in
-            // the page cache, and a replica of such a topic does not count as intact after one,
-            // wherever it begins.
+            // A log that ends before its checkpointed start is taken to have lost records, so cap
+            // the start at the flushed end. With page-cache durability this is unnecessary: such a
+            // replica never counts as intact after a power failure.
             log_start: match self.terms.durability {
                 Durability::Flushed => start.min(flushed_end),
                 Durability::PageCache => start,
@@ -96,7 +97,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// The checkpoint that says `point` is durable.
+    /// Records that the checkpoint containing `point` is durable.
     pub fn finish_checkpoint(&mut self, point: RecoveryPoint, fx: &mut Effects<T>) {
         self.checkpointed = Some(point.offset);
         if matches!(self.role, Role::Failed(_)) {
@@ -107,7 +108,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Deletes what retention no longer keeps, below the high watermark. Returns what that was.
+    /// Deletes segments below the high watermark that are past retention. Returns what was deleted.
     pub fn delete_expired(&mut self, now: Now, fx: &mut Effects<T>) -> Option<Deletion> {
         if matches!(self.role, Role::Failed(_)) {
             return None;
@@ -136,7 +137,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// The next segment of its log whose tombstones are not known.
+    /// Plans a scan of the next segment whose tombstone expiry is unknown.
     pub fn plan_horizon_scan(&self) -> Option<HorizonScan<D>> {
         match self.role {
             Role::Failed(_) => None,
@@ -144,13 +145,13 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Records what a scan has found; `false` if the log has changed too much for that.
+    /// Records the result of a scan. Returns `false` if log changes have invalidated it.
     pub fn finish_horizon_scan(&mut self, scan: &HorizonScan<D>, horizon: Horizon) -> bool {
         self.log.finish_horizon_scan(scan, horizon)
     }
 
-    /// What of its log can be compacted, below the last stable offset, if anything is new since the
-    /// last time or tombstones have expired.
+    /// Plans a compaction below the last stable offset, if the log has new records or expired
+    /// tombstones.
     pub fn plan_compaction(&self, now: Now) -> Option<Compaction<D>> {
         match self.role {
             Role::Failed(_) => None,
@@ -161,7 +162,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// How much of its log is not compacted, of what could be now; `None` if its topic is not
+    /// Returns how much of the cleanable log is not compacted yet, or `None` if the topic is not
     /// compacted.
     pub fn dirt(&self, now: Now) -> Option<Dirt> {
         match self.role {
@@ -170,12 +171,13 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// All of a round is in its place; `false` if the log has been cut since.
+    /// Completes a compaction round after all its segments are installed. Returns `false` if the
+    /// log was truncated meanwhile.
     pub fn finish_compaction(&mut self, round: &Rewriting<D>) -> bool {
         self.log.finish_compaction(round)
     }
 
-    /// Puts a compacted segment in its place; `false` if the log has changed too much for that.
+    /// Swaps in a compacted segment. Returns `false` if log changes have invalidated it.
     pub fn install_compacted(&mut self, compacted: Compacted<D>, fx: &mut Effects<T>) -> bool {
         if matches!(self.role, Role::Failed(_)) {
             return false;
@@ -187,7 +189,7 @@ impl<D: Dir, T> Partition<D, T> {
         })
     }
 
-    /// Whether [`Self::tick`] has nothing to do before something else happens to this replica.
+    /// Whether [`Self::tick`] can be skipped until the replica's state next changes.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         let awaits_flush = self.dirty_since.is_some() && self.log.config().flush_ms < i64::MAX;
@@ -197,8 +199,8 @@ impl<D: Dir, T> Partition<D, T> {
             && self.leader().is_none_or(Leader::is_at_rest)
     }
 
-    /// Time has passed: ends produces whose deadline has come, looks for followers out of sync,
-    /// sends proposals again, and flushes by `flush.ms`.
+    /// Runs the timers: expires waiting produces, checks for lagging followers, retries ISR
+    /// proposals and flushes by `flush.ms`.
     pub fn tick(&mut self, now: Now, fx: &mut Effects<T>) {
         let mut late = self.waiters.expire(now.monotonic);
         late.extend(self.refusals.expire(now.monotonic));
@@ -219,14 +221,13 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// The disk of this replica failed in someone else's hands (another partition of the same
-    /// directory): offline.
+    /// Takes the replica offline because a failure was detected elsewhere in its log directory.
     pub fn disk_failed(&mut self, failure: &StorageFailure, fx: &mut Effects<T>) {
         self.fail(failure, fx);
     }
 
-    /// Its log is being deleted: whoever still holds it must not write where another log may be
-    /// made under the same name.
+    /// Fails the replica because its log is being deleted. Remaining references must not write to a
+    /// path that a new log may reuse.
     pub fn retire(&mut self, fx: &mut Effects<T>) {
         let deleted = StorageFailure {
             what: "use",
@@ -234,7 +235,7 @@ impl<D: Dir, T> Partition<D, T> {
             cause: Arc::new(io::Error::other("the log is being deleted")),
         };
         self.fail(&deleted, fx);
-        // Of its disk that says nothing.
+        // The disk is healthy, so do not take the directory offline.
         fx.storage_failed = None;
     }
 
@@ -245,7 +246,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Tells the leader that its log has grown or more of it is flushed.
+    /// Notifies the leader state that the log end or the flushed end has advanced.
     pub(super) fn log_changed(&mut self, now: Now, fx: &mut Effects<T>) {
         let ends = self.ends();
         if let Role::Leader(leader) = &mut self.role {
@@ -254,8 +255,9 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Asks for a flush if something unflushed must not wait: always when only flushed records
-    /// count, otherwise by `flush.messages` or the log's own needs now, and by `flush.ms` later.
+    /// Requests a flush of unflushed records if one is needed. With flushed durability it always
+    /// is. Otherwise `flush.messages` or the log's write-behind triggers one now, and `flush.ms`
+    /// later.
     pub(super) fn ask_for_flush(&mut self, now: Now, fx: &mut Effects<T>) {
         let LogEnds {
             log_end,
@@ -342,9 +344,9 @@ impl<D: Dir, T> Partition<D, T> {
         failure
     }
 
-    /// In the same step as the error: nothing is appended, acknowledged or read from here on
-    /// (KAFKA-10778). A failure that says nothing about the disk, and left the log as it was, is
-    /// one request's.
+    /// Fails the replica in the same step as the error, so that nothing more is appended,
+    /// acknowledged or read (KAFKA-10778). A transient error that left the log unchanged fails only
+    /// the current request.
     pub(super) fn fail(&mut self, failure: &StorageFailure, fx: &mut Effects<T>) {
         if matches!(self.role, Role::Failed(_)) {
             return;

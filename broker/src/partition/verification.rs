@@ -1,7 +1,8 @@
-//! Which producers may begin a transaction here (KIP-890).
-//! Law: nobody begins one that its coordinator does not know of, for nobody would end it. What a
-//! coordinator has said counts for one append, in the leader epoch that it was asked in, and only
-//! if no marker came in between.
+//! Verifies that a producer may begin a transaction in this partition (KIP-890).
+//!
+//! Invariant: a transaction begins only if its coordinator knows of it, since it would otherwise
+//! hang. A verification is valid for one append, in the leader epoch in which it started, and only
+//! if no marker arrived in between.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +13,15 @@ use kuorum_storage::{AppendError, Dir};
 
 use super::{Appended, Effects, Partition, ProduceError};
 
-/// So many producers are remembered. One that was forgotten is asked about again.
+/// Maximum number of producers with a pending verification. An evicted producer must be verified
+/// again.
 const MOST: usize = 10_000;
 
-/// A question to a producer's coordinator, whether its transaction is to write here.
+/// A token for one verification with the transaction coordinator, like Kafka's `VerificationGuard`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Question(u64);
 
-/// Producers whose coordinators were asked and who have not written since.
+/// Producers that have started a verification and have not appended since.
 #[derive(Debug, Default)]
 pub(super) struct Verifications {
     asked: BTreeMap<ProducerId, Asked>,
@@ -30,7 +32,8 @@ pub(super) struct Verifications {
 struct Asked {
     question: Question,
     epoch: ProducerEpoch,
-    /// Of all batches that wait or were turned away: none may overtake the first (KAFKA-14920).
+    /// The lowest sequence among the waiting or rejected batches. No other batch may be appended
+    /// before it (KAFKA-14920).
     first: Sequence,
     at: Timestamp,
 }
@@ -71,12 +74,13 @@ impl Verifications {
         }
     }
 
-    /// Another leader epoch begins. Questions of before are never mistaken for later ones.
+    /// Invalidates all verifications when the leader epoch changes. Tokens are never reused, so an
+    /// old one cannot match later.
     pub(super) fn forget_all(&mut self) {
         self.asked.clear();
     }
 
-    /// A transaction has ended: whoever asked for it asks again.
+    /// Invalidates the pending verification of a transaction that has ended.
     pub(super) fn end(&mut self, end: &TransactionEnd) {
         let asked = self.asked.get(&end.producer_id);
         if asked.is_some_and(|asked| end.ends(end.producer_id, asked.epoch)) {
@@ -84,12 +88,12 @@ impl Verifications {
         }
     }
 
-    /// The producer has written: whoever asked before asks again.
+    /// Invalidates a producer's pending verification, for example after it has appended.
     pub(super) fn forget(&mut self, id: ProducerId) {
         self.asked.remove(&id);
     }
 
-    /// Forgets those who were not heard of for so long.
+    /// Drops verifications that have been idle for `expiration_ms`.
     pub(super) fn expire(&mut self, now: Now, expiration_ms: i64) {
         self.asked
             .retain(|_, asked| now.wall.millis_since(asked.at) < expiration_ms);
@@ -97,9 +101,10 @@ impl Verifications {
 }
 
 impl<D: Dir, T> Partition<D, T> {
-    /// What has to be asked before a batch may begin a transaction here; `None` if it need not, or
-    /// will be refused anyway. The answer goes to [`Self::append_verified`]. Where each transaction
-    /// `has_own_epoch`, it begins with sequence 0.
+    /// Starts a verification for a batch that begins a transaction, and returns the token for
+    /// [`Self::append_verified`]. Returns `None` if none is needed or the batch will be rejected
+    /// anyway. If `has_own_epoch`, each transaction has its own producer epoch and starts at
+    /// sequence 0.
     pub fn to_verify(
         &mut self,
         batch: &BatchView<'_>,
@@ -116,9 +121,9 @@ impl<D: Dir, T> Partition<D, T> {
         Some(self.verifications.ask(batch, first, now))
     }
 
-    /// For a batch outside an open transaction that the log will refuse. Kafka asks the coordinator
-    /// first all the same, so that a fenced producer hears that it is fenced, and not that its
-    /// sequence is wrong. The question permits no append.
+    /// Returns a token for a batch outside an open transaction that the log will reject. Kafka
+    /// still asks the coordinator first, so that a fenced producer gets a fencing error instead of
+    /// a sequence error. The token permits no append.
     pub fn to_verify_before_refusal(&self, batch: &BatchView<'_>) -> Option<Question> {
         let is_refused = self.log.producers().check(batch).is_err();
         (self.is_leader() && self.is_outside_transaction(batch) && is_refused)
@@ -155,7 +160,7 @@ impl<D: Dir, T> Partition<D, T> {
         Ok(appended)
     }
 
-    /// Whether a batch is the first of its transaction here, and new.
+    /// Whether a batch is the first of its transaction in this partition, and not a duplicate.
     fn begins_transaction(&self, batch: &BatchView<'_>) -> bool {
         self.is_outside_transaction(batch)
             && matches!(self.log.producers().check(batch), Ok(Verdict::New))
@@ -163,8 +168,8 @@ impl<D: Dir, T> Partition<D, T> {
 
     /// Whether a batch is transactional, and its producer has no open transaction here.
     fn is_outside_transaction(&self, batch: &BatchView<'_>) -> bool {
-        // Who coordinates a group asks before it decides what the group commits; such records have
-        // no sequence.
+        // Transactional offset commits have no sequence. The group coordinator verifies them
+        // itself.
         if !batch.is_transactional()
             || batch.is_control()
             || batch.base_sequence() == Sequence::NONE

@@ -1,7 +1,8 @@
-//! Which partitions have a question open at their leader, and which have yet to ask. The leader's
-//! side is `follower_session`.
-//! Law: a partition has one open question in a session at most, so an answer can only mean that
-//! one. To withdraw a question is to begin a new session.
+//! The follower side of a fetch session: which partitions have a pending fetch at the leader, and
+//! which need a new one. The leader side is `follower_session`.
+//!
+//! Invariant: a partition has at most one pending fetch per session, so a response is never
+//! ambiguous. Cancelling a pending fetch requires a new session.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -16,11 +17,11 @@ use crate::replica_manager::Key;
 pub(super) struct Questions<R> {
     following: HashMap<Key, R>,
     session: i32,
-    /// Each partition that follows is in one of these two.
+    /// Partitions with a pending fetch. Every followed partition is either here or in `unasked`.
     open: HashMap<Key, Ticket>,
     unasked: BTreeSet<Key>,
-    /// What was open in earlier sessions. Their answers still count: on a slow link no answer
-    /// might arrive within its own session.
+    /// Pending fetches of earlier sessions. Their responses are still accepted, because on a slow
+    /// link every response might outlive its session.
     earlier: HashMap<i32, HashMap<Key, Ticket>>,
 }
 
@@ -37,7 +38,7 @@ impl<R> Default for Questions<R> {
 }
 
 impl<R> Questions<R> {
-    /// The partition follows this leader, in `epoch`.
+    /// Adds a partition that follows this leader in `epoch`.
     pub(super) fn follow(&mut self, key: Key, replica: R, epoch: LeaderEpoch) {
         self.following.insert(key, replica);
         match self.open.get(&key) {
@@ -47,7 +48,7 @@ impl<R> Questions<R> {
         }
     }
 
-    /// The partition no longer follows this leader, and no answer reaches it.
+    /// Removes a partition. Any late responses for it are ignored.
     pub(super) fn leave(&mut self, key: Key) {
         if self.open.contains_key(&key) {
             self.renew();
@@ -75,18 +76,19 @@ impl<R> Questions<R> {
         !self.open.is_empty()
     }
 
-    /// Those without an open question, by topic and partition.
+    /// Returns the partitions without a pending fetch, ordered by topic and partition.
     pub(super) fn unasked(&self) -> impl Iterator<Item = (&Key, &R)> {
         self.unasked.iter().map(|key| (key, &self.following[key]))
     }
 
-    /// A question is being sent.
+    /// Records that a fetch is being sent for the partition.
     pub(super) fn open(&mut self, key: Key, ticket: Ticket) {
         assert!(self.unasked.remove(&key), "one question at a time");
         self.open.insert(key, ticket);
     }
 
-    /// An answer has come in `session`. Returns who asked, and what.
+    /// Closes a partition's pending fetch in `session`. Returns the replica and the ticket of its
+    /// request.
     pub(super) fn close(&mut self, session: i32, key: Key) -> Option<(&R, Ticket)> {
         let ticket = if session == self.session {
             let ticket = self.open.remove(&key)?;
@@ -98,7 +100,7 @@ impl<R> Questions<R> {
         Some((&self.following[&key], ticket))
     }
 
-    /// Begins a new session, in which every partition has yet to ask.
+    /// Starts a new session, in which no partition has a pending fetch.
     pub(super) fn renew(&mut self) {
         if self.any_open() {
             self.unasked.extend(self.open.keys());
@@ -111,7 +113,7 @@ impl<R> Questions<R> {
         };
     }
 
-    /// Forgets the earlier sessions from which no answer is awaited.
+    /// Drops the earlier sessions that have no request in flight.
     pub(super) fn keep_earlier(&mut self, is_awaited: impl Fn(i32) -> bool) {
         self.earlier.retain(|session, _| is_awaited(*session));
     }

@@ -1,6 +1,7 @@
-//! A partition that has its log on this broker, and the hands that carry out what it asks for.
-//! Law: a partition decides under its own lock; what follows (flush, propose, complete, wake) is
-//! done after the lock has ended.
+//! A local replica with its lock, and the code that carries out its effects.
+//!
+//! Invariant: a partition decides under its own lock. Effects (flushes, ISR proposals, completions,
+//! wakeups) are carried out after the lock is released.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,7 +33,7 @@ use crate::partition::{Effects, Figures, Partition, Truncation};
 use crate::salvage::Salvage;
 use crate::throttle::{RateLimit, Throttle};
 
-/// Longer than an append takes, and shorter than the wait for a disk.
+/// The lock timeout for `try_with`: longer than an append, and shorter than a wait for the disk.
 const A_MOMENT: Duration = Duration::from_millis(2);
 
 /// A partition that has its log on this broker.
@@ -42,41 +43,42 @@ pub struct Hosted {
     pub topic: Arc<str>,
     pub topic_id: TopicId,
     pub index: PartitionIndex,
-    /// The directory its log lies in.
+    /// The log directory that holds its log.
     pub directory: DirectoryId,
     pub(super) state: Mutex<Partition<AnyDir>>,
-    /// Fetches that wait for a change, each with this partition's place in it.
+    /// Fetches waiting for a change, each with this partition's index in that fetch.
     pub(super) parked: Mutex<Vec<(Weak<ParkedFetch>, usize)>>,
-    /// Deletions that wait for the other replicas.
+    /// Wakes DeleteRecords requests that are waiting for the other replicas.
     pub(super) deletions: Notify,
-    /// Whom to wake when the follower has something new to ask.
+    /// Wakes the fetcher when this follower has a new request to send.
     pub(super) fetcher: Mutex<Option<Arc<Notify>>>,
     pub(super) flush: OnceLock<FlushHandle>,
     pub(super) background_flush: OnceLock<FlushHandle>,
-    /// Held while a flush runs: it writes by name, so it must end before the name means another
-    /// log.
+    /// Held during a flush. A flush writes by path, so it must finish before another log reuses the
+    /// path.
     pub(super) flushing: Mutex<()>,
-    /// The partition is being deleted: what its files say no longer matters.
+    /// Set once the partition is being deleted, after which it is no longer flushed.
     pub(super) removed: AtomicBool,
-    /// [`Partition::is_at_rest`], to be read without the lock.
+    /// A copy of [`Partition::is_at_rest`] that can be read without the lock.
     pub(super) at_rest: AtomicBool,
     /// Whether serving its replicas that are not in sync is throttled.
     pub(super) served_throttled: AtomicBool,
     /// Whether this replica is not in sync, and fetching it is throttled.
     pub(super) fetched_throttled: AtomicBool,
-    /// Whether a reassignment is bringing this replica here.
+    /// Whether a reassignment is adding this replica.
     pub(super) arriving: AtomicBool,
-    /// What clients write to and read from the topic here.
+    /// The topic's client traffic counters on this broker.
     pub traffic: Arc<Traffic>,
-    /// Whether it has just been made and may be wanted in another directory: it does not fetch yet.
+    /// Whether this new replica is delaying its first fetch in case AlterReplicaLogDirs picks
+    /// another directory.
     pub(super) awaits_wish: AtomicBool,
-    /// Those of its directory.
+    /// The blocking threads of its log directory.
     pub(super) disk_threads: Arc<DiskThreads>,
     pub(super) pulse: Arc<Pulse>,
     pub(super) hands: Arc<Hands>,
 }
 
-/// What carrying out effects takes.
+/// The shared services needed to carry out effects.
 #[derive(Debug)]
 pub(super) struct Hands {
     pub(super) clock: Clock,
@@ -90,8 +92,8 @@ pub(super) struct Hands {
 }
 
 impl Hosted {
-    /// The limit on serving follower `broker` now, if there is one for it: a replica that is in
-    /// sync has none.
+    /// Returns the throttle for serving follower `broker`, if any. In-sync replicas are never
+    /// throttled.
     pub(crate) fn serving_limit(self: &Arc<Self>, broker: BrokerId) -> Option<&RateLimit> {
         if !self.served_throttled.load(Ordering::Relaxed) {
             return None;
@@ -104,13 +106,13 @@ impl Hosted {
         (!in_sync).then_some(&self.hands.throttle.leader)
     }
 
-    /// The limit on fetching this replica now, if there is one for it.
+    /// Returns the throttle for fetching this replica, if any.
     pub(crate) fn fetching_limit(&self) -> Option<&RateLimit> {
         let throttled = self.fetched_throttled.load(Ordering::Relaxed);
         throttled.then_some(&self.hands.throttle.follower)
     }
 
-    /// Takes over from the image whether this replica is throttled.
+    /// Updates this replica's throttling and reassignment flags from the image.
     pub(super) fn note_throttle(
         &self,
         image: &MetadataImage,
@@ -130,25 +132,24 @@ impl Hosted {
         self.arriving.store(arriving, Ordering::Relaxed);
     }
 
-    /// The threads that read its log where that has to wait for the disk.
+    /// Returns the threads for reads that must wait for the disk.
     pub(crate) fn disk_threads(&self) -> &Arc<DiskThreads> {
         &self.disk_threads
     }
 
-    /// Whether the disk that its log lies on has stopped answering. Whoever asks this partition for
-    /// anything would wait with it.
+    /// Whether this replica's disk is hung. If so, any call into the partition may block.
     pub fn hangs(&self) -> bool {
         self.pulse.hangs()
     }
 
-    /// Which partition it is.
+    /// Returns the topic id and partition index.
     pub fn key(&self) -> Key {
         (self.topic_id, self.index)
     }
 
-    /// Wakes `fetch`, which knows this partition by `place`, once: at the next change that may
-    /// interest it. That is an append, a higher high watermark, a change of leader, of the ISR or
-    /// of the log's start. Register first, then read, then wait.
+    /// Registers `fetch` to be woken once, with index `place`, at the next append or change of high
+    /// watermark, leader, ISR or log start. To avoid missed wakeups, register first, then read,
+    /// then wait.
     pub fn wake_on_change(&self, fetch: &Arc<ParkedFetch>, place: usize) {
         let mut parked = self.parked.lock();
         parked.retain(|(known, _)| known.strong_count() > 0);
@@ -160,12 +161,12 @@ impl Hosted {
         }
     }
 
-    /// Waits until every replica in service has deleted what lies before `start`, which this leader
-    /// has, or until `deadline`.
+    /// Waits until every live replica has deleted the records before `start`, or until `deadline`.
+    /// The leader has already deleted them.
     ///
     /// # Errors
-    /// REQUEST_TIMED_OUT: it is deleted here, and on the others as soon as they are heard. What
-    /// ends this leadership.
+    /// REQUEST_TIMED_OUT: the records are deleted here, and followers delete them at their next
+    /// fetch. Also fails if the leadership ends.
     pub async fn deleted_everywhere(
         self: &Arc<Self>,
         start: Offset,
@@ -173,7 +174,7 @@ impl Hosted {
     ) -> Result<(), ErrorCode> {
         loop {
             let mut advanced = std::pin::pin!(self.deletions.notified());
-            // From here on nothing is slept through.
+            // Register before checking, so that no notification is missed.
             advanced.as_mut().enable();
             match self.with(|partition, _| partition.is_deleted_everywhere(start)) {
                 Ok(true) => return Ok(()),
@@ -189,35 +190,37 @@ impl Hosted {
         }
     }
 
-    /// The replica in numbers, for the metrics; `None` while its disk does not answer.
+    /// Returns the replica's metrics, or `None` while its disk is hung.
     pub(crate) fn figures(&self) -> Option<Figures> {
         (!self.hangs()).then(|| spare_a_worker(|| self.state.lock().figures()))
     }
 
-    /// Adds the fetches that wait for a change here; one waits at many partitions.
+    /// Adds the fetches waiting on this partition to `fetches`. A set is needed because one fetch
+    /// waits on many partitions.
     pub(crate) fn note_parked(&self, fetches: &mut HashSet<*const ParkedFetch>) {
         let parked = self.parked.lock();
         let alive = parked.iter().filter(|(fetch, _)| fetch.strong_count() > 0);
         fetches.extend(alive.map(|(fetch, _)| fetch.as_ptr()));
     }
 
-    /// Runs `act` under the partition's lock, then carries out the effects it left: submits a
-    /// flush, queues an ISR proposal, completes parked produces, wakes parked fetches. What serves
-    /// or fetches does no flush under this lock; what cuts a log, deletes of it or moves its start
-    /// durably does, and is only called where blocking is allowed.
+    /// Runs `act` under the partition's lock, then carries out its effects: submits a flush, queues
+    /// an ISR proposal, completes waiting produces and wakes waiting fetches.
+    ///
+    /// Serving and fetching never flush under this lock. Truncating, deleting segments and durably
+    /// moving the log start do, so run those only where blocking is allowed.
     pub fn with<R>(
         self: &Arc<Self>,
         act: impl FnOnce(&mut Partition<AnyDir>, &mut Effects) -> R,
     ) -> R {
         let mut effects = Effects::default();
-        // Somebody may hold the lock while he writes, and a write may have to wait for the disk.
+        // Another thread may hold the lock during a write that blocks on the disk.
         let result = spare_a_worker(|| self.step(&mut self.state.lock(), &mut effects, act));
         self.carry_out(effects);
         result
     }
 
-    /// The same for one who looks at many partitions and waits for none of them: `None` if somebody
-    /// is at work on this one.
+    /// Like `with`, but returns `None` if the lock is busy. For callers that visit many partitions
+    /// and must not block on one.
     pub fn try_with<R>(
         self: &Arc<Self>,
         act: impl FnOnce(&mut Partition<AnyDir>, &mut Effects) -> R,
@@ -240,18 +243,18 @@ impl Hosted {
         result
     }
 
-    /// Whether the passing of time means nothing to it now.
+    /// Whether the partition currently needs no timer ticks.
     pub fn is_at_rest(&self) -> bool {
         self.at_rest.load(Ordering::Relaxed)
     }
 
-    /// Hands the controllers' answer to the partition.
+    /// Passes the controllers' reply to an ISR proposal to the partition.
     pub fn isr_decided(self: &Arc<Self>, number: u64, reply: IsrReply) {
         let now = self.hands.clock.now();
         self.with(|partition, effects| partition.isr_decided(number, reply, now, effects));
     }
 
-    /// A change of the ISR was decided as this broker proposed it.
+    /// Counts an accepted ISR change as an expansion or a shrink.
     pub(crate) fn count_isr_change(&self, size: std::cmp::Ordering) {
         match size {
             std::cmp::Ordering::Greater => {
@@ -264,32 +267,32 @@ impl Hosted {
         }
     }
 
-    /// A change of the ISR that this broker proposed was refused, or nobody answered.
+    /// Counts an ISR proposal that was rejected or got no response.
     pub(crate) fn count_failed_isr_update(&self) {
         self.hands.metrics.failed_isr_updates.inc();
     }
 
-    /// A consumer group of this partition of `__consumer_offsets` began a new generation.
+    /// Counts a rebalance of a group in this partition of `__consumer_offsets`.
     pub(crate) fn count_rebalance(&self) {
         self.hands.metrics.rebalances.inc();
     }
 
-    /// Has the controllers remember such a generation.
+    /// Reports a rebalance to the controllers' event history.
     pub(crate) fn tell_rebalance(&self, rebalance: GroupRebalance) {
         self.hands.reports.push_rebalance(rebalance);
     }
 
-    /// A transaction of this partition of `__transaction_state` was not ended in time.
+    /// Counts a transaction timeout in this partition of `__transaction_state`.
     pub(crate) fn count_transaction_timeout(&self) {
         self.hands.metrics.transaction_timeouts.inc();
     }
 
-    /// Has the controllers remember that a transactional producer was cut off.
+    /// Reports a fenced transactional producer to the controllers' event history.
     pub(crate) fn tell_fenced(&self, producer: FencedProducer) {
         self.hands.reports.push_fenced(producer);
     }
 
-    /// A follower has fetched so many bytes of records.
+    /// Counts the bytes that this replica fetched from its leader.
     pub(crate) fn count_fetched(&self, bytes: usize) {
         self.hands.metrics.replication_bytes_in.inc_by(bytes as u64);
         if self.arriving.load(Ordering::Relaxed) {
@@ -298,12 +301,12 @@ impl Hosted {
         }
     }
 
-    /// Whoever fetches for this follower is to be woken through `fetcher`.
+    /// Sets the handle that wakes this follower's fetcher.
     pub(crate) fn set_fetcher(&self, fetcher: Option<Arc<Notify>>) {
         *self.fetcher.lock() = fetcher;
     }
 
-    /// Flushes what is dirty. Blocks.
+    /// Flushes the log if it is dirty. Blocks.
     pub(super) fn flush_now(self: &Arc<Self>) {
         let _running = self.flushing.lock();
         if self.removed.load(Ordering::Acquire) {
@@ -321,8 +324,8 @@ impl Hosted {
         self.with(|partition, effects| partition.finish_flush(job, result, now, effects));
     }
 
-    /// Makes the log's being there outlast a power cut, if it does not yet; whether it does now.
-    /// Blocks.
+    /// Syncs a new log so that its existence survives a power failure, and returns whether it now
+    /// does. Blocks.
     pub(super) fn make_it_last(self: &Arc<Self>) -> bool {
         let lasts = || self.state.lock().log().is_named();
         if !lasts() {
@@ -331,7 +334,7 @@ impl Hosted {
         lasts()
     }
 
-    /// Whether nothing was ever in the log.
+    /// Whether the log has never held a record.
     pub(super) fn is_empty(&self) -> bool {
         self.state.lock().log().end_offset() == Offset::ZERO
     }
@@ -354,7 +357,7 @@ impl Hosted {
             storage_failed,
         } = effects;
         for (token, outcome) in completed {
-            // A producer that has gone away wants no answer.
+            // The producer may have disconnected.
             drop(token.send(outcome));
         }
         if high_watermark_advanced || appended || role_changed || replicas_changed {
@@ -399,7 +402,7 @@ impl Hosted {
             error!(topic = %self.topic, partition = self.index, directory = %self.directory, cause = %failure,
                    "a partition is offline because its log failed");
             if !failure.is_passing() {
-                // Nobody listens only when the broker is going down.
+                // The receiver is gone only during shutdown.
                 drop(self.hands.failures.send((self.directory, failure)));
             }
         }
@@ -433,7 +436,7 @@ impl Hosted {
     }
 }
 
-/// Why a follower cut its log, for the log.
+/// Describes the cause of a truncation, for logging.
 fn cause_of(cut: &Truncation) -> &'static str {
     match (cut.to > cut.from, cut.unclean) {
         (true, _) => "the log ends before the leader's begins",
@@ -447,7 +450,7 @@ fn cause_of(cut: &Truncation) -> &'static str {
     }
 }
 
-/// What the cluster remembers of a cut.
+/// Converts a truncation to an event for the controllers.
 pub(super) fn event_of(cut: &Truncation) -> BrokerEventKind {
     let (from, to, leader_epoch) = (cut.from, cut.to, cut.leader_epoch);
     match to > from {
@@ -466,8 +469,7 @@ pub(super) fn event_of(cut: &Truncation) -> BrokerEventKind {
     }
 }
 
-/// What the flusher holds of a partition: no more than a way to find it, so that a deleted one can
-/// go.
+/// The flusher's reference to a partition. It is weak so that a deleted partition can be dropped.
 #[derive(Debug)]
 pub(super) struct FlushTarget(pub(super) Weak<Hosted>);
 

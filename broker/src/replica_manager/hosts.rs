@@ -1,5 +1,8 @@
-//! Who keeps the replicas here: each with a lock, hands, and a place in the queues of its disk.
-//! Law: decides nothing. What the set says of a replica is passed on to those whom it concerns.
+//! The production `Shell` for the replica set: gives each replica a lock, an effect handler and a
+//! place in its disk's flush queues.
+//!
+//! It makes no decisions, and only passes the replica set's notifications on to the components
+//! concerned.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -16,20 +19,20 @@ use crate::disk_threads::DiskThreads;
 use crate::partition::{Effects, Partition, ProduceToken};
 use crate::replica_set::Shell;
 
-/// What hosts replicas.
+/// Hosts the replicas of a `ReplicaSet`.
 #[derive(Debug)]
 pub(super) struct Hosts {
     pub(super) me: BrokerId,
     pub(super) tools: Tools,
     pub(super) hands: Arc<Hands>,
-    /// Whether a replica may be wanted in another directory than it is in.
+    /// Whether the broker has several log directories to place a replica in.
     pub(super) have_choice: bool,
-    /// The threads that wait for each log directory.
+    /// The blocking threads of each log directory.
     pub(super) disk_threads: Mutex<Vec<(DirectoryId, Arc<DiskThreads>)>>,
 }
 
 impl Hosts {
-    /// The threads of a log directory, and its number.
+    /// Returns a log directory's index and its blocking threads.
     pub(super) fn disk_threads(&self, directory: DirectoryId) -> (usize, Arc<DiskThreads>) {
         let mut all = self.disk_threads.lock();
         let known = all.iter().position(|(known, _)| *known == directory);
@@ -110,7 +113,7 @@ impl Shell for Hosts {
     fn told(&self, hosted: &Arc<Hosted>, image: &MetadataImage, partition: &PartitionImage) {
         hosted.note_throttle(image, partition, self.me);
         match partition.leader {
-            // The end of its waiting comes by here again.
+            // Do not fetch yet. This is called again when the wait for AlterReplicaLogDirs ends.
             Some(leader) if leader != self.me && hosted.awaits_wish.load(Ordering::Relaxed) => {}
             Some(leader) if leader != self.me => {
                 let fetchers = &self.tools.fetchers;
@@ -127,7 +130,7 @@ impl Shell for Hosts {
     fn leaves(&self, hosted: &Arc<Hosted>) {
         self.tools.fetchers.leave(hosted);
         hosted.removed.store(true, Ordering::Release);
-        // One that runs writes by name, and none begins from here on.
+        // Wait for a running flush, which writes by path. No new one starts after this.
         drop(hosted.flushing.lock());
     }
 }

@@ -1,5 +1,7 @@
-//! How the broker acts on metadata: the replicas are told, and nobody waits for what may take long.
-//! Law: the next change waits until this one is acted on.
+//! Applies metadata changes to the replicas. Slow work, such as removing files or updating replicas
+//! on a hung disk, runs in the background.
+//!
+//! Invariant: changes are applied one at a time, in order.
 
 use std::sync::Arc;
 
@@ -11,14 +13,15 @@ use super::ReplicaManager;
 use crate::replica_set::Key;
 
 impl ReplicaManager {
-    /// Acts on what changed: makes logs, changes roles and settings, deletes what is gone. Without
-    /// a delta everything is looked at. The next change waits until this one is acted on.
+    /// Applies a metadata change: creates logs, updates roles and settings, and deletes removed
+    /// replicas. Without a delta, processes the whole image. The next change waits until this one
+    /// is applied.
     pub async fn apply(self: &Arc<Self>, image: &Arc<MetadataImage>, delta: Option<MetadataDelta>) {
         if delta.as_ref().is_some_and(MetadataDelta::is_empty) {
             return;
         }
         let (this, image) = (Arc::clone(self), Arc::clone(image));
-        // Logs are made and cut here, which blocks.
+        // Creating and truncating logs blocks.
         let acted = tokio::task::spawn_blocking(move || this.act_on(&image, delta.as_ref())).await;
         if let Err(panic) = acted {
             std::panic::resume_unwind(panic.into_panic());
@@ -31,8 +34,7 @@ impl ReplicaManager {
         *acted_on = Arc::clone(image);
     }
 
-    /// Acts once more on all that is known: a part of it has not reached partitions whose disk did
-    /// not answer.
+    /// Reapplies the whole image, for partitions that missed changes while their disk was hung.
     pub(super) fn act_again(self: &Arc<Self>) {
         let acted_on = self.acted_on.lock();
         self.tell(&acted_on, None);
@@ -58,8 +60,8 @@ impl ReplicaManager {
         self.hosts.tools.fetchers.know(addresses);
     }
 
-    /// Tells a replica whose disk does not answer what the image says of it, when that is possible:
-    /// others do not wait for it. Once the disk is back everything is looked at again.
+    /// Applies the image to a replica on a hung disk in the background, so that other replicas do
+    /// not wait. The whole image is reapplied once the disk recovers.
     fn tell_in_time(self: &Arc<Self>, image: &Arc<MetadataImage>, key: Key) {
         let Some(hosted) = self.get(key.0, key.1) else {
             return;
@@ -73,7 +75,8 @@ impl ReplicaManager {
         tokio::spawn(async move { threads.run(tell).await });
     }
 
-    /// Removes the files of deleted logs. They may be many and large; nobody waits for them.
+    /// Removes the files of deleted logs on a background thread, because they may be many and
+    /// large.
     pub(super) fn remove(self: &Arc<Self>, deleted: Vec<PutAside>) {
         if deleted.is_empty() {
             return;

@@ -1,6 +1,7 @@
-//! In which of this broker's directories replicas are to lie (KIP-113).
-//! Law: what holds a record, or may be counted on, stays where it is. Only a replica that has not
-//! begun to fetch is made anew elsewhere.
+//! Places replicas in specific log directories, for AlterReplicaLogDirs (KIP-113).
+//!
+//! Invariant: a replica that holds records, or that the cluster may rely on, is never moved. Only
+//! one that has not started fetching is recreated in another directory.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,21 +13,23 @@ use tracing::{info, warn};
 
 use super::{Hosted, Key, ReplicaManager};
 
-/// Kafka's tool begins a reassignment first and names the directories then. So long a replica that
-/// comes to a broker with several of them waits for that before it fetches.
+/// How long a replica added to a broker with several directories waits for AlterReplicaLogDirs
+/// before it fetches. Kafka's tool starts the reassignment first and names the directories
+/// afterwards.
 const WISHES_COME_WITHIN: Duration = Duration::from_secs(2);
 
-/// A replica, and the path of the directory it is wanted in.
+/// A topic, a partition and the path of the requested log directory.
 pub type Wish = (String, PartitionIndex, String);
 
 impl ReplicaManager {
-    /// Notes where replicas are to be made, and makes those anew that lie elsewhere and have not
-    /// begun to fetch. Answers in order.
+    /// Records the requested directories, and recreates replicas that are in another directory and
+    /// have not started fetching. Returns the results in request order.
     ///
     /// # Errors
-    /// LOG_DIR_NOT_FOUND or KAFKA_STORAGE_ERROR of a directory that is not here or does not work.
-    /// REPLICA_NOT_AVAILABLE where there is no replica yet: it will be made there. INVALID_REQUEST
-    /// where one lies elsewhere and stays; the log says so.
+    /// LOG_DIR_NOT_FOUND or KAFKA_STORAGE_ERROR if the directory is unknown or offline.
+    /// REPLICA_NOT_AVAILABLE if the replica does not exist yet; it will be created in that
+    /// directory. POLICY_VIOLATION if that preference cannot be recorded. INVALID_REQUEST, with a
+    /// logged warning, if the replica is in another directory and cannot be moved.
     pub async fn place(self: &Arc<Self>, wishes: Vec<Wish>) -> Vec<Result<(), ErrorCode>> {
         let this = Arc::clone(self);
         let placed = tokio::task::spawn_blocking(move || {
@@ -50,7 +53,7 @@ impl ReplicaManager {
             Some((_, false)) => return Err(ErrorCode::KafkaStorageError),
             None => return Err(ErrorCode::LogDirNotFound),
         };
-        // Nothing comes or goes meanwhile.
+        // Hold the lock so that no replica is created or deleted meanwhile.
         let image = self.acted_on.lock();
         let known = image.topic(topic);
         let known = known.and_then(|known| Some((known.id, known.partition(index)?)));
@@ -90,8 +93,7 @@ impl ReplicaManager {
         Ok(())
     }
 
-    /// The new replicas that a reassignment brings here wait a moment for a wish, if there is a
-    /// choice.
+    /// Starts the timeout for new replicas that are waiting for AlterReplicaLogDirs.
     pub(super) fn await_wishes(self: &Arc<Self>, new: &[Arc<Hosted>]) {
         let waiting = new
             .iter()
@@ -113,7 +115,7 @@ impl ReplicaManager {
         });
     }
 
-    /// Lets replicas fetch for which nobody had a wish.
+    /// Starts fetching for the replicas that are still waiting for AlterReplicaLogDirs.
     pub(super) fn wait_no_longer(self: &Arc<Self>, keys: &[Key]) {
         let image = self.acted_on.lock();
         for key in keys {

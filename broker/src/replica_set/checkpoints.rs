@@ -1,6 +1,7 @@
-//! What the next start may rely on.
-//! Law: one round after the other; recovery points and log starts are written with the high
-//! watermarks, so that the three never tell different stories.
+//! Writes the checkpoint files that the next start relies on.
+//!
+//! Invariant: rounds never overlap. Recovery points and log start offsets are written together with
+//! the high watermarks, so that all three stay consistent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,14 +13,14 @@ use tracing::warn;
 
 use super::{ReplicaSet, Shell};
 
-/// How long a round waits for the one before. If that waits for a disk which hangs, there will be
-/// another.
+/// How long a round waits for the previous one. If that is stuck on a hung disk, this round is
+/// skipped.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// A line of a checkpoint.
 type Line = (String, PartitionIndex, Offset);
 
-/// What one directory's checkpoints will say, and the logs that got ready for them.
+/// One directory's checkpoint entries, and the logs that prepared a recovery point for them.
 struct Checkpoints<H> {
     high_watermarks: Vec<Line>,
     recovery_points: Vec<Line>,
@@ -41,8 +42,8 @@ impl<H> Default for Checkpoints<H> {
 }
 
 impl<S: Shell> ReplicaSet<S> {
-    /// Writes the checkpoints of every directory that works; none before the controllers know what
-    /// was found (`LogDirs::settle`).
+    /// Writes the checkpoints of every working directory. Does nothing until the controllers know
+    /// the state of the logs found at startup (`LogDirs::settle`).
     pub fn checkpoint(&self, shell: &S) {
         if !self.log_dirs.is_settled() {
             return;
@@ -50,7 +51,7 @@ impl<S: Shell> ReplicaSet<S> {
         let Some(_round) = self.checkpoints.try_lock_for(PATIENCE) else {
             return;
         };
-        // One that holds nothing any more must not go on telling of what it held.
+        // Include directories without replicas, so that their stale entries are cleared.
         let working = self.log_dirs.directories().into_iter();
         let working = working.filter(|(directory, works)| *works && !self.hangs(*directory));
         let mut directories: BTreeMap<DirectoryId, Checkpoints<S::Hosted>> = working

@@ -1,6 +1,7 @@
-//! What the metadata says of the replicas here, and what that makes of them.
-//! Law: metadata older than a log removes nothing. A replica knows its topic's settings before it
-//! gets a role.
+//! Reconciles the local replicas with the metadata image.
+//!
+//! Invariant: metadata that is older than a log never removes it. A replica receives its topic's
+//! settings before it gets a role.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -21,21 +22,21 @@ use crate::topic_settings::TopicSettings;
 /// A partition that has a replica here, and its topic's name.
 pub type Assigned = (Key, Arc<str>, Arc<PartitionImage>);
 
-/// What is left to the shell when the replicas have been told.
+/// The work that remains for the shell after a metadata change has been applied.
 #[must_use]
 #[derive(Debug)]
 pub struct Left<H> {
-    /// Logs that lost their names. Their files may be many and large, and nobody waits for their
-    /// removal (`LogDirs::remove_aside`).
+    /// Logs that were renamed for deletion. Their files may be many and large, so remove them in
+    /// the background (`LogDirs::remove_aside`).
     pub deleted: Vec<PutAside>,
     /// New replicas.
     pub made: Vec<Arc<H>>,
-    /// Replicas that would have kept the others waiting, as their disk does not answer: they are to
-    /// be told by themselves.
+    /// Replicas that were skipped because their disk is hung. The shell must update them
+    /// separately.
     pub untold: Vec<Key>,
 }
 
-/// What happens to the files of a replica that this broker gives up, and why.
+/// What happens to the files of a replica that this broker drops, and why.
 #[derive(Clone, Copy, Debug)]
 enum Disposal {
     Delete(&'static str),
@@ -43,15 +44,16 @@ enum Disposal {
 }
 
 impl<S: Shell> ReplicaSet<S> {
-    /// Acts on what changed: deletes what is gone, makes logs, changes settings and roles. Without
-    /// a delta everything is looked at.
+    /// Applies a metadata change: deletes removed replicas, creates logs, and updates settings and
+    /// roles. Without a delta, processes the whole image.
     pub fn apply(
         &self,
         shell: &S,
         image: &MetadataImage,
         delta: Option<&MetadataDelta>,
     ) -> Left<S::Hosted> {
-        // The image has this process's registration, and with it what was found in the logs.
+        // The image contains this process's registration, so the controllers know the state of the
+        // logs.
         self.log_dirs.settle();
         let gone = self.gone(shell, image, delta);
         Left {
@@ -76,8 +78,8 @@ impl<S: Shell> ReplicaSet<S> {
         gone.retain(|(key, (place, hosted))| {
             !self.hangs(place.directory)
                 && image.partition(key.0, key.1).is_none_or(|partition| {
-                    // A replica leaves with a new leader epoch: one that knows a later epoch than
-                    // this image stays.
+                    // Removing a replica bumps the leader epoch. If the replica knows a later
+                    // epoch, this image is stale, so keep it.
                     let knows_until = shell.with(hosted, |replica, _| replica.knows_until());
                     knows_until <= partition.leader_epoch
                 })
@@ -85,14 +87,13 @@ impl<S: Shell> ReplicaSet<S> {
         gone.into_iter().map(|(key, _)| key).collect()
     }
 
-    /// Deletes replicas, but for what nobody else may have. What is returned is still to be
-    /// removed.
+    /// Drops replicas. A log that may hold the only copy of some records is kept as a stray.
+    /// Returns the logs whose files the caller must remove.
     pub fn let_go(&self, shell: &S, image: &MetadataImage, gone: &[Key]) -> Vec<PutAside> {
         if gone.is_empty() {
             return Vec::new();
         }
-        // One moment for all: what they may copy before they go is bounded by the time since then,
-        // however many they are.
+        // Share one start time, so that the salvage time limit covers all these replicas together.
         let now = shell.now();
         let mut nameless = Vec::with_capacity(gone.len());
         for key in gone {
@@ -107,7 +108,7 @@ impl<S: Shell> ReplicaSet<S> {
                 };
                 replica.go_offline(&nobody, fx);
                 moved.is_none_or(|moved| {
-                    // One that was opened a moment ago does not know yet what its topic wants.
+                    // A replica that was just opened does not have its topic's salvage policy yet.
                     replica.set_salvage_policy(self.settings(image, &place.topic).salvage);
                     replica.leave_for_good(moved.last_unclean_epoch, now, fx)
                 })
@@ -124,11 +125,10 @@ impl<S: Shell> ReplicaSet<S> {
             };
             nameless.push((*key, place, disposal));
         }
-        // What the checkpoints say of these logs is not true of a later topic of the same name. If
-        // they cannot be written, whoever makes a log under such a name takes it back
-        // (`LogDirs::create_log`).
+        // Clear these logs' checkpoint entries, which would be wrong for a later topic of the same
+        // name. If this fails, `LogDirs::create_log` clears them when the name is reused.
         self.checkpoint(shell);
-        // The names are free from here on: a replica may leave, and come back with the next change.
+        // Free the directory names now, because the next change may bring a replica back.
         nameless
             .into_iter()
             .filter_map(|(key, place, disposal)| self.take_name(key, &place, disposal))
@@ -159,7 +159,8 @@ impl<S: Shell> ReplicaSet<S> {
         })
     }
 
-    /// The partitions to look at that should have a replica here, and have none.
+    /// Returns the changed partitions (all, without a delta) that are assigned to this broker but
+    /// have no local replica.
     fn missing(&self, image: &MetadataImage, delta: Option<&MetadataDelta>) -> Vec<Assigned> {
         let held = self.held.read();
         let is_missing = |key: &Key, partition: &PartitionImage| {
@@ -184,7 +185,7 @@ impl<S: Shell> ReplicaSet<S> {
         }
     }
 
-    /// Makes the logs of partitions that have none here, several at a time.
+    /// Creates the logs of the missing replicas in parallel.
     pub fn make(
         &self,
         shell: &S,
@@ -192,8 +193,8 @@ impl<S: Shell> ReplicaSet<S> {
         missing: &[Assigned],
     ) -> Vec<Arc<S::Hosted>> {
         let made = in_parallel(self.threads, missing, |(key, topic, partition)| {
-            // A replica that lives in a directory that failed, or perhaps in one that cannot be
-            // read, is not made anew elsewhere (KAFKA-16234).
+            // Do not recreate a replica whose directory has failed or may be unreadable
+            // (KAFKA-16234).
             if let Some(directory) = partition.directory(self.me)
                 && self.log_dirs.may_be_offline(directory)
             {
@@ -221,7 +222,7 @@ impl<S: Shell> ReplicaSet<S> {
         made
     }
 
-    /// Makes a log; where a directory turns out to have failed, in another.
+    /// Creates a log, trying another directory if the chosen one fails.
     fn create_log(
         &self,
         shell: &S,
@@ -244,12 +245,12 @@ impl<S: Shell> ReplicaSet<S> {
         }
     }
 
-    /// Tells every replica what has changed for it. Returns those that have to be told by
-    /// themselves.
+    /// Applies changed settings and assignments to the replicas. Returns those skipped because
+    /// their disk is hung.
     fn tell(&self, shell: &S, image: &MetadataImage, delta: Option<&MetadataDelta>) -> Vec<Key> {
         let is_changed =
             |key: &Key| delta.is_none_or(|delta| delta.partitions_changed.contains(key));
-        // Who may join an ISR depends on the brokers.
+        // Broker changes affect which replicas may join an ISR.
         let brokers_changed = delta.is_none_or(|delta| !delta.brokers_changed.is_empty());
         let configured = Configured::of(delta, self.me);
         let mut settings: BTreeMap<Arc<str>, TopicSettings> = BTreeMap::new();
@@ -260,7 +261,8 @@ impl<S: Shell> ReplicaSet<S> {
         for (key, (place, hosted)) in concerned {
             let partition = image.partition(key.0, key.1);
             if partition.is_none_or(|partition| !partition.replicas.contains(&self.me)) {
-                // Nobody has said what becomes of it: it keeps all it has.
+                // The image does not assign this replica here, but it was not dropped. Leave it
+                // untouched.
                 continue;
             }
             if self.hangs(place.directory) {
@@ -291,7 +293,7 @@ impl<S: Shell> ReplicaSet<S> {
         untold
     }
 
-    /// Tells a replica what the image says of it; `cause` is for the log.
+    /// Applies a replica's assignment from the image. `cause` is for logging.
     pub fn assign(&self, shell: &S, image: &MetadataImage, key: Key, cause: &str) {
         let (Some(partition), Some(hosted)) = (image.partition(key.0, key.1), self.get(key)) else {
             return;
@@ -319,7 +321,7 @@ impl<S: Shell> ReplicaSet<S> {
     }
 }
 
-/// The topics whose settings may be others than before.
+/// The topics whose settings may have changed.
 enum Configured<'a> {
     All,
     Only(HashSet<&'a str>),

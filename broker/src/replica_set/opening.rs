@@ -1,6 +1,7 @@
-//! How the logs of this broker are opened when it starts, and closed when it ends.
-//! Law: a log that is not what it promised to be is named; what could not be closed in an orderly
-//! way is checked at the next start.
+//! Opens the broker's logs at startup and closes them at shutdown.
+//!
+//! Invariant: a log that may have lost records is reported to the controllers. A log that was not
+//! closed cleanly is checked at the next start.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,21 +18,21 @@ use super::parallel::in_parallel;
 use super::{Held, Key, ReplicaSet, Shell};
 use crate::partition::Partition;
 
-/// What opening the logs at the start of the process found, with the topic of each.
+/// The findings for each log opened at startup, with its topic name.
 #[derive(Debug, Default)]
 pub struct Opened(BTreeMap<Key, (Arc<str>, Found)>);
 
-/// What opening a log found: evidence that the controllers are to hear of.
+/// Evidence of data loss found when opening a log, to be reported to the controllers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Found {
     /// The log is damaged, or ends before its high watermark.
     is_short: bool,
-    /// The page cache may have lost something: the machine has booted since the log was written.
+    /// The machine has rebooted since the log was written, so data in the page cache may be lost.
     has_booted: bool,
 }
 
 impl Found {
-    /// The evidence in a log that was just opened.
+    /// Collects the evidence from a log that was just opened.
     #[cfg_attr(feature = "mutations", without(
         DamageGoesUntold => Self { is_short: false, has_booted: !known.same_boot }
     ))]
@@ -44,7 +45,7 @@ impl Found {
         }
     }
 
-    /// What is left of the replica, by how its topic's records were acknowledged.
+    /// Returns the log state to report, given the topic's durability setting.
     fn state<D: Dir>(self, log: &Log<D>, durability: Durability) -> LogState {
         let has_lost = self.is_short || (self.has_booted && durability == Durability::PageCache);
         match (has_lost, Self::holds_nothing(log)) {
@@ -61,8 +62,8 @@ impl Found {
 }
 
 impl<S: Shell> ReplicaSet<S> {
-    /// Opens every log that lies in the directories, several at a time. Called once, before the
-    /// broker registers. The logs' settings come later, with the metadata.
+    /// Opens all logs in the directories in parallel. Called once, before the broker registers.
+    /// Their settings are applied later, from the metadata.
     pub fn open_found(&self, shell: &S) -> Opened {
         let found: Vec<(&FoundLog<S::Dir>, TopicId)> = self
             .log_dirs
@@ -96,10 +97,10 @@ impl<S: Shell> ReplicaSet<S> {
         Opened(opened)
     }
 
-    /// Opens one log; `None` if its disk failed: it is offline with its directory, which the
-    /// registration does not list.
+    /// Opens one log. Returns `None` if its disk failed. The log is then offline with its
+    /// directory, which the registration omits.
     fn open_one(&self, shell: &S, found: &FoundLog<S::Dir>, topic_id: TopicId) -> Option<Found> {
-        // Nothing is too old before the metadata has said how long it is kept.
+        // Expire nothing until the metadata supplies the retention settings.
         let keeps_all = LogConfig {
             delete: false,
             producer_id_expiration_ms: i64::MAX,
@@ -109,7 +110,7 @@ impl<S: Shell> ReplicaSet<S> {
         let (log, recovery) = match opened {
             Ok(opened) => opened,
             Err(LogError::Storage(failure)) if failure.is_passing() => {
-                // Going on without it would tell the controllers that its records are lost.
+                // Starting without this log would report its records to the controllers as lost.
                 panic!(
                     "the log of {}-{} cannot be opened now: {failure}",
                     found.topic, found.partition
@@ -142,7 +143,8 @@ impl<S: Shell> ReplicaSet<S> {
         Some(evidence)
     }
 
-    /// What was set aside of a log and never cut is no salvage.
+    /// Deletes salvage items whose truncation never happened, since their records are still in the
+    /// log.
     fn forget_uncut(&self, found: &FoundLog<S::Dir>, topic_id: TopicId, log: &Log<S::Dir>) {
         let (topic, partition) = (&*found.topic, found.partition);
         let mut roots = self.log_dirs.roots();
@@ -161,8 +163,8 @@ impl<S: Shell> ReplicaSet<S> {
         }
     }
 
-    /// What is left of this broker's replicas, for the controllers to know: of those that were
-    /// opened, and of those that the cluster counts on and that are not here.
+    /// Returns the log states to report to the controllers, for both the opened replicas and those
+    /// that are assigned to this broker but missing.
     pub fn log_states(&self, shell: &S, opened: &Opened, image: &MetadataImage) -> LogStates {
         let mut states = LogStates::default();
         for ((topic_id, index), (topic, found)) in &opened.0 {
@@ -182,8 +184,8 @@ impl<S: Shell> ReplicaSet<S> {
                 Some(DirectoryId::LOST) => LogState::New,
                 None if all_work => LogState::New,
                 Some(directory) if self.log_dirs.may_be_offline(directory) => LogState::Unreadable,
-                // Gone from where it lay, or perhaps with a directory that failed before anything
-                // was told.
+                // The log is missing from its directory, or was perhaps in one that failed before
+                // its placement was reported.
                 Some(_) | None => {
                     error!(topic = %topic.name, partition = index, "a replica's log is gone; its leader will be asked for all of it");
                     LogState::Empty
@@ -194,8 +196,8 @@ impl<S: Shell> ReplicaSet<S> {
         states
     }
 
-    /// Closes every log in an orderly way and marks the directories as cleanly shut down; `false`
-    /// if the next start has to check them. Everything that uses a replica must have ended.
+    /// Closes every log and marks the directories as cleanly shut down. Returns `false` if the next
+    /// start has to check them. No replica may still be in use.
     pub fn close(self, shell: &S) -> bool {
         self.checkpoint(shell);
         let Self {

@@ -1,11 +1,12 @@
-//! Work on many items, a few at a time.
-//! Law: results come in the order of the items, and a panic goes on in the caller. If the system
-//! gives no thread, fewer do it.
+//! A parallel map over a bounded number of threads.
+//!
+//! Results are in item order, and panics propagate to the caller. If a thread cannot be spawned,
+//! the work runs on fewer threads.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::Builder;
 
-/// Runs `work` on every item, on so many threads at most, and returns the results in order.
+/// Runs `work` on every item, using at most `threads` threads, and returns the results in order.
 pub(crate) fn in_parallel<T: Sync, R: Send>(
     threads: usize,
     items: &[T],
@@ -23,7 +24,7 @@ pub(crate) fn in_parallel<T: Sync, R: Send>(
         }
     };
     let mut results: Vec<(usize, R)> = std::thread::scope(|scope| {
-        // This thread is one of them.
+        // The calling thread is one of the workers.
         let others = threads.min(items.len()).saturating_sub(1);
         let workers: Vec<_> = (0..others)
             .map_while(|_| Builder::new().spawn_scoped(scope, run).ok())

@@ -1,7 +1,8 @@
-//! What was counted in salvaged items, remembered so that a start need not read them all: a sled
-//! index.
-//! Law: worth nothing. It is rebuilt from the files whenever it does not fit them; a damaged one is
-//! set aside with one log line, and an error in it is never anybody else's.
+//! A sled index that caches the summaries of salvaged items, so that startup need not read them
+//! all.
+//!
+//! Invariant: the index is only a cache, and its errors never reach callers. Entries that do not
+//! match the files are rebuilt from them. A damaged index is moved aside with a warning.
 
 use std::fs;
 use std::io;
@@ -13,34 +14,34 @@ use kuorum_storage::salvage::{Item, ItemId, Summary};
 use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
 
-/// Its directory, inside a salvage directory.
+/// The index's directory name, inside a salvage directory.
 pub const DIRECTORY: &str = ".catalogue";
-/// One that was set aside, beside it.
+/// The name that a damaged index is moved to.
 const DAMAGED: &str = ".catalogue-damaged";
-/// The largest value: sled rewrites a whole page of them at a time.
+/// Maximum size of a value, because sled rewrites a whole page of values at a time.
 const VALUE_BYTES: usize = 32 * 1024;
 const SEGMENT_BYTES: usize = 8 * 1024 * 1024;
 const CACHE_BYTES: u64 = 4 * 1024 * 1024;
 const VERSION: u16 = 2;
 
-/// The index.
+/// The cache of salvaged item summaries.
 #[derive(Debug)]
 pub struct Catalogue {
     db: Database,
 }
 
-/// What is remembered of an item.
+/// The cached entry for an item.
 #[derive(Debug, Serialize, Deserialize)]
 struct Row {
     version: u16,
-    /// Of the item it was counted in: another one of the same name is counted again.
+    /// The item that was summarized. A different item with the same name is summarized again.
     item: Item,
     summary: Summary,
 }
 
 impl Catalogue {
-    /// Opens the index in `path`. One that is damaged is set aside, and an empty one takes its
-    /// place; `None` if not even that works, and then everything is counted at every start.
+    /// Opens the index in `path`, replacing a damaged one with an empty one. Returns `None` if that
+    /// fails too, and all items are then summarized at every start.
     pub fn open(path: &Path) -> Option<Self> {
         let trouble = match open_carefully(path) {
             Ok(catalogue) => return Some(catalogue),
@@ -68,7 +69,7 @@ impl Catalogue {
         }
     }
 
-    /// What was counted in an item.
+    /// Returns the cached summary of an item.
     pub fn get(&self, item: &Item) -> Option<Summary> {
         let mut json = Vec::new();
         for (_, part) in self.db.scan_prefix(prefix(&item.id())).ok()? {
@@ -78,7 +79,7 @@ impl Catalogue {
         (row.version == VERSION && row.item == *item).then_some(row.summary)
     }
 
-    /// Remembers what was counted in an item.
+    /// Caches the summary of an item.
     pub fn put(&self, item: &Item, summary: &Summary) {
         let row = Row {
             version: VERSION,
@@ -96,12 +97,12 @@ impl Catalogue {
         self.change(changes);
     }
 
-    /// Forgets an item.
+    /// Removes an item's entry.
     pub fn forget(&self, id: &ItemId) {
         self.change(self.removals(id));
     }
 
-    /// Forgets every item whose name is not there any more.
+    /// Removes the entries whose item name fails `is_there`.
     pub fn keep_only(&self, is_there: impl Fn(&str) -> bool) {
         let mut changes = Changes::new();
         for (key, _) in self.db.range(.., usize::MAX).unwrap_or_default() {
@@ -130,7 +131,7 @@ impl Catalogue {
     }
 }
 
-/// Rows of one item: its name, a zero, and the part's number.
+/// Returns the key prefix of an item's rows: its name and a zero byte. The part number follows it.
 fn prefix(id: &ItemId) -> Vec<u8> {
     let mut key = id.to_string().into_bytes();
     key.push(0);
@@ -138,7 +139,7 @@ fn prefix(id: &ItemId) -> Vec<u8> {
 }
 
 fn open_carefully(path: &Path) -> Result<Catalogue, String> {
-    // What is damaged may also make it panic.
+    // A damaged database can make sled panic.
     let opened = panic::catch_unwind(AssertUnwindSafe(|| {
         let config = sled::Config::new()
             .segment_size(SEGMENT_BYTES)
@@ -154,7 +155,7 @@ fn open_carefully(path: &Path) -> Result<Catalogue, String> {
     }
 }
 
-/// What is not there needs no change.
+/// Treats `NotFound` as success.
 fn if_there(changed: io::Result<()>) -> io::Result<()> {
     match changed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -1,6 +1,7 @@
-//! What controllers ask this broker about salvaged items, on its HTTP listener.
-//! Law: answers are bounded and readers few; contents are read off the async threads. The one
-//! change that can be asked for is the deletion of an item, by a caller that names this cluster.
+//! Internal HTTP routes through which the controllers access salvaged items.
+//!
+//! Invariant: responses and concurrent readers are bounded, and contents are read on blocking
+//! threads. The only write is deleting an item, which requires this cluster's id.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -21,16 +22,16 @@ use super::{Entry, batch_from};
 use crate::context::Rooms;
 use crate::http::{Visit, going_down, is_of, stranger};
 
-/// Items in one answer.
+/// Maximum number of items per response.
 const ITEMS: usize = 1_000;
-/// Records in one answer.
+/// Maximum number of records per response.
 const RECORDS: usize = 1_000;
-/// Bytes of keys and values in one answer, about.
+/// Approximate limit on the key and value bytes per response.
 const RECORD_BYTES: usize = 2 * 1024 * 1024;
-/// Raw bytes in one answer.
+/// Maximum number of raw bytes per response.
 const RAW_BYTES: usize = 4 * 1024 * 1024;
 
-/// The routes.
+/// Returns the salvage routes.
 pub fn routes() -> Router<Weak<Rooms>> {
     Router::new()
         .route("/internal/v1/salvage", get(list))
@@ -45,7 +46,7 @@ fn unknown() -> Response {
     (StatusCode::NOT_FOUND, "no such item\n").into_response()
 }
 
-/// An item as this broker has it.
+/// Describes an item as JSON.
 fn report(entry: &Entry) -> Value {
     let (item, summary) = (entry.item(), &entry.summary);
     json!({
@@ -71,7 +72,7 @@ fn report(entry: &Entry) -> Value {
 
 #[derive(Debug, Deserialize)]
 struct ListQuery {
-    /// The id before the first wanted.
+    /// List the items after this id.
     #[serde(default)]
     after: String,
     limit: Option<usize>,
@@ -87,7 +88,7 @@ async fn list(State(rooms): Visit, Query(query): Query<ListQuery>) -> Response {
     Json(json!({ "items": items })).into_response()
 }
 
-/// The item a path names.
+/// Looks up an item by the id from a request path.
 fn find(rooms: &Rooms, id: &str) -> Option<Entry> {
     rooms.salvage.get(&id.parse::<ItemId>().ok()?)
 }
@@ -122,7 +123,7 @@ async fn delete(State(rooms): Visit, Path(id): Path<String>, headers: HeaderMap)
     deleted.await
 }
 
-/// Runs what reads or writes files, and answers with what came of it.
+/// Runs file I/O on a blocking thread and converts the result to a response.
 async fn off_thread<T: IntoResponse + Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Response {
@@ -133,7 +134,7 @@ async fn off_thread<T: IntoResponse + Send + 'static>(
     }
 }
 
-/// Answers with contents of the item that a path names, when it is this reader's turn.
+/// Runs `work` on the item `id` once a reader permit is available, and responds with the result.
 async fn read<T: IntoResponse + Send + 'static>(
     rooms: &Weak<Rooms>,
     id: &str,
@@ -151,7 +152,7 @@ async fn read<T: IntoResponse + Send + 'static>(
 
 #[derive(Debug, Deserialize)]
 struct RecordsQuery {
-    /// The index of the first wanted.
+    /// The index of the first record to return.
     #[serde(default)]
     from: u64,
     limit: Option<usize>,
@@ -238,13 +239,14 @@ async fn segment(
 
 #[derive(Debug, Deserialize)]
 struct BatchQuery {
-    /// The index of the first record wanted.
+    /// The index of the first record to return.
     from: u64,
     max_bytes: usize,
     producer_id: i64,
 }
 
-/// Records as a producer's batch whose sequence is the first one's index; empty at the end.
+/// Returns records as a producer batch whose base sequence is the first record's index. The body is
+/// empty past the last record.
 async fn batch(
     State(rooms): Visit,
     Path(id): Path<String>,
@@ -265,7 +267,7 @@ struct ProducerQuery {
     partition: i32,
 }
 
-/// What the leader of a partition knows of an idempotent producer.
+/// Returns the leader's state for an idempotent producer in one partition.
 async fn producer(
     State(rooms): Visit,
     Path(producer_id): Path<i64>,

@@ -1,7 +1,8 @@
-//! What unclean elections made this broker's replicas cut off: kept for a while, shown, and given
-//! away again.
-//! Law: the files are the truth; everything here is read from them and can be read again. Nothing
-//! is deleted but by policy or on request, oldest first, and every deletion is told.
+//! The salvage store: retains and serves the records that unclean elections truncated from this
+//! broker's replicas.
+//!
+//! Invariant: the files are the source of truth, and all other state can be rebuilt from them.
+//! Items are deleted only on request or by retention, oldest first, and every deletion is reported.
 
 pub mod catalogue;
 pub mod http;
@@ -33,14 +34,14 @@ use crate::event_reporter::EventReports;
 use crate::partition::{Salvager, Stopwatch};
 use catalogue::Catalogue;
 
-/// Items that are kept at most, however small they are.
+/// Maximum number of items kept, however small they are.
 const MAX_ITEMS: usize = 10_000;
-/// Readers of contents at the same time.
+/// Maximum number of concurrent reads of item contents.
 const READERS: usize = 4;
-/// So many characters of what a disk said go into an event, which takes 256 bytes.
+/// Maximum number of characters of an error message in an event, whose limit is 256 bytes.
 const LONGEST_REASON: usize = 60;
 
-/// What all of it may cost.
+/// The broker-wide limits on salvage.
 #[derive(Clone, Copy, Debug)]
 pub struct SalvageLimits {
     /// `salvage.max.bytes`.
@@ -58,40 +59,40 @@ impl Default for SalvageLimits {
     }
 }
 
-/// An item, and what was found in it.
+/// A salvaged item and its summary.
 #[derive(Clone, Debug)]
 pub struct Entry {
     pub contents: Contents<AnyDir>,
     pub summary: Arc<Summary>,
-    /// The salvage directory that it lies in.
+    /// The salvage directory that holds it.
     dir: AnyDir,
 }
 
 impl Entry {
-    /// The item.
+    /// Returns the item's metadata.
     pub fn item(&self) -> &Item {
         self.contents.item()
     }
 }
 
-/// The room.
+/// The broker's store of salvaged items.
 #[derive(Debug)]
 pub struct Salvage {
     dirs: Vec<(DirectoryId, AnyDir)>,
     limits: SalvageLimits,
     clock: Clock,
     reports: Arc<EventReports>,
-    /// By name: pages go by that.
+    /// Keyed by item name, which is the pagination order.
     entries: RwLock<BTreeMap<String, Entry>>,
-    /// Held while the files are looked at. Opened when there is something to remember.
+    /// Locked while the files are scanned. The catalogue is opened on first use.
     catalogue: Mutex<Option<Catalogue>>,
     wake: Notify,
-    /// Who may read contents now.
+    /// Limits concurrent reads of item contents.
     readers: Semaphore,
 }
 
 impl Salvage {
-    /// Removes what was left unfinished; called before any log is opened.
+    /// Opens the store and removes unfinished items. Called before any log is opened.
     pub fn open(
         log_dirs: &LogDirs<AnyDir>,
         limits: SalvageLimits,
@@ -116,7 +117,7 @@ impl Salvage {
         })
     }
 
-    /// How replicas of a directory set things aside.
+    /// Returns the salvager for the replicas in `directory`.
     pub fn salvager(&self, directory: DirectoryId) -> Option<Salvager<AnyDir>> {
         let clock = self.clock.clone();
         Some(Salvager {
@@ -132,7 +133,7 @@ impl Salvage {
         found.map(|(_, dir)| dir)
     }
 
-    /// A replica has set something aside, or tried to.
+    /// Logs and reports the outcome of a replica's salvage attempt.
     pub fn was_set_aside(
         &self,
         topic_id: TopicId,
@@ -173,8 +174,8 @@ impl Salvage {
         self.report(topic_id, partition, failed);
     }
 
-    /// Looks after the items until `stop` is cancelled: takes note of new ones, and lets go of old
-    /// ones every `interval`.
+    /// Indexes new items as they appear and applies retention every `interval`, until `stop` is
+    /// cancelled.
     pub async fn run(
         self: Arc<Self>,
         metadata: Arc<MetadataCache>,
@@ -184,7 +185,7 @@ impl Salvage {
         let mut caught_up = false;
         loop {
             let this = Arc::clone(&self);
-            // Before the topics' settings are known nothing is old.
+            // Skip retention until the topic configs are known.
             let image = caught_up.then(|| metadata.image());
             let looked = tokio::task::spawn_blocking(move || this.look(image.as_deref())).await;
             if let Err(panic) = looked {
@@ -199,8 +200,8 @@ impl Salvage {
         }
     }
 
-    /// Reads what lies in the directories, counts what is new, and lets go of what `image` says is
-    /// too old or too much.
+    /// Scans the directories and summarizes new items. Given an `image`, also deletes the items
+    /// that exceed its retention limits.
     pub fn look(&self, image: Option<&MetadataImage>) {
         let mut catalogue = self.catalogue.lock();
         let mut found: BTreeMap<String, Entry> = BTreeMap::new();
@@ -236,7 +237,8 @@ impl Salvage {
         }
     }
 
-    /// What is too old, and the oldest of what is too much; with the reason.
+    /// Returns the items that exceed the age, size or count limits, oldest first, each with the
+    /// reason.
     fn too_many(&self, image: &MetadataImage) -> Vec<(ItemId, &'static str)> {
         let now = self.clock.now().wall;
         let entries = self.entries.read();
@@ -246,7 +248,7 @@ impl Salvage {
         let (mut total, mut count) = (0_u64, 0);
         let mut of_partition: HashMap<(TopicId, PartitionIndex), u64> = HashMap::new();
         for item in newest_first {
-            // A topic that is deleted has the cluster's defaults.
+            // A deleted topic falls back to the cluster defaults.
             let policy = image.effective_topic_config(&item.topic);
             let (keep, most) = (policy.salvage_retention_ms, policy.salvage_retention_bytes);
             let age = now.0.saturating_sub(item.created_at.0);
@@ -256,7 +258,7 @@ impl Salvage {
             let why = if keep.is_some_and(|keep| age > keep) {
                 "its time is over (salvage.retention.ms)"
             } else if most.is_some_and(|most| with_it > most.unsigned_abs()) {
-                // Nothing older stays in the place of this one.
+                // Also delete all older items of the partition, even if they would fit.
                 *share = u64::MAX;
                 "its partition has newer ones (salvage.retention.bytes)"
             } else if total.saturating_add(item.bytes) > self.limits.total_bytes
@@ -313,12 +315,12 @@ impl Salvage {
         self.reports.push(topic_id, partition, at, what);
     }
 
-    /// One item.
+    /// Returns the item with this id.
     pub fn get(&self, id: &ItemId) -> Option<Entry> {
         self.entries.read().get(&id.to_string()).cloned()
     }
 
-    /// So many items whose names come after `after`, in the order of the names.
+    /// Returns up to `limit` items whose names sort after `after`, in name order.
     pub fn list(&self, after: &str, limit: usize) -> Vec<Entry> {
         let entries = self.entries.read();
         let behind = entries.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
@@ -326,12 +328,13 @@ impl Salvage {
     }
 }
 
-/// What an item holds: from the catalogue, or from the item itself.
+/// Builds an item's entry, taking the summary from the catalogue or computing it from the item.
 fn count(catalogue: &mut Option<Catalogue>, dir: &AnyDir, item: Item) -> io::Result<Entry> {
     if catalogue.is_none()
         && let Some(path) = dir.as_path()
     {
-        // Beside the first items: it dies with them or not at all.
+        // Store the catalogue next to the first items found, so that it is lost only together with
+        // them.
         *catalogue = Catalogue::open(&path.join(catalogue::DIRECTORY));
     }
     let catalogue = catalogue.as_ref();
@@ -357,8 +360,9 @@ fn count(catalogue: &mut Option<Catalogue>, dir: &AnyDir, item: Item) -> io::Res
     })
 }
 
-/// A producer's batch of an item's records from the one with index `from` on: its sequence is the
-/// index. `None` at the end. It holds about `max_bytes` before compression, one record at least.
+/// Builds a producer batch from an item's records, starting at index `from`, which is also its base
+/// sequence. The batch holds about `max_bytes` before compression, and at least one record. Returns
+/// `None` past the last record.
 ///
 /// # Errors
 /// If the item cannot be read.

@@ -1,4 +1,5 @@
-//! The producers that partitions know, and which of them hold consumers back.
+//! Lists a partition's producers, and finds and aborts the transactions that block `read_committed`
+//! consumers.
 
 use std::sync::{Arc, Weak};
 
@@ -21,11 +22,11 @@ use crate::dispatch::Answer;
 use crate::handlers::log::write_txn_markers::write_txn_markers;
 use crate::http::{Visit, going_down, is_of, reply, stranger};
 
-/// Producers in one answer.
+/// Maximum number of producers per response.
 const MOST: usize = 1_001;
-/// A producer that has written so lately is at work.
+/// A producer counts as silent once it has not written for this long.
 const SILENT_MS: i64 = 60_000;
-/// So many silent transactions are told of each partition.
+/// Maximum number of silent transactions reported per partition.
 const MOST_SILENT: usize = 1_000;
 
 pub(super) fn routes() -> Router<Weak<Rooms>> {
@@ -40,12 +41,13 @@ pub(crate) struct SilentTransaction {
     producer_id: ProducerId,
     producer_epoch: ProducerEpoch,
     start_offset: i64,
-    /// For how long its producer has written nothing here.
+    /// The time since its producer last wrote to this partition.
     idle_ms: i64,
 }
 
 impl SilentTransaction {
-    /// The first of them, by where they begin: they hold back consumers of committed records.
+    /// Returns up to `MOST_SILENT` silent transactions, ordered by start offset. They hold back
+    /// `read_committed` consumers.
     pub fn all(producers: &ProducerStates, now: Timestamp) -> Vec<Self> {
         let open = producers.open_transactions();
         let open = open.map(|(start, producer_id, producer)| Self {
@@ -63,10 +65,10 @@ impl SilentTransaction {
 struct ProducersQuery {
     topic_id: TopicId,
     partition: PartitionIndex,
-    /// The id before the first wanted.
+    /// List the producers after this id.
     after: Option<i64>,
     limit: Option<usize>,
-    /// Only the one whose open transaction begins here.
+    /// List only the producer whose open transaction starts at this offset.
     start_offset: Option<i64>,
 }
 
@@ -102,7 +104,7 @@ fn listed(known: &ProducerStates, query: &ProducersQuery, now: Timestamp) -> Vec
         .collect()
 }
 
-/// The producers that a partition knows, by id.
+/// Lists a partition's producers, sorted by id.
 async fn producers(State(rooms): Visit, Query(query): Query<ProducersQuery>) -> Response {
     let Some(rooms) = rooms.upgrade() else {
         return going_down();
@@ -125,8 +127,8 @@ struct Hanging {
     start_offset: i64,
 }
 
-/// Ends the transaction that begins at an offset, in this partition alone. Whether a coordinator
-/// counts on it the controllers have found out.
+/// Aborts the transaction that starts at an offset, in this partition only. The controllers have
+/// already checked whether a coordinator still tracks it.
 async fn abort(State(rooms): Visit, headers: HeaderMap, Json(hanging): Json<Hanging>) -> Response {
     let Some(rooms) = rooms.upgrade() else {
         return going_down();
@@ -160,7 +162,7 @@ async fn end(rooms: Arc<Rooms>, hanging: Hanging) -> Result<(), RpcError> {
                 partition_indexes: vec![hanging.partition],
             }],
             coordinator_epoch: coordinator_epoch.max(0),
-            // Its own epoch ends it: no coordinator has raised one.
+            // Use the producer's current epoch, since no coordinator has bumped it.
             transaction_version: 0,
         }],
     };

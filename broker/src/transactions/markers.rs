@@ -1,6 +1,7 @@
-//! Tells partitions how transactions ended.
-//! Law: each one is told until it has heard it, or is gone, or another broker coordinates the
-//! transaction. A broker or a partition that is slow to take an outcome holds up no other.
+//! Sends transaction markers to partition leaders (WriteTxnMarkers).
+//!
+//! Invariant: a marker is retried until it is written, its partition is deleted, or the coordinator
+//! moves. A slow broker or partition does not block the others.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -28,25 +29,25 @@ use crate::coordinators::Coordinators;
 use crate::peers::Peers;
 
 const VERSION: i16 = 2;
-/// So many requests to one broker are under way at a time: one that waits for a slow partition
-/// leaves room for the others.
+/// Maximum number of requests in flight to one broker, so that one waiting on a slow partition does
+/// not block the rest.
 const MOST_UNDER_WAY: usize = 4;
-/// So many transactions are told in one request.
+/// Maximum number of transactions per request.
 const MOST_AT_ONCE: usize = 1000;
-/// How long a leader may wait for its replicas.
+/// The request timeout, which includes the leader's wait for replication.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// When partitions that could not take an outcome are told again.
+/// The retry interval for markers that could not be written.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// An outcome, and who decided it: the partition of `__transaction_state` and the epoch of its
-/// leader.
+/// A transaction's outcome, with the `__transaction_state` partition and leader epoch of the
+/// coordinator that decided it.
 #[derive(Debug)]
 pub struct Decided {
     pub coordinator: (PartitionIndex, LeaderEpoch),
     pub markers: Markers,
 }
 
-/// Partitions that are to hear of an outcome.
+/// A subset of a transaction's partitions that still need its marker.
 #[derive(Debug)]
 struct Part {
     of: Arc<Decided>,
@@ -79,7 +80,7 @@ impl Part {
     }
 }
 
-/// Where a partition is to be told.
+/// The destination for a partition's marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Place {
     /// Its topic was deleted.
@@ -113,14 +114,14 @@ fn sorted<K: Ord>(
     sorted
 }
 
-/// The partitions that know an outcome, by producer.
+/// Returns the partitions that need no retry, as (producer id, topic, partition).
 fn taken(answer: &WriteTxnMarkersResponse) -> HashSet<(i64, &str, PartitionIndex)> {
     let mut taken = HashSet::new();
     for marker in &answer.markers {
         for topic in &marker.topics {
             let partitions = topic.partitions.iter().filter(|partition| {
                 let error = ErrorCode::from(partition.error_code);
-                // Its producer has gone on since, and so has the partition.
+                // INVALID_PRODUCER_EPOCH means that the partition has already seen a later epoch.
                 partition.error_code == 0 || error == ErrorCode::InvalidProducerEpoch
             });
             taken
@@ -132,7 +133,7 @@ fn taken(answer: &WriteTxnMarkersResponse) -> HashSet<(i64, &str, PartitionIndex
     taken
 }
 
-/// Tells the partitions that lie at other brokers, and at this one.
+/// Sends transaction markers to partition leaders, including this broker.
 #[derive(Debug)]
 pub struct MarkerSender {
     pub me: BrokerId,
@@ -141,18 +142,18 @@ pub struct MarkerSender {
     pub peers: Arc<Peers>,
 }
 
-/// What is to be told, by the leader.
+/// Pending markers, grouped by leader.
 #[derive(Default)]
 struct Outbox {
     waiting: BTreeMap<BrokerId, Vec<Part>>,
-    /// Those without a leader, and those that could not take an outcome.
+    /// Markers to retry, because their partitions have no leader or the write failed.
     later: Vec<Part>,
     busy: HashMap<BrokerId, usize>,
     under_way: FuturesUnordered<BoxFuture<'static, (BrokerId, Vec<Part>)>>,
 }
 
 impl MarkerSender {
-    /// Works until it is told to stop.
+    /// Sends markers until `stop` is cancelled.
     pub async fn run(
         self: Arc<Self>,
         mut decided: mpsc::UnboundedReceiver<Decided>,
@@ -186,7 +187,7 @@ impl MarkerSender {
                     self.sort(&mut outbox, all);
                 }
             }
-            // What was decided at the same moment goes together.
+            // Batch the outcomes that are already queued.
             while let Ok(next) = decided.try_recv() {
                 self.sort(&mut outbox, vec![Part::whole(next)]);
             }
@@ -194,7 +195,7 @@ impl MarkerSender {
         }
     }
 
-    /// Finds out who leads the partitions now.
+    /// Queues markers under the current leaders of their partitions.
     fn sort(&self, outbox: &mut Outbox, parts: Vec<Part>) {
         let image = self.metadata.image();
         for part in parts {
@@ -205,7 +206,7 @@ impl MarkerSender {
                 partition.leader == Some(self.me) && partition.leader_epoch == epoch
             });
             if !is_mine {
-                // Who coordinates the transaction now tells its partitions.
+                // The new coordinator sends these markers.
                 continue;
             }
             let by_place = sorted(part.partitions, |topic, index| {
@@ -239,7 +240,7 @@ impl MarkerSender {
         outbox.waiting.retain(|_, waiting| !waiting.is_empty());
     }
 
-    /// Returns what the broker has not taken.
+    /// Sends markers to one broker and returns those that must be retried.
     async fn tell(&self, to: BrokerId, parts: Vec<Part>) -> Vec<Part> {
         let request = WriteTxnMarkersRequest {
             markers: parts.iter().map(Part::marker).collect(),
@@ -247,7 +248,7 @@ impl MarkerSender {
         let is_lost = |image: &MetadataImage| image.broker(to).is_none_or(|broker| broker.fenced);
         let answer = tokio::select! {
             answer = self.peers.ask(to, VERSION, &request, PATIENCE) => answer,
-            // Others lead its partitions now.
+            // The broker was fenced or removed, so its partitions have other leaders now.
             _ = self.metadata.wait_until(is_lost, PATIENCE) => return parts,
         };
         let answer = match answer {
@@ -274,8 +275,8 @@ impl MarkerSender {
         left
     }
 
-    /// The coordinator hears that these partitions know the outcome. If it is none any more,
-    /// another one finds out.
+    /// Notifies the coordinator that these partitions have the marker. Errors are ignored, because
+    /// a new coordinator resends the markers.
     fn told(&self, markers: &Markers, partitions: &Partitions) {
         let (id, producer) = (&markers.id, markers.producer);
         let _ = self.coordinators.act(id, |shard, now, fx| {

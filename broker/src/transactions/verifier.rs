@@ -1,7 +1,8 @@
-//! Asks the coordinator of a transaction, wherever it is, whether partitions are part of it, or
-//! makes them so (KIP-890).
-//! Law: a leader appends the first records of a transaction only after this: nobody would end what
-//! its coordinator does not know of.
+//! Asks the transaction coordinator, local or remote, to verify that partitions are in a
+//! transaction or to add them (KIP-890).
+//!
+//! Invariant: a leader appends a transaction's first records only after this succeeds. A
+//! transaction unknown to its coordinator would never end.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,19 +25,19 @@ use crate::producer_ids::ProducerIds;
 
 const VERSION: i16 = 5;
 
-/// What a leader wants of a transaction.
+/// What a leader asks the transaction coordinator to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wish {
-    /// Its client has added the partitions: is that so?
+    /// Verify that the client has added the partitions.
     Verify,
-    /// Its client leaves it to the leader to add them.
+    /// Add the partitions on the client's behalf.
     Add,
 }
 
-/// What became of each partition, by topic and number.
+/// The result for each partition, by topic and index.
 pub type Verdicts = BTreeMap<(String, PartitionIndex), Result<(), ErrorCode>>;
 
-/// Asks for leaders of partitions.
+/// Calls the transaction coordinator on behalf of partition leaders.
 #[derive(Debug)]
 pub struct Verifier {
     pub me: BrokerId,
@@ -47,7 +48,7 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// Asks whoever coordinates the transactional id. Each of the partitions has a verdict.
+    /// Sends the request to the coordinator of `id`. Returns a result for every partition.
     pub async fn ask(
         &self,
         id: &str,
@@ -62,13 +63,13 @@ impl Verifier {
             }
             Some(leader) => {
                 let request = request(id, producer, &partitions, wish);
-                // What the answer leaves out is not known.
+                // Partitions missing from the response keep this retriable error.
                 let unknown = Err(ErrorCode::CoordinatorNotAvailable);
                 let mut verdicts = same_for_all(&partitions, unknown);
                 let is_lost = |image: &MetadataImage| leader_of(image, id) != Some(leader);
                 let answer = tokio::select! {
                     answer = self.peers.ask(leader, VERSION, &request, PATIENCE) => answer,
-                    // Others coordinate it now, and the client asks again.
+                    // The coordinator has moved, and the client will retry.
                     _ = self.metadata.wait_until(is_lost, PATIENCE) => return verdicts,
                 };
                 match answer {
@@ -94,7 +95,7 @@ impl Verifier {
         }
     }
 
-    /// The same, if this broker coordinates the transactional id.
+    /// Like `ask`, for a transactional id that this broker coordinates.
     pub async fn ask_here(
         &self,
         id: &str,
@@ -124,7 +125,7 @@ impl Verifier {
     }
 }
 
-/// Who coordinates a transactional id.
+/// Returns the broker that coordinates a transactional id.
 fn leader_of(image: &MetadataImage, id: &str) -> Option<BrokerId> {
     let index = Coordinators::<Transactions>::partition_of(image, id)?;
     image.topic(TRANSACTION_STATE)?.partition(index)?.leader
