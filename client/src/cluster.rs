@@ -1,6 +1,7 @@
-//! What a client knows of the cluster, and its connections into it.
-//! Law: a leader epoch never goes back for one topic id; every question has a deadline; a broker
-//! that does not answer costs one try, not the whole wait.
+//! The client's metadata cache and its connections to brokers.
+//!
+//! Invariant: for a given topic id, a partition's leader epoch never decreases. Every request has a
+//! deadline, and an unresponsive broker uses up one attempt, not the caller's whole timeout.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -17,19 +18,19 @@ use parking_lot::Mutex;
 use crate::config::ClientConfig;
 use crate::error::ClientError;
 
-/// How long the first broker asked for metadata may take; each further one may take twice as long.
+/// Timeout per broker in the first round of `ask_any`. It doubles with each further round.
 const FIRST_TRY: Duration = Duration::from_secs(1);
 
-/// For so long a broker that failed to answer is asked after the others.
+/// How long a broker that failed to respond is tried after all the others.
 const ASKED_LAST: Duration = Duration::from_secs(10);
 
-/// Longer timeouts are cut to this: adding `Duration::MAX` to a moment would panic.
+/// Upper bound for timeouts, because adding `Duration::MAX` to an `Instant` would panic.
 pub(crate) const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
-/// The last version of OffsetCommit and OffsetFetch that names topics. Later ones have their ids.
+/// The last version of OffsetCommit and OffsetFetch that uses topic names. Later versions use ids.
 const OFFSETS_BY_NAME: i16 = 9;
 
-/// The newest version for a caller that does not fill in topic ids.
+/// Returns the highest version of `api` usable by a caller that does not fill in topic ids.
 pub(crate) fn newest_by_name(api: ApiKey) -> i16 {
     match api {
         ApiKey::OffsetCommit | ApiKey::OffsetFetch => OFFSETS_BY_NAME,
@@ -37,7 +38,7 @@ pub(crate) fn newest_by_name(api: ApiKey) -> i16 {
     }
 }
 
-/// A connection whose other side has said which versions it serves. Clones share it.
+/// A broker connection that has completed the ApiVersions handshake. Clones share the connection.
 ///
 /// ```no_run
 /// # async fn example(cluster: kuorum_client::Cluster)
@@ -59,10 +60,10 @@ pub struct Link {
     agreed: Agreed,
 }
 
-/// What the whole cluster has agreed on, as far as the client goes by it.
+/// The cluster's finalized features that affect the client.
 #[derive(Clone, Copy, Debug)]
 struct Agreed {
-    /// Rises with every change; −1 if the broker does not know.
+    /// The finalized features epoch, or −1 if the broker does not know it.
     epoch: i64,
     transactions: TransactionVersion,
 }
@@ -86,21 +87,21 @@ impl Agreed {
     }
 }
 
-/// Which rules transactions follow: the finalized level of the cluster's feature
-/// `transaction.version`.
+/// The transaction protocol in use, from the finalized level of the `transaction.version` feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransactionVersion {
-    /// The client says which partitions a transaction writes to, and keeps its epoch.
+    /// The client adds partitions to a transaction explicitly and keeps its epoch across
+    /// transactions.
     One,
-    /// Brokers see it by themselves, and each transaction has an epoch of its own (KIP-890).
+    /// Brokers add partitions implicitly, and each transaction has its own epoch (KIP-890).
     Two,
 }
 
 impl TransactionVersion {
-    /// The newest version of an API that a client may speak under these rules.
+    /// Returns the highest version of `api` that a client may use with this transaction version.
     pub(crate) fn newest(self, api: ApiKey) -> i16 {
         match (self, api) {
-            // Later ones are for brokers.
+            // Later versions are for brokers only.
             (_, ApiKey::AddPartitionsToTxn) => 3,
             (Self::One, ApiKey::Produce) => 11,
             (Self::One, ApiKey::EndTxn | ApiKey::TxnOffsetCommit) => 4,
@@ -110,7 +111,7 @@ impl TransactionVersion {
 }
 
 impl Link {
-    /// Connects to `address` and asks what is served there.
+    /// Connects to `address` and requests the supported API versions.
     async fn open(
         network: &dyn Dialing,
         broker: i32,
@@ -140,22 +141,23 @@ impl Link {
         })
     }
 
-    /// The broker at the other side; −1 for one of the bootstrap addresses.
+    /// Returns the broker id, or −1 for a bootstrap address.
     pub fn broker(&self) -> i32 {
         self.broker
     }
 
-    /// Whether no further call can succeed.
+    /// Returns whether the connection is closed, so that no further call can succeed.
     pub fn is_closed(&self) -> bool {
         self.connection.is_closed()
     }
 
-    /// Ends the connection; calls under way fail.
+    /// Closes the connection. In-flight calls fail.
     pub fn close(&self) {
         self.connection.close();
     }
 
-    /// The highest version of `api` that both sides speak, and that this client has the words for.
+    /// Returns the highest version of `api` that both sides support. OffsetCommit and OffsetFetch
+    /// are limited to the versions that use topic names.
     ///
     /// # Errors
     /// `UnsupportedApi` if there is none.
@@ -177,8 +179,8 @@ impl Link {
             })
     }
 
-    /// Asks, in the highest version that both sides speak. Calls go out in the order in which their
-    /// futures are first polled.
+    /// Sends a request in the highest common version and returns the response. Requests are sent in
+    /// the order in which their futures are first polled.
     ///
     /// # Errors
     /// If the connection fails or there is no common version.
@@ -191,7 +193,7 @@ impl Link {
             .await
     }
 
-    /// The same in no newer version than this.
+    /// Like `call`, but uses no version above `newest`.
     pub(crate) async fn call_up_to<Q: RequestMessage>(
         &self,
         newest: i16,
@@ -202,7 +204,7 @@ impl Link {
         Ok(self.connection.call(version, request, deadline).await?)
     }
 
-    /// Sends a request that has no answer.
+    /// Sends a request that has no response, such as a produce with `acks=0`.
     ///
     /// # Errors
     /// As [`call`](Self::call).
@@ -216,7 +218,7 @@ impl Link {
     }
 }
 
-/// One partition, as last heard.
+/// Cached metadata of one partition.
 ///
 /// ```no_run
 /// # async fn example(cluster: kuorum_client::Cluster)
@@ -232,17 +234,17 @@ impl Link {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionView {
-    /// Who leads it, if anybody.
+    /// The leader's broker id, if there is a leader.
     pub leader: Option<i32>,
     /// The leader's epoch, or −1.
     pub leader_epoch: LeaderEpoch,
-    /// Who holds it.
+    /// The broker ids of all replicas.
     pub replicas: Vec<i32>,
-    /// Who is in sync.
+    /// The broker ids of the in-sync replicas.
     pub isr: Vec<i32>,
 }
 
-/// One topic, as last heard.
+/// Cached metadata of one topic.
 ///
 /// ```no_run
 /// # async fn example(cluster: kuorum_client::Cluster)
@@ -257,17 +259,17 @@ pub struct PartitionView {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicView {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its id; zero if the brokers are too old to say.
+    /// The topic id, or zero if the brokers are too old to report it.
     pub id: TopicId,
-    /// Its partitions, by number. None if the topic is not there (yet).
+    /// The partitions, indexed by partition number. Empty if the topic does not exist (yet).
     pub partitions: Vec<PartitionView>,
-    /// What the broker said of it, if not all is well.
+    /// The error that the broker returned for this topic, if any.
     pub error: Option<ErrorCode>,
 }
 
-/// What is known of the cluster at one moment.
+/// A snapshot of the cached cluster metadata.
 ///
 /// ```no_run
 /// # async fn example(cluster: kuorum_client::Cluster)
@@ -281,21 +283,21 @@ pub struct TopicView {
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct View {
-    /// Rises with every answer.
+    /// Increases with every metadata update.
     pub version: u64,
-    /// Brokers with their addresses.
+    /// Broker addresses by broker id.
     pub brokers: BTreeMap<i32, String>,
-    /// Topics that were asked for.
+    /// The topics for which metadata was requested.
     pub topics: BTreeMap<String, Arc<TopicView>>,
     /// The cluster's id.
     pub cluster_id: Option<String>,
-    /// A broker that takes requests for the controller.
+    /// A broker that accepts requests for the controller.
     pub controller: Option<i32>,
     refreshed: Option<Monotonic>,
 }
 
 impl View {
-    /// Who leads a partition.
+    /// Returns a partition's leader and leader epoch, if the leader is a known broker.
     pub fn leader(&self, topic: &str, partition: i32) -> Option<(i32, LeaderEpoch)> {
         let partition = usize::try_from(partition).ok()?;
         let partition = self.topics.get(topic)?.partitions.get(partition)?;
@@ -305,12 +307,12 @@ impl View {
         Some((leader, partition.leader_epoch))
     }
 
-    /// The id of a topic; zero if it is not known to exist.
+    /// Returns a topic's id, or zero if the topic is not known to exist.
     pub(crate) fn topic_id(&self, topic: &str) -> TopicId {
         self.topics.get(topic).map_or(TopicId::ZERO, |it| it.id)
     }
 
-    /// Why [`leader`](Self::leader) finds nobody.
+    /// Returns the error that explains why [`leader`](Self::leader) returned `None`.
     pub(crate) fn why_no_leader(&self, topic: &str, partition: i32) -> ClientError {
         let known = self.topics.get(topic);
         let count = known.map_or(0, |known| known.partitions.len());
@@ -328,8 +330,8 @@ impl View {
         }
     }
 
-    /// Takes over what a broker says. What it says of a partition is left aside if it is older than
-    /// what is known.
+    /// Applies a metadata response. A partition entry with an older leader epoch than the cached
+    /// one is ignored.
     fn merge(&mut self, response: MetadataResponse, now: Monotonic) {
         self.version += 1;
         self.refreshed = Some(now);
@@ -349,7 +351,7 @@ impl View {
         }
     }
 
-    /// Takes over who leads, as a broker says that does not; only if it knows better.
+    /// Applies a leader hint from a broker that is not the leader, if the hint's epoch is newer.
     fn learn_leader(
         &mut self,
         topic: &str,
@@ -387,7 +389,7 @@ impl View {
     }
 }
 
-/// `host:port`, with brackets around an IPv6 address.
+/// Formats `host:port`, with brackets around an IPv6 address.
 fn address(host: &str, port: i32) -> String {
     match host.contains(':') {
         true => format!("[{host}]:{port}"),
@@ -399,7 +401,7 @@ fn merge_topic(name: String, topic: MetadataResponseTopic, known: Option<&TopicV
     let error = Some(ErrorCode::from(topic.error_code)).filter(|code| *code != ErrorCode::None);
     let id = TopicId(topic.topic_id);
     let known = known.filter(|known| known.id == id);
-    // Only a contiguous list can be indexed; what a broker left out counts as leaderless.
+    // Partitions are indexed by number, so any that the broker omitted count as leaderless.
     let count = topic
         .partitions
         .iter()
@@ -443,7 +445,7 @@ fn merge_topic(name: String, topic: MetadataResponseTopic, known: Option<&TopicV
     }
 }
 
-/// A handle to the cluster. Clones share what is known and the connections.
+/// A handle to the cluster. Clones share the metadata cache and the connections.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -473,22 +475,24 @@ struct Inner {
     network: Arc<dyn Dialing>,
     view: Mutex<Arc<View>>,
     wanted: Mutex<BTreeSet<String>>,
-    /// Held by who asks for metadata; the others wait for its answer instead of asking too.
+    /// Held during a metadata refresh, so that concurrent callers share one request.
     refreshing: tokio::sync::Mutex<()>,
     links: Mutex<HashMap<String, Slot>>,
-    /// Addresses that failed to answer, with when they last did and how.
+    /// Addresses that failed to respond, with the time and the error of the last failure.
     silent: Mutex<HashMap<String, (Instant, String)>>,
     agreed: Mutex<Agreed>,
 }
 
 impl Cluster {
-    /// A cluster of which nothing is known yet but where to ask. `auto_create`: whether naming an
-    /// unknown topic may create it, unless the settings say otherwise.
+    /// Creates a handle with an empty metadata cache.
+    ///
+    /// `auto_create` is the default for `allow.auto.create.topics`: whether requesting metadata for
+    /// an unknown topic may create it.
     pub fn new(config: ClientConfig, auto_create: bool, clock: Clock) -> Self {
         Self::over(Arc::new(SystemNetwork), config, auto_create, clock)
     }
 
-    /// The same over another network than the machine's.
+    /// Like `new`, but with a custom network.
     pub fn over(
         network: Arc<dyn Dialing>,
         config: ClientConfig,
@@ -512,39 +516,39 @@ impl Cluster {
         }
     }
 
-    /// The settings.
+    /// Returns the client configuration.
     pub fn config(&self) -> &ClientConfig {
         &self.inner.config
     }
 
-    /// The clock that everything here is timed by.
+    /// Returns the client's clock.
     pub fn clock(&self) -> &Clock {
         &self.inner.clock
     }
 
-    /// The moment that lies `timeout` ahead, as calls take it.
+    /// Returns the deadline that is `timeout` from now.
     pub fn deadline(&self, timeout: Duration) -> Instant {
         Instant::now() + timeout.min(FOREVER)
     }
 
-    /// What is known now.
+    /// Returns a snapshot of the cached metadata.
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.inner.view.lock())
     }
 
-    /// What is known now of one topic.
+    /// Returns the cached metadata of one topic.
     pub(crate) fn known_topic(&self, name: &str) -> Option<Arc<TopicView>> {
         self.inner.view.lock().topics.get(name).cloned()
     }
 
-    /// Whether what is known is older than `metadata.max.age.ms`.
+    /// Returns whether the cached metadata is missing or older than `metadata.max.age.ms`.
     pub fn is_stale(&self) -> bool {
         let now = self.inner.clock.now().monotonic;
         let refreshed = self.inner.view.lock().refreshed;
         refreshed.is_none_or(|at| now.since(at) >= self.inner.config.metadata_max_age)
     }
 
-    /// From now on `topic` is asked for too.
+    /// Includes `topic` in all future metadata requests.
     pub fn want(&self, topic: &str) {
         let mut wanted = self.inner.wanted.lock();
         if !wanted.contains(topic) {
@@ -552,7 +556,8 @@ impl Cluster {
         }
     }
 
-    /// Who leads, as a broker says that was asked in vain. `true` if that is news.
+    /// Applies a leader hint from an error response. Returns `true` if the cached leader was
+    /// updated.
     pub fn learn_leader(
         &self,
         topic: &str,
@@ -563,8 +568,8 @@ impl Cluster {
         Arc::make_mut(&mut *self.inner.view.lock()).learn_leader(topic, partition, leader, epoch)
     }
 
-    /// The same for many partitions; answers how many of these were news. Each counts, so whoever
-    /// was told of all leaders need not ask.
+    /// Applies leader hints for many partitions and returns how many updated the cache. A caller
+    /// that received a new leader for every failed partition can skip the metadata refresh.
     pub fn learn_leaders<'a>(
         &self,
         told: impl IntoIterator<Item = (&'a str, i32, i32, LeaderEpoch)>,
@@ -572,10 +577,10 @@ impl Cluster {
         Arc::make_mut(&mut *self.inner.view.lock()).learn_leaders(told)
     }
 
-    /// Asks the cluster, unless somebody else has done so since `seen`, a [`View::version`].
+    /// Refreshes the metadata, unless it is already newer than `seen`, a [`View::version`].
     ///
     /// # Errors
-    /// `Unreachable` if nobody answers before the deadline.
+    /// `Unreachable` if no broker responds before the deadline.
     pub async fn refresh(&self, seen: u64, deadline: Instant) -> Result<Arc<View>, ClientError> {
         let begin = Instant::now();
         let late = |last: &str| ClientError::Unreachable {
@@ -622,11 +627,11 @@ impl Cluster {
         Ok(Arc::clone(&view))
     }
 
-    /// Asks one broker after the other, those known first and then the bootstrap addresses, until
-    /// one gives an answer that `refuse` has nothing against.
+    /// Sends a request to one broker after another, known brokers first and then the bootstrap
+    /// addresses. Returns the first response for which `refuse` returns `None`.
     ///
     /// # Errors
-    /// `Unreachable` if none does before the deadline.
+    /// `Unreachable` if there is no such response before the deadline.
     pub async fn ask_any<Q: RequestMessage>(
         &self,
         request: &Q,
@@ -654,7 +659,7 @@ impl Cluster {
                     let link = self.link_to(broker, &address, try_until).await?;
                     let answer = link.call(request, try_until).await;
                     if answer.is_err() {
-                        // What did not answer in time may be stopped: the next call begins anew.
+                        // The broker may be hung, so make the next call reconnect.
                         link.close();
                     }
                     answer
@@ -689,7 +694,7 @@ impl Cluster {
         }
     }
 
-    /// The addresses that have just failed to answer, each with how: to be told to whoever waits.
+    /// Returns the addresses that recently failed to respond, each with its error, for diagnostics.
     pub fn silent(&self) -> BTreeMap<String, String> {
         let silent = self.inner.silent.lock();
         let silent = silent.iter();
@@ -698,13 +703,13 @@ impl Cluster {
             .collect()
     }
 
-    /// Brings them into an order of chance.
+    /// Shuffles `all` using the clock's random source.
     pub(crate) fn shuffle<T>(&self, all: &mut [T]) {
         all.sort_by_cached_key(|_| self.inner.clock.random());
     }
 
-    /// Brokers to ask, in an order that spreads the load; last those that have just failed to
-    /// answer.
+    /// Returns the brokers to try, rotated randomly to spread the load. Those that recently failed
+    /// to respond come last.
     fn candidates(&self) -> Vec<(i32, String)> {
         let view = self.view();
         let mut known: Vec<_> = view
@@ -727,8 +732,8 @@ impl Cluster {
         known
     }
 
-    /// The shared connection to an address, opened if need be. Who connects makes the others wait
-    /// for the result.
+    /// Returns the shared connection to an address, opening it if needed. Concurrent callers wait
+    /// for the connection attempt in progress.
     async fn link_to(
         &self,
         broker: i32,
@@ -757,16 +762,16 @@ impl Cluster {
         Ok(link)
     }
 
-    /// The shared connection to a broker.
+    /// Returns the shared connection to a broker.
     ///
     /// # Errors
-    /// If it is not known or cannot be reached before the deadline.
+    /// If the broker is unknown or cannot be reached before the deadline.
     pub async fn link(&self, broker: i32, deadline: Instant) -> Result<Link, ClientError> {
         let address = self.address_of(broker)?;
         self.link_to(broker, &address, deadline).await
     }
 
-    /// A connection of the caller's own to a broker.
+    /// Opens a dedicated connection to a broker.
     ///
     /// # Errors
     /// As [`link`](Self::link).
@@ -791,7 +796,7 @@ impl Cluster {
         Ok(link)
     }
 
-    /// The rules for transactions, as the broker says that has heard most of those connected to.
+    /// Returns the transaction version from the newest finalized features seen on any connection.
     pub(crate) fn transaction_version(&self) -> TransactionVersion {
         self.inner.agreed.lock().transactions
     }
@@ -807,7 +812,7 @@ impl Cluster {
             })
     }
 
-    /// The ids that topics have now. Asking creates none, and changes nothing that is known.
+    /// Fetches the current ids of topics, without creating topics or updating the cache.
     pub(crate) async fn current_topic_ids(
         &self,
         names: &[String],
@@ -828,7 +833,7 @@ impl Cluster {
         Ok(ids.collect())
     }
 
-    /// As [`topic`](Self::topic), but never from what was heard earlier.
+    /// Like [`topic`](Self::topic), but always refreshes the metadata first.
     pub(crate) async fn current_topic(
         &self,
         name: &str,
@@ -840,11 +845,11 @@ impl Cluster {
         self.topic(name, deadline).await
     }
 
-    /// The partitions of a topic, asked for until they are known.
+    /// Returns a topic's metadata, retrying until its partitions are known.
     ///
     /// # Errors
-    /// `UnknownTopic` if they are not before the deadline, `Refused` at once if there can be no
-    /// such topic or the client may not see it, `Unreachable`.
+    /// `UnknownTopic` if the partitions are still unknown at the deadline. `Refused`, immediately,
+    /// if the name is invalid or the client is not authorized. `Unreachable` if no broker responds.
     pub async fn topic(
         &self,
         name: &str,
@@ -925,7 +930,7 @@ mod tests {
     #[test]
     fn an_epoch_never_goes_back_for_one_topic_id() {
         let rows = [
-            // (topic id, leader, epoch, what is believed afterwards)
+            // (topic id, leader, epoch, cached leader and epoch afterwards)
             (7, 1, 4, Some((1, 4))),
             (7, 2, 5, Some((2, 5))),
             (7, 1, 4, Some((2, 5))),
@@ -976,7 +981,7 @@ mod tests {
         assert_eq!(order(), ["a:1", "b:1", "c:1"]);
     }
 
-    /// An answer to many partitions names many leaders.
+    /// A response that covers many partitions can carry many leader hints.
     #[test]
     fn every_leader_that_is_told_is_learned() {
         let mut view = View::default();

@@ -1,6 +1,7 @@
-//! The settings, under Kafka's names and with Kafka's defaults.
-//! Law: what contradicts itself is refused before anything is sent; a default never overrules what
-//! was asked for.
+//! Client configuration, with Kafka's setting names and defaults.
+//!
+//! Invariant: conflicting settings are rejected before any request is sent, and a default never
+//! overrides an explicit value.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use kuorum_protocol::record::Codec;
 use thiserror::Error;
 
-/// Why settings are refused.
+/// An invalid configuration.
 ///
 /// ```
 /// use kuorum_client::{ConfigError, ProducerConfig};
@@ -24,29 +25,29 @@ pub enum ConfigError {
     Unknown {
         /// The name given.
         name: String,
-        /// A name like it.
+        /// A known setting with a similar name.
         suggestion: Option<&'static str>,
     },
-    /// The value does not fit.
+    /// The value is not valid for the setting.
     #[error("{name} cannot be {value:?}: {expected} is expected")]
     Invalid {
         /// The setting.
         name: &'static str,
         /// The value given.
         value: String,
-        /// What would fit.
+        /// A description of the valid values.
         expected: &'static str,
     },
     /// Two settings contradict each other.
     #[error("{0}")]
     Conflict(&'static str),
-    /// More than one thing is wrong. Each gets a line.
+    /// Several errors, displayed one per line.
     #[error("{}", .0.iter().map(Self::to_string).collect::<Vec<_>>().join("\n"))]
     Several(Vec<ConfigError>),
 }
 
 impl ConfigError {
-    /// Fails with all of these, if there are any.
+    /// Combines `errors` into one error, or returns `Ok` if there are none.
     fn of_all(errors: impl IntoIterator<Item = Self>) -> Result<(), Self> {
         let mut errors: Vec<Self> = errors.into_iter().collect();
         match errors.len() {
@@ -56,7 +57,7 @@ impl ConfigError {
         }
     }
 
-    /// Fails with every rule that is broken.
+    /// Returns a `Conflict` for each rule whose flag is `true`.
     pub(crate) fn check(rules: &[(bool, &'static str)]) -> Result<(), Self> {
         let broken = rules.iter().filter(|(is_broken, _)| *is_broken);
         Self::of_all(broken.map(|(_, why)| Self::Conflict(why)))
@@ -74,17 +75,17 @@ impl ConfigError {
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Acks {
-    /// Nobody; offsets are not known.
+    /// No acknowledgement (`acks=0`). The producer does not learn the offsets.
     None,
-    /// The leader.
+    /// The leader only (`acks=1`).
     Leader,
-    /// Everybody in sync.
+    /// All in-sync replicas (`acks=all`).
     #[default]
     All,
 }
 
 impl Acks {
-    /// The number on the wire.
+    /// Returns the value of the `acks` field in a produce request.
     pub fn wire(self) -> i16 {
         match self {
             Self::None => 0,
@@ -105,10 +106,10 @@ impl Acks {
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum IsolationLevel {
-    /// All below the high watermark, those of open and aborted transactions too.
+    /// All records below the high watermark, including those of open and aborted transactions.
     #[default]
     ReadUncommitted,
-    /// Those below the last stable offset, without aborted ones.
+    /// Records below the last stable offset, except those of aborted transactions.
     ReadCommitted,
 }
 
@@ -123,16 +124,16 @@ pub enum IsolationLevel {
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OffsetReset {
-    /// Goes to the beginning of the log.
+    /// Resets to the beginning of the log.
     Earliest,
-    /// Goes to the end of the log.
+    /// Resets to the end of the log.
     #[default]
     Latest,
-    /// Fails.
+    /// Returns an error to the application.
     None,
 }
 
-/// How the members of a consumer group come by their partitions.
+/// The rebalance protocol of a consumer group.
 ///
 /// ```
 /// use kuorum_client::{ConsumerConfig, GroupProtocol};
@@ -146,14 +147,14 @@ pub enum OffsetReset {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GroupProtocol {
-    /// All members join anew for each rebalance, and one of them assigns.
+    /// All members rejoin for each rebalance, and the group leader computes the assignment.
     #[default]
     Classic,
-    /// The coordinator assigns, and only partitions that move stop being read (KIP-848).
+    /// The coordinator computes the assignment, and only partitions that move are paused (KIP-848).
     Consumer,
 }
 
-/// How the leader of a consumer group shares partitions out.
+/// How the leader of a consumer group assigns partitions.
 ///
 /// ```
 /// use kuorum_client::{AssignmentStrategy, ConsumerConfig};
@@ -166,15 +167,16 @@ pub enum GroupProtocol {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AssignmentStrategy {
-    /// Each member gets neighbouring partitions of each topic. Everybody stops reading while the
-    /// group begins anew.
+    /// Each member gets a contiguous range of each topic's partitions. All members stop consuming
+    /// during a rebalance.
     Range,
-    /// Members keep what they have as far as the shares become even, and read on meanwhile.
+    /// Members keep their partitions as far as balance allows, and keep consuming during a
+    /// rebalance.
     CooperativeSticky,
 }
 
 impl AssignmentStrategy {
-    /// Kafka's name of it.
+    /// Returns the strategy's name in the Kafka protocol.
     pub fn name(self) -> &'static str {
         match self {
             Self::Range => "range",
@@ -182,12 +184,12 @@ impl AssignmentStrategy {
         }
     }
 
-    /// Whether members keep their partitions while they are shared out anew.
+    /// Returns whether members keep their partitions during a rebalance.
     pub fn is_cooperative(self) -> bool {
         self == Self::CooperativeSticky
     }
 
-    /// Takes the name on the wire and that of Kafka's class.
+    /// Parses a strategy from its protocol name or its Java class name.
     fn named(text: &str) -> Option<Self> {
         match text.rsplit('.').next()? {
             "range" | "RangeAssignor" => Some(Self::Range),
@@ -264,8 +266,8 @@ impl Value for Vec<AssignmentStrategy> {
     }
 }
 
-/// `host:port`, separated by commas or spaces. Like Kafka's clients, this one passes over the name
-/// of a listener before it.
+/// A list of `host:port`, separated by commas or spaces. As in Kafka's clients, a listener name
+/// prefix is ignored.
 impl Value for Vec<String> {
     const EXPECTED: &'static str = "host:port, separated by commas, without TLS or SASL,";
     fn parse(text: &str) -> Option<Self> {
@@ -278,8 +280,8 @@ impl Value for Vec<String> {
     }
 }
 
-/// The `host:port` in `PLAINTEXT://host:port`. What asks for another protocol is not answered with
-/// this one.
+/// Extracts `host:port` from `PLAINTEXT://host:port`. Rejects prefixes such as `SSL://` rather than
+/// silently using plaintext.
 fn address(text: &str) -> Option<String> {
     let address = match text.split_once("://") {
         None => text,
@@ -354,7 +356,7 @@ macro_rules! settings {
             /// The names of all settings.
             pub const NAMES: &'static [&'static str] = &[$($name),+];
 
-            /// Sets one by its name. `Ok(false)` if there is none of that name here.
+            /// Sets a setting by name. Returns `Ok(false)` if this struct has no such setting.
             fn try_set(&mut self, name: &str, value: &str) -> Result<bool, ConfigError> {
                 match name {
                     $($name => {
@@ -371,7 +373,7 @@ macro_rules! settings {
                 Ok(true)
             }
 
-            /// Every setting with its value, as a properties file would have it.
+            /// Returns all settings and their values, formatted as in a properties file.
             pub fn to_properties(&self) -> BTreeMap<&'static str, String> {
                 BTreeMap::from([$(($name, Value::show(&self.$field))),+])
             }
@@ -384,7 +386,7 @@ const fn ms(milliseconds: u64) -> Duration {
 }
 
 settings! {
-    /// What producers and consumers have in common.
+    /// Settings shared by producers and consumers.
     ///
     /// ```
     /// use kuorum_client::{ClientConfig, ProducerConfig};
@@ -394,34 +396,35 @@ settings! {
     /// assert_eq!(config.client.to_properties()["client.id"], "billing");
     /// ```
     ClientConfig {
-        /// where to begin; the rest of the cluster is learned from there.
+        /// the addresses for the first connection, from which the other brokers are discovered.
         bootstrap_servers: Vec<String> = "bootstrap.servers", vec!["localhost:9092".to_owned()];
-        /// the client's name for itself in requests.
+        /// the client name sent with every request.
         client_id: String = "client.id", "kuorum".to_owned();
-        /// after how long what is known of the cluster is asked anew.
+        /// the age at which cached metadata is refreshed.
         metadata_max_age: Duration = "metadata.max.age.ms", ms(300_000);
-        /// after how many bytes an answer is given up. Keep it above `fetch.max.bytes` and the
-        /// largest batch.
+        /// the maximum size of a response in bytes. Keep it above `fetch.max.bytes` and the largest
+        /// batch.
         receive_message_max_bytes: usize = "receive.message.max.bytes", 2_147_483_647;
-        /// how long to wait for an answer before the request counts as failed.
+        /// how long to wait for a response before the request fails.
         request_timeout: Duration = "request.timeout.ms", ms(30_000);
-        /// how long to wait after a failure, the first time.
+        /// the initial backoff before retrying a failed request.
         retry_backoff: Duration = "retry.backoff.ms", ms(100);
-        /// how long to wait after a failure at most.
+        /// the maximum backoff before retrying a failed request.
         retry_backoff_max: Duration = "retry.backoff.max.ms", ms(1_000);
-        /// how long to wait before connecting again, the first time.
+        /// the initial backoff before reconnecting.
         reconnect_backoff: Duration = "reconnect.backoff.ms", ms(50);
-        /// how long to wait before connecting again at most.
+        /// the maximum backoff before reconnecting.
         reconnect_backoff_max: Duration = "reconnect.backoff.max.ms", ms(1_000);
-        /// how long connecting may take.
+        /// the timeout for establishing a connection.
         connection_setup_timeout: Duration = "socket.connection.setup.timeout.ms", ms(10_000);
-        /// whether naming an unknown topic may create it. `None`: producers yes, consumers no.
+        /// whether using an unknown topic may create it. `None` means true for producers and false
+        /// for consumers.
         allow_auto_create_topics: Option<bool> = "allow.auto.create.topics", None;
     }
 }
 
 settings! {
-    /// The producer's own settings.
+    /// Settings that apply only to producers.
     ///
     /// ```
     /// use kuorum_client::config::ProducerSettings;
@@ -432,38 +435,38 @@ settings! {
     ProducerSettings {
         /// how many replicas must have a record before it is acknowledged.
         acks: Acks = "acks", Acks::All;
-        /// whether retries are recognised by the broker, so that nothing is written twice or out of
-        /// order. `None`: yes, unless other settings rule it out.
+        /// whether the broker deduplicates retries, so that no record is written twice or out of
+        /// order. `None` enables it unless other settings rule it out.
         enable_idempotence: Option<bool> = "enable.idempotence", None;
-        /// how many requests may be under way on one connection.
+        /// the maximum number of in-flight requests per connection.
         max_in_flight: i32 = "max.in.flight.requests.per.connection", 5;
-        /// how often a batch is sent again.
+        /// the maximum number of retries per batch.
         retries: i32 = "retries", i32::MAX;
         /// how long a record may take from `send` to its acknowledgement, retries included.
         delivery_timeout: Duration = "delivery.timeout.ms", ms(120_000);
-        /// bytes after which a batch is full.
+        /// the size in bytes at which a batch is full.
         batch_size: usize = "batch.size", 16_384;
         /// how long a batch waits for more records.
         linger: Duration = "linger.ms", ms(5);
-        /// bytes that records not yet acknowledged may take.
+        /// the memory in bytes available for unacknowledged records.
         buffer_memory: usize = "buffer.memory", 33_554_432;
-        /// how long `send` may wait for memory or for the topic's partitions.
+        /// how long `send` may wait for buffer memory or topic metadata.
         max_block: Duration = "max.block.ms", ms(60_000);
-        /// bytes of a request.
+        /// the maximum size of a request in bytes.
         max_request_size: usize = "max.request.size", 1_048_576;
         /// how batches are compressed.
         compression_type: Codec = "compression.type", Codec::None;
-        /// the name under which a [`TransactionalProducer`](crate::TransactionalProducer) is known:
-        /// another one for each instance, the same after a restart.
+        /// the identity of a [`TransactionalProducer`](crate::TransactionalProducer). It must be
+        /// unique per instance and stable across restarts.
         transactional_id: Option<String> = "transactional.id", None;
-        /// a transaction that has not ended after so long is aborted, and its producer can do
-        /// nothing more.
+        /// how long a transaction may stay open before the coordinator aborts it and fences its
+        /// producer.
         transaction_timeout: Duration = "transaction.timeout.ms", ms(60_000);
     }
 }
 
 settings! {
-    /// The consumer's own settings.
+    /// Settings that apply only to consumers.
     ///
     /// ```
     /// use kuorum_client::config::ConsumerSettings;
@@ -472,49 +475,50 @@ settings! {
     /// assert_eq!(own.to_properties()["max.poll.records"], "50");
     /// ```
     ConsumerSettings {
-        /// bytes worth an answer.
+        /// how many bytes the broker waits for before it responds to a fetch.
         fetch_min_bytes: i32 = "fetch.min.bytes", 1;
-        /// how long the broker may wait for them.
+        /// how long the broker may wait for `fetch.min.bytes`.
         fetch_max_wait: Duration = "fetch.max.wait.ms", ms(500);
-        /// bytes an answer should not exceed.
+        /// the soft limit on the size of a fetch response in bytes.
         fetch_max_bytes: i32 = "fetch.max.bytes", 52_428_800;
-        /// bytes a partition's share of an answer should not exceed.
+        /// the soft limit on the bytes per partition in a fetch response.
         max_partition_fetch_bytes: i32 = "max.partition.fetch.bytes", 1_048_576;
-        /// records one `poll` returns at most.
+        /// the maximum number of records that one `poll` returns.
         max_poll_records: usize = "max.poll.records", 500;
         /// what to do when a position is not in the log.
         auto_offset_reset: OffsetReset = "auto.offset.reset", OffsetReset::Latest;
-        /// which records to see.
+        /// whether records of open and aborted transactions are returned.
         isolation_level: IsolationLevel = "isolation.level", IsolationLevel::ReadUncommitted;
         /// the rack that this consumer runs in: it reads from a replica there, if brokers allow it.
         client_rack: Option<String> = "client.rack", None;
         /// whether to verify the CRC of every batch.
         check_crcs: bool = "check.crcs", true;
-        /// the consumer group. This and what follows is for a
+        /// the consumer group. This and the following settings apply to a
         /// [`GroupConsumer`](crate::GroupConsumer).
         group_id: Option<String> = "group.id", None;
-        /// the name of a static member, which finds its partitions again if it is back within
+        /// the id of a static member, which keeps its partitions if it rejoins within
         /// `session.timeout.ms`.
         group_instance_id: Option<String> = "group.instance.id", None;
-        /// with `consumer` the brokers decide what `partition.assignment.strategy`,
-        /// `session.timeout.ms` and `heartbeat.interval.ms` do otherwise; changing them is refused.
+        /// the rebalance protocol. With `consumer`, the brokers choose the assignor and the
+        /// timings, so changing `partition.assignment.strategy`, `session.timeout.ms` or
+        /// `heartbeat.interval.ms` is an error.
         group_protocol: GroupProtocol = "group.protocol", GroupProtocol::Classic;
         /// the coordinator's assignor with `group.protocol=consumer`, such as `uniform` or `range`.
         /// `None`: the first of the brokers' `group.consumer.assignors`.
         group_remote_assignor: Option<String> = "group.remote.assignor", None;
-        /// how the group may share its partitions out, best first. Only if all are cooperative do
-        /// members read on meanwhile.
+        /// the supported assignment strategies, in order of preference. Members keep consuming
+        /// during a rebalance only if all of them are cooperative.
         partition_assignment_strategy: Vec<AssignmentStrategy> = "partition.assignment.strategy",
             vec![AssignmentStrategy::Range, AssignmentStrategy::CooperativeSticky];
-        /// a member that is not heard of for so long loses its partitions.
+        /// how long a member may go without a heartbeat before it loses its partitions.
         session_timeout: Duration = "session.timeout.ms", ms(45_000);
-        /// how often a member says that it is there.
+        /// how often a member sends a heartbeat.
         heartbeat_interval: Duration = "heartbeat.interval.ms", ms(3_000);
-        /// a member whose application does not poll for so long leaves the group.
+        /// how long the application may go without polling before the member leaves the group.
         max_poll_interval: Duration = "max.poll.interval.ms", ms(300_000);
-        /// whether positions are committed by themselves.
+        /// whether positions are committed automatically.
         enable_auto_commit: bool = "enable.auto.commit", true;
-        /// how often.
+        /// how often positions are committed automatically.
         auto_commit_interval: Duration = "auto.commit.interval.ms", ms(5_000);
     }
 }
@@ -524,35 +528,35 @@ macro_rules! whole {
         $(#[$doc])*
         #[derive(Clone, Debug, Default, PartialEq)]
         pub struct $struct {
-            /// What producers and consumers have in common.
+            /// Settings shared by producers and consumers.
             pub client: ClientConfig,
-            /// The rest.
+            /// Settings specific to this kind of client.
             pub own: $own,
         }
 
         impl $struct {
-            /// The defaults, for a cluster that is found at `bootstrap_servers` (`host:port`,
-            /// separated by commas).
+            /// Creates the default configuration for the cluster at `bootstrap_servers`, a
+            /// comma-separated list of `host:port`.
             ///
             /// # Errors
-            /// If that is not a list of addresses.
+            /// If `bootstrap_servers` is not a list of addresses.
             pub fn new(bootstrap_servers: &str) -> Result<Self, ConfigError> {
                 Self::default().with("bootstrap.servers", bootstrap_servers)
             }
 
-            /// The same with one setting changed.
+            /// Returns the configuration with one setting changed.
             ///
             /// # Errors
-            /// If there is no such setting, or the value does not fit.
+            /// If the setting is unknown or the value is invalid.
             pub fn with(mut self, name: &str, value: &str) -> Result<Self, ConfigError> {
                 self.set(name, value)?;
                 Ok(self)
             }
 
-            /// The same with many settings changed.
+            /// Returns the configuration with several settings changed.
             ///
             /// # Errors
-            /// With every setting that is unknown or does not fit.
+            /// If any setting is unknown or invalid. The error lists all of them.
             pub fn with_all(
                 mut self,
                 settings: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
@@ -610,7 +614,7 @@ whole! {
     ConsumerConfig(ConsumerSettings)
 }
 
-/// How many letters must be changed, added or taken away to make one word of the other.
+/// Returns the Levenshtein edit distance between two strings.
 fn distance(one: &str, two: &str) -> usize {
     let two: Vec<char> = two.chars().collect();
     let mut row: Vec<usize> = (0..=two.len()).collect();
@@ -626,7 +630,7 @@ fn distance(one: &str, two: &str) -> usize {
     row[two.len()]
 }
 
-/// Whether a producer is idempotent after all its settings have been weighed.
+/// Whether a producer is idempotent, as resolved from all of its settings.
 ///
 /// ```
 /// use kuorum_client::ProducerConfig;
@@ -638,17 +642,18 @@ fn distance(one: &str, two: &str) -> usize {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Idempotence {
-    /// Whether it is.
+    /// Whether idempotence is enabled.
     pub enabled: bool,
-    /// It would be by default, but another setting rules it out: worth one warning.
+    /// The reason, if another setting turned off the default idempotence. The producer logs it as a
+    /// warning.
     pub ruled_out_by: Option<&'static str>,
 }
 
 impl ProducerConfig {
-    /// Weighs the settings against each other.
+    /// Checks the settings for conflicts and resolves whether idempotence is enabled.
     ///
     /// # Errors
-    /// If two that were set on purpose contradict each other, or a number makes no sense.
+    /// If explicit settings conflict, or a value is out of range.
     pub fn validate(&self) -> Result<Idempotence, ConfigError> {
         let own = &self.own;
         let ruled_out_by = match own {

@@ -1,8 +1,8 @@
-//! A consumer by assignment: it is told which partitions to read and from where, and returns their
-//! records in order.
-//! Law: within a partition no record is returned twice and none is skipped, except where the log
-//! itself has lost it; that is an error, or a jump that `auto.offset.reset` allows. A topic that
-//! was created again is another log.
+//! A consumer with manual partition assignment.
+//!
+//! Invariant: within a partition, records are returned in order, without duplicates or gaps, unless
+//! the log itself has lost records. Such a loss causes an error or a reset according to
+//! `auto.offset.reset`. A recreated topic is treated as a different log.
 
 mod assigned;
 mod batches;
@@ -32,18 +32,19 @@ use crate::cluster::{Cluster, Link};
 use crate::config::ConsumerConfig;
 use crate::error::{ClientError, ConsumeError};
 
-/// After so long beyond `fetch.max.wait.ms` without an answer somebody else is asked who leads.
+/// A fetch that is this much later than `fetch.max.wait.ms` triggers a metadata refresh.
 const STALLED: Duration = Duration::from_secs(1);
 
-/// A poll with so many bytes ends where a response ends, so that this broker prepares its next one
-/// while the responses of the others are read.
+/// Once a poll holds this many bytes, it ends at the next response boundary. That broker can then
+/// serve its next fetch while the other brokers' responses are consumed.
 const LARGE_POLL: usize = 512 * 1024;
 
-/// Reads records. [`poll`](Self::poll) may be dropped half-way without losing any.
+/// Reads records from manually assigned partitions. [`poll`](Self::poll) is cancel safe: dropping
+/// its future loses no records.
 ///
-/// It holds one response per broker (`fetch.max.bytes`), the unread share of each paused partition
-/// (`max.partition.fetch.bytes`), and the batch that is being read, decompressed. As in Kafka, a
-/// single batch may exceed these limits.
+/// The consumer buffers one response per broker (`fetch.max.bytes`), the unread data of each paused
+/// partition (`max.partition.fetch.bytes`), and the current batch in decompressed form. As in
+/// Kafka, a single batch may exceed these limits.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -62,23 +63,24 @@ pub struct Consumer {
     config: ConsumerConfig,
     cluster: Cluster,
     assigned: BTreeMap<TopicPartition, Assigned>,
-    /// Topics whose added partitions are assigned too.
+    /// Topics whose new partitions are assigned automatically.
     followed: BTreeSet<Arc<str>>,
     /// The version of the metadata that the assignment was last checked against.
     checked_view: Option<u64>,
     keeps_topic_ids: bool,
     links: HashMap<i32, Link>,
-    /// Leaders that a Fetch is under way to.
+    /// Brokers with a fetch in flight.
     busy: BTreeSet<i32>,
-    /// Tasks, so that requests go on between polls and no shared connection waits for the next one.
+    /// In-flight requests. They run as tasks so that they progress between polls and never block a
+    /// shared connection until the next poll.
     waits: JoinSet<Event>,
     generation: u64,
     metadata_asked: bool,
     next_metadata: Instant,
-    /// The last [`Assigned::turn`] that was given out.
+    /// The most recently issued [`Assigned::turn`].
     last_turn: u64,
     failed: Option<ConsumeError>,
-    /// The last of each partition that nobody has taken.
+    /// Each partition's latest reset that `take_resets` has not returned yet.
     resets: BTreeMap<TopicPartition, PositionReset>,
 }
 
@@ -91,18 +93,18 @@ impl fmt::Debug for Consumer {
 }
 
 impl Consumer {
-    /// A consumer that nothing is assigned to yet.
+    /// Creates a consumer with no assigned partitions.
     pub fn new(config: ConsumerConfig) -> Self {
         Self::over(Arc::new(SystemNetwork), Clock::system(), config)
     }
 
-    /// The same over another network than the machine's, by another clock.
+    /// Like `new`, but with a custom network and clock.
     pub fn over(network: Arc<dyn Dialing>, clock: Clock, config: ConsumerConfig) -> Self {
         let cluster = Cluster::over(network, config.client.clone(), false, clock);
         Self::within(cluster, config)
     }
 
-    /// The same over connections that are there already.
+    /// Creates a consumer that shares the metadata and connections of `cluster`.
     pub(crate) fn within(cluster: Cluster, config: ConsumerConfig) -> Self {
         Self {
             config,
@@ -123,19 +125,20 @@ impl Consumer {
         }
     }
 
-    /// The positions that were reset since this was last asked, for each partition the last: what
-    /// was read before is not in the log any more, and what is read next may stand at offsets that
-    /// were read already.
+    /// Returns each partition's latest position reset since the previous call.
+    ///
+    /// After a reset, records that were already consumed may be gone from the log, and new records
+    /// may reuse their offsets.
     pub fn take_resets(&mut self) -> BTreeMap<TopicPartition, PositionReset> {
         std::mem::take(&mut self.resets)
     }
 
-    /// What is known of the cluster.
+    /// Returns the handle to the cluster's metadata and connections.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// Reads these partitions from now on and no others.
+    /// Replaces the assignment with these partitions.
     pub fn assign(&mut self, partitions: impl IntoIterator<Item = (TopicPartition, StartAt)>) {
         self.assigned.clear();
         self.followed.clear();
@@ -144,11 +147,11 @@ impl Consumer {
         }
     }
 
-    /// Also reads all partitions of a topic; returns how many there are. Those that are added later
-    /// are read from their beginning.
+    /// Adds all partitions of a topic to the assignment and returns their count. Partitions created
+    /// later are read from the beginning.
     ///
     /// # Errors
-    /// If the topic is not known before `timeout`.
+    /// If the topic's metadata is not available within `timeout`.
     pub async fn assign_topic(
         &mut self,
         topic: &str,
@@ -172,8 +175,8 @@ impl Consumer {
         self.add_after(partition, start, LeaderEpoch::UNKNOWN, TopicId::ZERO);
     }
 
-    /// Reads a partition from now on, where `epoch` is that of the record before the first, or −1.
-    /// A `topic_id` of zero means the topic that has the name now.
+    /// Assigns a partition. `epoch` is the leader epoch of the record before `start`, or −1. A
+    /// `topic_id` of zero means the topic that currently has the name.
     pub(crate) fn add_after(
         &mut self,
         partition: TopicPartition,
@@ -212,13 +215,13 @@ impl Consumer {
         self.assigned.insert(partition, assigned);
     }
 
-    /// Reads a partition no more.
+    /// Removes a partition from the assignment.
     pub(crate) fn remove(&mut self, partition: &TopicPartition) {
         self.assigned.remove(partition);
     }
 
-    /// How far each partition was handed out: its next record, and the epoch of the one before.
-    /// Those whose place is not found yet are missing.
+    /// Returns each partition's position and the leader epoch of the record before it. Partitions
+    /// whose position is not resolved yet are omitted.
     pub(crate) fn handed_out(
         &self,
     ) -> impl Iterator<Item = (&TopicPartition, i64, LeaderEpoch)> + '_ {
@@ -228,14 +231,14 @@ impl Consumer {
         })
     }
 
-    /// Goes on somewhere else.
+    /// Moves a partition's position.
     ///
     /// # Errors
     /// If the partition is not assigned.
     pub fn seek(&mut self, partition: &TopicPartition, to: StartAt) -> Result<(), ConsumeError> {
         let assigned = self.get(partition)?;
         let paused = assigned.paused;
-        // Only an application that knows of the new topic can mean an offset in it.
+        // An offset can refer to a recreated topic only if the application knows of the recreation.
         let topic_id = match assigned.recreation_reported {
             true => TopicId::ZERO,
             false => assigned.topic_id,
@@ -244,7 +247,7 @@ impl Consumer {
         self.pause(partition, paused)
     }
 
-    /// Holds a partition back, with what was fetched of it already, or lets it go on.
+    /// Pauses or resumes a partition. Records that were already fetched stay buffered.
     ///
     /// # Errors
     /// If the partition is not assigned.
@@ -268,7 +271,7 @@ impl Consumer {
             })
     }
 
-    /// The offset of the next record of a partition; `None` while it is being found.
+    /// Returns the offset of a partition's next record, or `None` while it is being looked up.
     ///
     /// # Errors
     /// If the partition is not assigned.
@@ -276,8 +279,8 @@ impl Consumer {
         Ok(self.get(partition)?.position())
     }
 
-    /// The end of what may be read of a partition, as last heard: its high watermark, or its last
-    /// stable offset with `read_committed`.
+    /// Returns a partition's high watermark, or its last stable offset with `read_committed`, as of
+    /// the last fetch.
     ///
     /// # Errors
     /// If the partition is not assigned.
@@ -285,8 +288,8 @@ impl Consumer {
         Ok(self.get(partition)?.readable_end)
     }
 
-    /// How many offsets lie between the position and the [`readable_end`](Self::readable_end);
-    /// `None` until both are known. Asks no broker.
+    /// Returns the distance from the position to the [`readable_end`](Self::readable_end), or
+    /// `None` until both are known. Sends no request.
     ///
     /// # Errors
     /// If the partition is not assigned.
@@ -295,8 +298,8 @@ impl Consumer {
         Ok(both.map(|(end, position)| end.saturating_sub(position).max(0)))
     }
 
-    /// Assigned partitions that cannot be read at the moment: nobody leads them, or the leader did
-    /// not answer when it was asked last.
+    /// Returns the assigned partitions that are currently unreadable, because they have no leader
+    /// or their last fetch failed or is overdue.
     pub fn unreadable(&self) -> impl Iterator<Item = &TopicPartition> {
         let overdue = self.config.own.fetch_max_wait + STALLED;
         let is_silent = move |assigned: &Assigned| {
@@ -309,18 +312,19 @@ impl Consumer {
             .map(|(partition, _)| partition)
     }
 
-    /// What is assigned.
+    /// Returns the assigned partitions.
     pub fn assignment(&self) -> impl Iterator<Item = &TopicPartition> {
         self.assigned.keys()
     }
 
-    /// The next records, up to `max.poll.records`, as soon as there are any; none if `timeout` goes
-    /// by.
+    /// Returns up to `max.poll.records` records as soon as any are available, or an empty list
+    /// after `timeout`.
     ///
     /// # Errors
-    /// What the consumer cannot mend by itself. Other partitions are not affected: the next call
-    /// goes on. A topic or partition that does not exist is reported after `request.timeout.ms`.
-    /// An outage is no error: [`unreadable`](Self::unreadable) names the partitions that wait.
+    /// Any error that the consumer cannot recover from by itself. Other partitions are unaffected,
+    /// and polling can continue. A topic or partition that does not exist is reported after
+    /// `request.timeout.ms`. An outage is not an error: [`unreadable`](Self::unreadable) lists the
+    /// affected partitions.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>, ConsumeError> {
         if self.assigned.is_empty() {
             return Err(ConsumeError::NothingAssigned);
@@ -335,7 +339,7 @@ impl Consumer {
             }
             self.take_failure()?;
             if Instant::now() >= deadline {
-                // A caller that never waits must not starve the requests.
+                // Yield so that polling with a zero timeout does not starve the request tasks.
                 tokio::task::yield_now().await;
                 return Ok(records);
             }
@@ -343,8 +347,8 @@ impl Consumer {
         }
     }
 
-    /// Takes in the answers that have come. A failure goes before records, or busy partitions
-    /// would hide it.
+    /// Processes completed requests. Errors are returned ahead of records, because busy partitions
+    /// would otherwise hide them.
     pub(crate) fn collect(&mut self) -> Result<(), ConsumeError> {
         while let Some(joined) = self.waits.try_join_next() {
             self.on_joined(joined);
@@ -353,12 +357,12 @@ impl Consumer {
         self.take_failure()
     }
 
-    /// What went wrong since this was last asked, and cannot be mended here.
+    /// Takes the pending error for the application, if there is one.
     pub(crate) fn take_failure(&mut self) -> Result<(), ConsumeError> {
         self.failed.take().map_or(Ok(()), Err)
     }
 
-    /// Waits until something has come that was asked for, or until then. May be dropped half-way.
+    /// Waits until a request completes or `until` is reached. Cancel safe.
     pub(crate) async fn wait(&mut self, until: Instant) {
         tokio::select! {
             biased;
@@ -367,8 +371,11 @@ impl Consumer {
         }
     }
 
-    /// Hands out what is fetched. An open batch goes first, so that only one is open. The oldest
-    /// response is next: its broker is asked again only when all of it is handed out.
+    /// Takes buffered records for one poll.
+    ///
+    /// A partly read batch comes first, so that only one batch is decompressed at a time. The
+    /// oldest response comes next, because its broker gets no new fetch until the response is
+    /// drained.
     pub(crate) fn take(&mut self) -> Vec<ConsumerRecord> {
         let max_bytes = usize::try_from(self.config.own.fetch_max_bytes).unwrap_or(0);
         let mut out = Handout::new(self.config.own.max_poll_records, max_bytes);

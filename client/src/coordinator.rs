@@ -1,7 +1,7 @@
-//! Who coordinates a consumer group or a transactional id, and questions about a group, which only
-//! its coordinator answers.
-//! Law: who coordinates is asked again whenever an answer says that it is another broker, or that
-//! it is not ready yet.
+//! Coordinator discovery for consumer groups and transactional ids, and requests to a group's
+//! coordinator.
+//!
+//! The coordinator is looked up again whenever a response says that it has moved or is not ready.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,17 +15,18 @@ use kuorum_transport::{Backoff, Instant};
 use crate::cluster::Cluster;
 use crate::error::ClientError;
 
-/// The first coordinator has so long to answer, and twice as long each further time.
+/// Timeout of the first attempt to reach the coordinator. It doubles with each retry.
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    /// Asks the coordinator of a group, until it can answer; `code` finds the error in an answer.
-    /// The request may arrive twice, so it must be one that does no harm then. Returns also which
-    /// broker answered.
+    /// Sends a request to a group's coordinator and returns the broker id and the response.
+    ///
+    /// `code` extracts the error code from a response. Retriable errors are retried, so the request
+    /// must be safe to deliver twice.
     ///
     /// # Errors
-    /// If nobody can answer before the deadline. An answer with an error that asking again does not
-    /// mend is an answer.
+    /// If no coordinator can serve the request before the deadline. A response with a non-retriable
+    /// error code is returned as `Ok`.
     pub async fn ask_coordinator<Q: RequestMessage>(
         &self,
         group: &str,
@@ -77,13 +78,13 @@ impl Cluster {
         let link = self.link(broker, deadline).await?;
         let answer = link.call(request, deadline).await;
         if answer.is_err() {
-            // It may be stopped: the next call begins anew.
+            // The broker may be hung, so make the next call reconnect.
             link.close();
         }
         Ok((broker, answer?))
     }
 
-    /// The broker that looks after a group, as any broker says.
+    /// Looks up a group's coordinator on any broker.
     pub(crate) async fn coordinator(
         &self,
         group: &str,
@@ -93,7 +94,7 @@ impl Cluster {
             .await
     }
 
-    /// The broker that looks after a group or a transactional id, as any broker says.
+    /// Looks up the coordinator of a group or transactional id on any broker.
     pub(crate) async fn coordinator_of(
         &self,
         what: &Coordinated,
@@ -113,7 +114,7 @@ impl Cluster {
     }
 }
 
-/// What a broker looks after, by its name.
+/// The key of a FindCoordinator request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Coordinated {
     /// A consumer group.
@@ -131,8 +132,8 @@ impl fmt::Display for Coordinated {
     }
 }
 
-/// The one code that says most of many parts of an answer: what asking again does not mend goes
-/// before what it does, and last comes what was only refused because others were.
+/// Returns the most significant of a response's error codes: non-retriable errors first, then
+/// retriable ones, then `OPERATION_NOT_ATTEMPTED`.
 pub(crate) fn worst(codes: impl Iterator<Item = i16>) -> ErrorCode {
     let codes = codes.map(ErrorCode::from);
     let failed = codes.filter(|code| *code != ErrorCode::None);
@@ -146,7 +147,7 @@ pub(crate) fn worst(codes: impl Iterator<Item = i16>) -> ErrorCode {
         .unwrap_or_default()
 }
 
-/// What the answer says, in the form for one group or in that for several.
+/// Extracts the coordinator from a FindCoordinator response, in its single or batched form.
 fn found(what: &Coordinated, response: FindCoordinatorResponse) -> Result<i32, ClientError> {
     let (node, code, message) = match response.coordinators.into_iter().next() {
         Some(found) => (found.node_id, found.error_code, found.error_message),
@@ -211,7 +212,7 @@ mod tests {
         }
     }
 
-    /// The answer that names a broker, or none at the moment if that is −1.
+    /// Returns a response that names this coordinator, or `COORDINATOR_NOT_AVAILABLE` for −1.
     fn named(node_id: i32) -> FindCoordinatorResponse {
         let code = match node_id {
             -1 => ErrorCode::CoordinatorNotAvailable,
@@ -227,13 +228,13 @@ mod tests {
         }
     }
 
-    /// What two brokers say, in the order of the story.
+    /// The scripted responses of two mock brokers, in order.
     #[derive(Debug, Default)]
     struct Story {
         ports: Vec<u16>,
         coordinators: VecDeque<i32>,
         codes: VecDeque<ErrorCode>,
-        /// Who was asked about the group.
+        /// The brokers that received DescribeGroups.
         asked: Vec<i32>,
     }
 
@@ -304,8 +305,8 @@ mod tests {
     #[tokio::test]
     async fn the_coordinator_is_asked_until_it_can_answer() {
         use ErrorCode::{CoordinatorLoadInProgress, GroupIdNotFound, None, NotCoordinator};
-        // What happens, who is named as the coordinator, what those say that are asked, and who
-        // they are.
+        // (scenario, FindCoordinator results, DescribeGroups error codes, brokers that get
+        // DescribeGroups)
         type Row<'a> = (&'a str, &'a [i32], &'a [ErrorCode], &'a [i32]);
         let stories: [Row<'_>; 5] = [
             ("it is ready", &[1], &[None], &[1]),

@@ -1,5 +1,6 @@
-//! What can go wrong for an application, and what it may conclude.
-//! Law: an error of the producer says whether the record may be in the log all the same.
+//! The errors that the client returns to applications.
+//!
+//! Invariant: every producer error says whether the record may have been written anyway.
 
 use std::time::Duration;
 
@@ -10,10 +11,10 @@ use thiserror::Error;
 
 use crate::config::ConfigError;
 
-/// A broker that had less time than this may well be alive.
+/// A timeout shorter than this is no evidence that a broker is down.
 const TIME_TO_ANSWER: Duration = Duration::from_secs(1);
 
-/// Why the cluster could not be asked.
+/// A failed request to the cluster.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -22,11 +23,11 @@ const TIME_TO_ANSWER: Duration = Duration::from_secs(1);
 /// ```
 #[derive(Clone, Debug, Error)]
 pub enum ClientError {
-    /// Nobody answered in time. The display names the last thing that went wrong.
+    /// No broker responded in time. The message includes the last failure.
     #[error("{}{last}",
         if .waited.is_zero() { String::new() } else { format!("no broker answered within {waited:.1?}: ") })]
     Unreachable {
-        /// How long was tried.
+        /// How long the client tried.
         waited: Duration,
         /// The last failure.
         last: String,
@@ -34,12 +35,12 @@ pub enum ClientError {
     /// The topic does not exist.
     #[error("topic {0} does not exist; check its name, or create it")]
     UnknownTopic(String),
-    /// The topic has fewer partitions.
+    /// The topic has no partition with this number.
     #[error("topic {topic} has no partition {partition}")]
     UnknownPartition {
         /// The topic.
         topic: String,
-        /// The partition asked for.
+        /// The requested partition.
         partition: i32,
     },
     /// A partition has no leader at the moment.
@@ -50,23 +51,23 @@ pub enum ClientError {
         /// The partition.
         partition: i32,
     },
-    /// The broker speaks no version of an API that this client speaks.
+    /// The broker and this client have no version of an API in common.
     #[error("broker {broker} serves no version of {api} that this client knows")]
     UnsupportedApi {
-        /// Which API.
+        /// The name of the API.
         api: &'static str,
-        /// Which broker.
+        /// The broker id.
         broker: i32,
     },
-    /// The broker refused.
+    /// The broker returned an error code.
     #[error("{doing}: {}{}", .code.name(),
         if .message.is_empty() { String::new() } else { format!(" ({message})") })]
     Refused {
-        /// What was asked.
+        /// The operation that failed.
         doing: String,
-        /// Why, as a code.
+        /// The error code.
         code: ErrorCode,
-        /// Why, in words; empty if nothing more is known.
+        /// The error message, or empty if there is none.
         message: String,
     },
     /// The connection failed.
@@ -75,8 +76,8 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// The same after all that was tried since `begin`, of which the last question had only a
-    /// share.
+    /// Sets an `Unreachable` error's wait to the total time since `begin`, not just the last
+    /// attempt.
     pub(crate) fn after(self, begin: Instant) -> Self {
         match self {
             Self::Unreachable { waited, last } if !waited.is_zero() => Self::Unreachable {
@@ -87,7 +88,8 @@ impl ClientError {
         }
     }
 
-    /// What was found before, if nobody had the time to answer since.
+    /// Prefers the earlier error `before` if the last attempt was too short for a broker to
+    /// respond.
     pub(crate) fn or_before(self, before: Option<Self>) -> Self {
         match (self, before) {
             (Self::Unreachable { waited, .. }, Some(before)) if waited < TIME_TO_ANSWER => before,
@@ -95,7 +97,7 @@ impl ClientError {
         }
     }
 
-    /// Whether the same thing may succeed later.
+    /// Returns whether a retry may succeed.
     pub fn is_retriable(&self) -> bool {
         match self {
             Self::Unreachable { .. } | Self::NoLeader { .. } => true,
@@ -128,23 +130,23 @@ pub enum ProduceError {
          make it smaller, or raise max.request.size and buffer.memory"
     )]
     RecordTooLarge {
-        /// Its size as a batch of its own.
+        /// The record's size as a single-record batch.
         size: usize,
         /// The limit it exceeds.
         limit: usize,
     },
-    /// `max.block.ms` went by while `buffer.memory` was full. Nothing was sent.
+    /// `buffer.memory` stayed full for `max.block.ms`. Nothing was sent.
     #[error(
         "the buffer has been full for {0:.1?}: \
          send more slowly, or raise buffer.memory or max.block.ms"
     )]
     BufferFull(Duration),
-    /// `max.block.ms` went by before the topic's partitions were known. Nothing was sent.
+    /// The topic's metadata was not available within `max.block.ms`. Nothing was sent.
     #[error("the partitions of {topic} are not known after {waited:.1?}: {reason}")]
     NoMetadata {
         /// The topic.
         topic: String,
-        /// How long was waited.
+        /// How long the producer waited.
         waited: Duration,
         /// The last failure.
         reason: String,
@@ -157,30 +159,30 @@ pub enum ProduceError {
         /// The partition.
         partition: i32,
     },
-    /// `delivery.timeout.ms` went by.
+    /// `delivery.timeout.ms` expired.
     #[error("not acknowledged in time (the record {}; last: {last})",
         if *.possibly_persisted { "may be in the log" } else { "is not in the log" })]
     Timeout {
-        /// Whether the record may be in the log all the same.
+        /// Whether the record may have been written anyway.
         possibly_persisted: bool,
         /// The last failure.
         last: String,
     },
-    /// The broker refused the batch for good.
+    /// The batch failed with a non-retriable error, or ran out of retries.
     #[error("{}: {message}{}{}", .code.name(), remedy(*.code),
         if *.possibly_persisted { " (the record may be in the log)" } else { "" })]
     Refused {
-        /// Why, as a code.
+        /// The error code.
         code: ErrorCode,
-        /// Why, in words.
+        /// The error message.
         message: String,
-        /// Whether an earlier try may have brought the record into the log.
+        /// Whether one of the attempts may have written the record.
         possibly_persisted: bool,
     },
-    /// Another record of the same batch was refused, and this one with it.
+    /// The broker rejected the batch because of another record in it.
     #[error("part of a batch in which other records were refused")]
     InvalidNeighbour,
-    /// The producer cannot go on: its identity is no longer accepted.
+    /// The producer was fenced: its id or epoch is no longer accepted, and it cannot continue.
     #[error("the producer's identity is no longer accepted: {0}")]
     Fenced(String),
     /// The producer was closed or dropped before the record was acknowledged.
@@ -188,7 +190,8 @@ pub enum ProduceError {
     Closed,
 }
 
-/// A batch that is too large is split, unless an earlier try may have written it whole.
+/// Returns advice to append to an error message. Oversized batches are normally split, but not if
+/// an earlier attempt may have written the whole batch.
 fn remedy(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::MessageTooLarge => {
@@ -200,7 +203,7 @@ fn remedy(code: ErrorCode) -> &'static str {
 }
 
 impl ProduceError {
-    /// Whether the record may be in the log although it was not acknowledged.
+    /// Returns whether the record may be in the log although it was not acknowledged.
     pub fn possibly_persisted(&self) -> bool {
         match self {
             Self::Timeout {
@@ -219,7 +222,7 @@ impl ProduceError {
     }
 }
 
-/// What became of a transaction, or of its producer.
+/// A failure of a transaction or of its producer.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -235,29 +238,28 @@ impl ProduceError {
 #[derive(Clone, Debug, PartialEq, Error)]
 #[non_exhaustive]
 pub enum TransactionError {
-    /// Nothing of the transaction counts, now or ever. Its producer can begin another one and do
-    /// the work again.
+    /// The transaction will never commit. The producer can begin a new one and redo the work.
     #[error("nothing of the transaction counts: {0}")]
     Abortable(String),
-    /// Nobody has said in time whether the transaction counts. [`TransactionalProducer::outcome`]
-    /// asks again.
+    /// The outcome of the commit was not known in time. Call [`TransactionalProducer::outcome`] to
+    /// keep waiting for it.
     ///
     /// [`TransactionalProducer::outcome`]: crate::TransactionalProducer::outcome
     #[error("it is not known yet whether the transaction counts: {0}")]
     Unknown(String),
-    /// The producer can do nothing more. [`TransactionalProducer::new`] makes another one, which
-    /// aborts what this one has left open.
+    /// The producer cannot be used any more. Create a new one with [`TransactionalProducer::new`],
+    /// which aborts any transaction that this one left open.
     ///
     /// [`TransactionalProducer::new`]: crate::TransactionalProducer::new
     #[error("the producer can do nothing more: {reason}{}",
         if *.possibly_committed { " (its last transaction may count all the same)" } else { "" })]
     Fatal {
-        /// Why.
+        /// The cause.
         reason: String,
-        /// Whether a commit that was never answered may have come first.
+        /// Whether an earlier commit request that got no response may have succeeded.
         possibly_committed: bool,
     },
-    /// Nobody who could begin a transaction has answered in time. None was begun.
+    /// The transaction coordinator did not respond in time. No transaction was started.
     #[error("no transaction can begin yet: {0}")]
     Unavailable(String),
     /// The settings contradict each other.
@@ -265,7 +267,7 @@ pub enum TransactionError {
     Config(#[from] ConfigError),
 }
 
-/// For a record whose outcome was waited for. The transaction has taken note of it already.
+/// Converts the error of an awaited `Delivery`. The transaction has already registered the failure.
 impl From<ProduceError> for TransactionError {
     fn from(error: ProduceError) -> Self {
         match error {
@@ -278,7 +280,7 @@ impl From<ProduceError> for TransactionError {
     }
 }
 
-/// Why a consumer cannot go on by itself.
+/// An error that the consumer cannot recover from by itself.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -303,8 +305,8 @@ pub enum ConsumeError {
         /// The position.
         offset: i64,
     },
-    /// Records that were consumed are no longer in the log, after an unclean election, and
-    /// `auto.offset.reset` is `none`.
+    /// An unclean election truncated records that were already consumed, and `auto.offset.reset` is
+    /// `none`.
     #[error("{topic}-{partition} was cut to offset {end_offset} below the position {offset}")]
     LogTruncation {
         /// The topic.
@@ -313,11 +315,11 @@ pub enum ConsumeError {
         partition: i32,
         /// The position.
         offset: i64,
-        /// Where the log that was consumed ends now.
+        /// The offset at which the log diverges from what was consumed.
         end_offset: i64,
     },
-    /// The topic was deleted and created again, and `auto.offset.reset` is `none`. After a `seek`
-    /// the new topic is read.
+    /// The topic was deleted and recreated, and `auto.offset.reset` is `none`. Call `seek` to read
+    /// the new topic.
     #[error(
         "topic {topic} was deleted and created again, so offset {offset} of partition {partition} \
          is not in its log; read the new topic from its beginning"
@@ -339,10 +341,10 @@ pub enum ConsumeError {
         partition: i32,
         /// The position.
         offset: i64,
-        /// What is wrong.
+        /// A description of the corruption.
         reason: String,
     },
-    /// The group has committed nothing of a partition and `auto.offset.reset` is `none`.
+    /// The group has no committed offset for a partition, and `auto.offset.reset` is `none`.
     #[error("the group has committed no offset of {topic}-{partition}")]
     NoCommittedOffset {
         /// The topic.
@@ -350,7 +352,7 @@ pub enum ConsumeError {
         /// The partition.
         partition: i32,
     },
-    /// Nothing is assigned.
+    /// No partitions are assigned.
     #[error("no partition is assigned")]
     NothingAssigned,
     /// The partition is not assigned.
@@ -361,12 +363,12 @@ pub enum ConsumeError {
         /// The partition.
         partition: i32,
     },
-    /// The cluster could not be asked.
+    /// A request to the cluster failed.
     #[error(transparent)]
     Client(#[from] ClientError),
 }
 
-/// Words for a batch that cannot be read.
+/// Builds the `Corrupt` error for a batch that cannot be decoded.
 pub(crate) fn corrupt(
     topic: &str,
     partition: i32,

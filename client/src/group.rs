@@ -1,7 +1,8 @@
-//! A consumer that shares topics with the other members of its group, in either group protocol.
-//! Law: a record is handed out only while its partition is this member's. What is committed by
-//! itself was handed out before the last poll, so that whoever takes over repeats records and skips
-//! none.
+//! A consumer group member, for both the classic and the consumer (KIP-848) protocol.
+//!
+//! Invariant: a record is returned only while this member owns its partition. Auto-commit covers
+//! only records returned before the latest poll, so the next owner may repeat records but never
+//! skips any.
 
 mod assignor;
 mod classic;
@@ -42,19 +43,19 @@ use crate::config::{ConfigError, ConsumerConfig, ConsumerSettings, GroupProtocol
 use crate::consumer::{Consumer, ConsumerRecord, PositionReset, StartAt, TopicPartition};
 use crate::error::{ClientError, ConsumeError};
 
-/// How long saying goodbye may take when a consumer is dropped without being closed.
+/// Timeout for leaving the group when a consumer is dropped without being closed.
 const GOODBYE: Duration = Duration::from_secs(5);
 
-/// How long a poll waits at most before it shows again that the application is there.
+/// How often a waiting poll wakes up to reset the `max.poll.interval.ms` timer.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// The longest name of a topic.
+/// The maximum length of a topic name.
 const LONGEST_NAME: usize = 249;
 
-/// What became of a partition when the group shared its partitions out anew.
+/// How a rebalance changed the ownership of a partition.
 ///
-/// This is the rebalance listener. A poll returns at each change, and before the next one the
-/// application may await anything, commit or seek.
+/// This replaces Kafka's rebalance listener. A poll returns at each change, so the application can
+/// commit, seek or await other work before it polls again.
 ///
 /// ```no_run
 /// # async fn example(mut consumer: kuorum_client::GroupConsumer)
@@ -77,16 +78,16 @@ const LONGEST_NAME: usize = 249;
 #[non_exhaustive]
 #[doc(alias = "ConsumerRebalanceListener")]
 pub enum PartitionChange {
-    /// Its records come from now on.
+    /// The partition was assigned to this member.
     Assigned,
-    /// It goes to somebody else when [`poll`](GroupConsumer::poll) is called next. Until then its
-    /// offsets can be committed.
+    /// The partition is released at the next [`poll`](GroupConsumer::poll). Until then, its offsets
+    /// can be committed.
     Revoked,
-    /// Somebody else may be reading it already, from where the group has committed.
+    /// Another member may already be reading the partition, from the group's committed offset.
     Lost,
 }
 
-/// Reads topics together with the other members of its group.
+/// A consumer that shares the partitions of its topics with the other members of its group.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -107,13 +108,13 @@ pub enum PartitionChange {
 /// # }
 /// ```
 ///
-/// With `enable.auto.commit` a call of [`poll`](Self::poll) says that everything handed out before
-/// is done: that is committed every `auto.commit.interval.ms`, when partitions go to somebody else,
-/// and by [`close`](Self::close). Without it, or to say it earlier, there is
+/// With `enable.auto.commit`, calling [`poll`](Self::poll) marks all previously returned records as
+/// processed. Their offsets are committed every `auto.commit.interval.ms`, when partitions are
+/// revoked, and by [`close`](Self::close). To commit manually or earlier, call
 /// [`commit`](Self::commit).
 ///
-/// Heartbeats are sent between polls too. An application that does not poll for
-/// `max.poll.interval.ms` leaves the group, and joins again with its next poll. Dropping the
+/// Heartbeats are sent in the background. If the application does not poll for
+/// `max.poll.interval.ms`, the consumer leaves the group and rejoins at the next poll. Dropping the
 /// consumer leaves the group without committing.
 pub struct GroupConsumer {
     config: ConsumerConfig,
@@ -121,13 +122,14 @@ pub struct GroupConsumer {
     shared: Arc<Shared>,
     keeper: JoinHandle<()>,
     changes: BTreeMap<TopicPartition, PartitionChange>,
-    /// The application knows that these go when it polls next.
+    /// Partitions reported as revoked, to be released at the next poll.
     going: BTreeSet<TopicPartition>,
-    /// Where the records handed out by the last poll begin: nobody has said yet that they are done.
+    /// Each partition's first offset returned by the last poll and not yet marked as processed.
     unfinished: BTreeMap<TopicPartition, i64>,
-    /// Assigned, but nobody says where to begin.
+    /// Assigned partitions with no committed offset under `auto.offset.reset=none`, awaiting a
+    /// seek.
     unplaced: BTreeSet<TopicPartition>,
-    /// Those of them that the application has not heard of.
+    /// The `unplaced` partitions for which `NoCommittedOffset` has not been returned yet.
     untold: BTreeSet<TopicPartition>,
     history: History,
     next_commit: Monotonic,
@@ -143,7 +145,7 @@ impl fmt::Debug for GroupConsumer {
 }
 
 impl GroupConsumer {
-    /// A member of the group that `group.id` names. It joins when it has topics and is polled.
+    /// Creates a member of the group `group.id`. It joins at the first poll after subscribing.
     ///
     /// # Errors
     /// If there is no `group.id`, or the settings contradict each other.
@@ -154,7 +156,7 @@ impl GroupConsumer {
         Self::over(Arc::new(SystemNetwork), Clock::system(), config)
     }
 
-    /// The same over another network than the machine's, by another clock.
+    /// Like `new`, but with a custom network and clock.
     ///
     /// # Errors
     /// As [`new`](Self::new).
@@ -175,7 +177,7 @@ impl GroupConsumer {
             wake: Notify::new(),
             news: Notify::new(),
             coordinator: Mutex::default(),
-            // A broker that is frozen must not cost the session.
+            // Time out early enough that one hung broker cannot make the session expire.
             patience: config
                 .client
                 .request_timeout
@@ -200,11 +202,11 @@ impl GroupConsumer {
         })
     }
 
-    /// Reads these topics from now on and no others. One that is not there yet is read when it is.
-    /// To make that an error, ask [`Cluster::topic`] first.
+    /// Replaces the subscription with these topics. A topic that does not exist yet is consumed
+    /// once it is created. To treat that as an error, call [`Cluster::topic`] first.
     ///
     /// # Errors
-    /// If there can be no topic of that name.
+    /// If a topic name is invalid.
     pub fn subscribe<T: Into<String>>(
         &mut self,
         topics: impl IntoIterator<Item = T>,
@@ -221,14 +223,15 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// The next records, up to `max.poll.records`, as soon as there are any; none if `timeout` goes
-    /// by. It returns without records also when partitions were assigned or taken away:
-    /// [`take_changes`](Self::take_changes) tells which. May be dropped half-way without losing
-    /// any.
+    /// Returns up to `max.poll.records` records as soon as any are available, or an empty list
+    /// after `timeout`.
+    ///
+    /// It also returns an empty list when the assignment changes: see
+    /// [`take_changes`](Self::take_changes). Cancel safe: dropping the future loses no records.
     ///
     /// # Errors
-    /// What the consumer cannot mend by itself. Other partitions are not affected: the next call
-    /// goes on.
+    /// Any error that the consumer cannot recover from by itself. Other partitions are unaffected,
+    /// and polling can continue.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumerRecord>, ConsumeError> {
         let deadline = self.cluster().deadline(timeout);
         let now = self.now();
@@ -256,7 +259,7 @@ impl GroupConsumer {
             unless_deleted(self.reader.take_failure())?;
             let now = Instant::now();
             if now >= deadline {
-                // A caller that never waits must not starve the requests.
+                // Yield so that polling with a zero timeout does not starve the request tasks.
                 tokio::task::yield_now().await;
                 return Ok(Vec::new());
             }
@@ -271,7 +274,8 @@ impl GroupConsumer {
         self.shared.cluster.clock().now().monotonic
     }
 
-    /// Gives back what the application was told to. Everything of it that was handed out is done.
+    /// Releases the partitions that were reported as revoked. Their returned records count as
+    /// processed.
     fn give_back(&mut self, now: Monotonic) {
         if self.going.is_empty() {
             return;
@@ -312,8 +316,8 @@ impl GroupConsumer {
         }
     }
 
-    /// Shows that the application is there, and takes over what has changed. `true` if something
-    /// has.
+    /// Resets the `max.poll.interval.ms` timer and applies assignment changes. Returns `true` if
+    /// the assignment changed.
     fn follow(&mut self, now: Monotonic) -> Result<bool, ConsumeError> {
         let news = {
             let mut membership = self.shared.membership.lock();
@@ -360,8 +364,8 @@ impl GroupConsumer {
         Ok(true)
     }
 
-    /// Begins a partition where the group has come to, or where `auto.offset.reset` says. One that
-    /// is newer than the subscription is read whole.
+    /// Starts reading a partition at its committed offset, or according to `auto.offset.reset`. A
+    /// partition created after the subscription is read from the beginning.
     fn begin(&mut self, partition: TopicPartition, position: Option<Position>) {
         let id = self.assigned_topic_id(&partition);
         let id = id.or(position.map(|position| position.topic_id));
@@ -429,7 +433,7 @@ impl GroupConsumer {
         }
     }
 
-    /// Notes where records begin that the application gets now. They come by partition.
+    /// Remembers each partition's first offset in `records`, which are grouped by partition.
     fn note_unfinished(&mut self, records: &[ConsumerRecord]) {
         let is_same = |one: &ConsumerRecord, two: &ConsumerRecord| {
             one.partition == two.partition && Arc::ptr_eq(&one.topic, &two.topic)
@@ -441,23 +445,24 @@ impl GroupConsumer {
         }
     }
 
-    /// The partitions that changed hands since this was last asked, each with its last change. Take
-    /// them after each poll to miss none: it returns at once with those that it finds.
+    /// Returns each partition's latest ownership change since the previous call. A poll returns as
+    /// soon as it finds a change, so call this after every poll to miss none.
     pub fn take_changes(&mut self) -> BTreeMap<TopicPartition, PartitionChange> {
         std::mem::take(&mut self.changes)
     }
 
-    /// Says that every record handed out so far is done, and waits until the group has that.
+    /// Commits the offsets of all records returned so far, and waits for the coordinator to
+    /// confirm.
     ///
     /// # Errors
-    /// If the coordinator does not take it before `timeout`, or others have the partitions already.
+    /// If the commit does not succeed within `timeout`, or the partitions were already reassigned.
     pub async fn commit(&mut self, timeout: Duration) -> Result<(), ConsumeError> {
         self.unfinished.clear();
         let positions = positions(&self.reader);
         self.commit_positions(positions, timeout).await
     }
 
-    /// The same for some partitions, each with the offset of the record that is to be read next.
+    /// Commits the given offsets. Each is the offset of the next record to read in its partition.
     ///
     /// # Errors
     /// As [`commit`](Self::commit), and if a partition is not assigned.
@@ -468,14 +473,15 @@ impl GroupConsumer {
     ) -> Result<(), ConsumeError> {
         for (partition, offset) in &offsets {
             self.reader.position(partition)?;
-            // What lies behind it is still not done.
+            // Records from this offset on are still unprocessed.
             self.unfinished.insert(partition.clone(), *offset);
         }
         self.commit_positions(at_offsets(&self.reader, offsets), timeout)
             .await
     }
 
-    /// The same without waiting: [`commit_outcome`](Self::commit_outcome) tells what became of it.
+    /// Starts a commit without waiting. Pass the returned number to
+    /// [`commit_outcome`](Self::commit_outcome).
     pub(crate) fn begin_commit(
         &self,
         offsets: BTreeMap<TopicPartition, i64>,
@@ -483,24 +489,24 @@ impl GroupConsumer {
         self.ask_to_commit(at_offsets(&self.reader, offsets))
     }
 
-    /// What became of a commit; `None` as long as nobody knows.
+    /// Returns the result of a commit, or `None` while it is pending.
     pub(crate) fn commit_outcome(&self, number: u64) -> Option<Result<(), ConsumeError>> {
         let outcome = self.shared.membership.lock().outcome(number)?;
         Some(outcome.map_err(|code| self.refused("commit", code).into()))
     }
 
-    /// Leaves all commits to whoever calls for them, whatever `enable.auto.commit` says.
+    /// Disables auto-commit, regardless of `enable.auto.commit`.
     pub(crate) fn commit_only_when_told(&mut self) {
         self.config.own.enable_auto_commit = false;
     }
 
-    /// `max.poll.interval.ms`.
+    /// Returns `max.poll.interval.ms`.
     pub(crate) fn max_poll_interval(&self) -> Duration {
         self.config.own.max_poll_interval
     }
 
-    /// Whether nobody else can have the partitions yet: the coordinator has answered within a
-    /// session.
+    /// Returns whether the member still owns its partitions for certain, because the coordinator
+    /// has responded within the session timeout.
     pub(crate) fn is_heard(&self) -> bool {
         self.shared.membership.lock().may_read(self.now())
     }
@@ -537,12 +543,14 @@ impl GroupConsumer {
         }
     }
 
-    /// Commits what is done if `enable.auto.commit` says so, and leaves the group at once: the
-    /// others need not wait for the session to end. A static member keeps its place. The records of
-    /// the last poll count as done only if [`commit`](Self::commit) has said so.
+    /// Commits processed offsets if `enable.auto.commit` is set, and leaves the group, so that the
+    /// other members need not wait for the session timeout. A static member keeps its membership.
+    ///
+    /// The records of the last poll count as processed only after a call to
+    /// [`commit`](Self::commit).
     ///
     /// # Errors
-    /// If what is done could not be committed before `timeout`. The member has left all the same.
+    /// If the final commit does not succeed within `timeout`. The member leaves anyway.
     pub async fn close(mut self, timeout: Duration) -> Result<(), ConsumeError> {
         let deadline = self.cluster().deadline(timeout);
         let number = {
@@ -556,7 +564,7 @@ impl GroupConsumer {
             number
         };
         self.shared.wake.notify_one();
-        // The task has the same deadline.
+        // The background task enforces the same deadline.
         let _ = tokio::time::timeout_at(deadline + GOODBYE, &mut self.keeper).await;
         let Some(number) = number else { return Ok(()) };
         let outcome = self.shared.membership.lock().outcome(number);
@@ -564,13 +572,14 @@ impl GroupConsumer {
         Ok(outcome.map_err(|code| self.refused("last commit", code))?)
     }
 
-    /// The member's generation, or its member epoch (KIP-848); `None` while it is no member.
+    /// Returns the generation or the member epoch (KIP-848), or `None` while not a member of the
+    /// group.
     pub fn generation(&self) -> Option<i32> {
         self.shared.membership.lock().generation()
     }
 
-    /// Which member this is, for a transaction that commits offsets:
-    /// [`Transaction::send_offsets`](crate::Transaction::send_offsets). Ask anew for each
+    /// Returns the member's identity for
+    /// [`Transaction::send_offsets`](crate::Transaction::send_offsets). Call this again for each
     /// transaction.
     pub fn group_metadata(&self) -> GroupMetadata {
         let instance = self.config.own.group_instance_id.as_deref();
@@ -583,13 +592,14 @@ impl GroupConsumer {
         GroupMetadata::of_member(&self.shared.group, instance, generation, id, topic_ids)
     }
 
-    /// The id of the topic that a partition's position is in; zero if that is not known.
+    /// Returns the id of the topic that a partition's position belongs to, or zero if it is
+    /// unknown.
     pub(crate) fn topic_id(&self, partition: &TopicPartition) -> TopicId {
         self.reader.topic_id(partition)
     }
 
-    /// How far each partition was handed out: the offset of the record that the next poll begins
-    /// with. Those whose place is not found yet are missing.
+    /// Returns the offset of the next record to be polled from each partition. Partitions whose
+    /// position is not resolved yet are omitted.
     pub fn positions(&self) -> BTreeMap<TopicPartition, i64> {
         let handed_out = self.reader.handed_out();
         handed_out
@@ -597,37 +607,38 @@ impl GroupConsumer {
             .collect()
     }
 
-    /// Whether the member has yet to hear which partitions are its own: before its first
-    /// generation, and while the group shares them out anew.
+    /// Returns whether the member is waiting for its assignment, either initially or in a
+    /// rebalance.
     pub fn is_rebalancing(&self) -> bool {
         self.shared.membership.lock().is_rebalancing()
     }
 
-    /// The member's id. In the classic protocol it is empty until the coordinator has given one.
+    /// Returns the member id. In the classic protocol, it is empty until the coordinator assigns
+    /// one.
     pub fn member_id(&self) -> String {
         self.shared.membership.lock().member_id().to_owned()
     }
 
-    /// Why the consumer is no member at the moment or was not heard, if something goes wrong that
-    /// may mend.
+    /// Returns the latest, possibly transient, error that keeps the consumer from joining the group
+    /// or reaching the coordinator.
     pub fn trouble(&self) -> Option<String> {
         self.shared.membership.lock().trouble().map(str::to_owned)
     }
 
-    /// What is known of the cluster.
+    /// Returns the handle to the cluster's metadata and connections.
     pub fn cluster(&self) -> &Cluster {
         &self.shared.cluster
     }
 
-    /// What is assigned.
+    /// Returns the assigned partitions.
     pub fn assignment(&self) -> impl Iterator<Item = &TopicPartition> {
         self.reader.assignment().chain(&self.unplaced)
     }
 
-    /// Goes on somewhere else in a partition that is assigned.
+    /// Moves the position of an assigned partition.
     ///
     /// # Errors
-    /// If it is not.
+    /// If the partition is not assigned.
     pub fn seek(&mut self, partition: &TopicPartition, to: StartAt) -> Result<(), ConsumeError> {
         if self.unplaced.remove(partition) {
             self.untold.remove(partition);
@@ -640,15 +651,16 @@ impl GroupConsumer {
         self.reader.seek(partition, to)
     }
 
-    /// Holds a partition back, or lets it go on. It stays this member's.
+    /// Pauses or resumes a partition. A paused partition stays assigned to this member.
     ///
     /// # Errors
-    /// If it is not assigned.
+    /// If the partition is not assigned.
     pub fn pause(&mut self, partition: &TopicPartition, paused: bool) -> Result<(), ConsumeError> {
         self.reader.pause(partition, paused)
     }
 
-    /// As [`Consumer::position`]; `None` also while nobody has said where to begin.
+    /// As [`Consumer::position`]. Also `None` while a partition with no committed offset awaits a
+    /// seek.
     ///
     /// # Errors
     /// If the partition is not assigned.
@@ -659,7 +671,8 @@ impl GroupConsumer {
         self.reader.position(partition)
     }
 
-    /// As [`Consumer::readable_end`]; `None` also while nobody has said where to begin.
+    /// As [`Consumer::readable_end`]. Also `None` while a partition with no committed offset awaits
+    /// a seek.
     ///
     /// # Errors
     /// If the partition is not assigned.
@@ -684,7 +697,7 @@ impl GroupConsumer {
     /// As [`Consumer::offsets_for_times`].
     ///
     /// # Errors
-    /// If a leader does not answer before `timeout`, or refuses.
+    /// If a leader does not respond within `timeout`, or returns an error.
     pub async fn offsets_for_times(
         &self,
         times: &BTreeMap<TopicPartition, i64>,
@@ -693,11 +706,11 @@ impl GroupConsumer {
         self.reader.offsets_for_times(times, timeout).await
     }
 
-    /// What the group has committed of these partitions, once no open transaction can change it.
-    /// This is where to [`seek`](Self::seek) after a transaction was aborted.
+    /// Returns the group's committed offsets, waiting until no open transaction can change them.
+    /// After aborting a transaction, [`seek`](Self::seek) to these offsets.
     ///
     /// # Errors
-    /// If the coordinator does not answer before `timeout`, or refuses.
+    /// If the coordinator does not respond within `timeout`, or returns an error.
     pub async fn committed(
         &self,
         partitions: &[TopicPartition],
@@ -740,7 +753,7 @@ impl Drop for GroupConsumer {
     }
 }
 
-/// A deleted topic is no error for a member: the group takes its partitions away.
+/// Ignores errors caused by a deleted topic, because the group will revoke its partitions.
 fn unless_deleted(outcome: Result<(), ConsumeError>) -> Result<(), ConsumeError> {
     match outcome {
         Err(ConsumeError::Client(
@@ -757,7 +770,7 @@ fn is_topic_name(name: &str) -> bool {
         && !matches!(name, "." | "..")
 }
 
-/// As they are committed when the epochs before them are not known.
+/// Converts offsets to positions for a commit, with unknown leader epochs.
 fn at_offsets(reader: &Consumer, offsets: BTreeMap<TopicPartition, i64>) -> Positions {
     let positions = offsets.into_iter().map(|(partition, offset)| {
         let position = Position {
@@ -770,7 +783,7 @@ fn at_offsets(reader: &Consumer, offsets: BTreeMap<TopicPartition, i64>) -> Posi
     positions.collect()
 }
 
-/// How far everything was handed out.
+/// Returns the reader's current positions.
 fn positions(reader: &Consumer) -> Positions {
     let positions = reader.handed_out().map(|(partition, offset, epoch)| {
         let position = Position {
@@ -783,7 +796,7 @@ fn positions(reader: &Consumer) -> Positions {
     positions.collect()
 }
 
-/// The state machine for `group.protocol`.
+/// Creates the membership state machine for `group.protocol`.
 fn membership(config: &ConsumerConfig, settings: Settings, clock: &Clock) -> Box<dyn Membership> {
     match config.own.group_protocol {
         GroupProtocol::Classic => Box::new(Classic::new(settings)),
@@ -800,7 +813,7 @@ fn remote_assignor(own: &ConsumerSettings) -> Option<String> {
         .filter(|name| !name.is_empty())
 }
 
-/// The member's settings, weighed against each other.
+/// Validates the group settings and extracts them from the configuration.
 fn settings(config: &ConsumerConfig) -> Result<Settings, ConfigError> {
     let (own, default) = (&config.own, ConsumerSettings::default());
     let group = own.group_id.clone().unwrap_or_default();

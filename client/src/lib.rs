@@ -1,6 +1,7 @@
-//! A producer and a consumer for Kuorum, or for any broker that speaks Kafka's protocol.
-//! Law: everything that waits has a deadline and everything that grows has a bound. What may be
-//! lost, repeated or reordered is said by a type, never by silence.
+//! A producer and a consumer for Kuorum, or for any broker that speaks the Kafka protocol.
+//!
+//! Invariant: every wait has a deadline and every buffer has a bound. Wherever records may be lost,
+//! duplicated or reordered, the types say so.
 
 pub mod cluster;
 pub mod config;
@@ -39,6 +40,6 @@ pub use producer::{
     Delivery, Producer, ProducerRecord, RecordMetadata, Transaction, TransactionalProducer,
 };
 pub use semantics::{CommitPoint, DeliverySemantics};
-/// The version that the stores take pools of.
+/// The version of sqlx whose connection pools the SQL stores accept.
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use sqlx;

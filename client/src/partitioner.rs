@@ -1,6 +1,6 @@
-//! Which partition a record goes to.
-//! Law: pure. A key decides alone, and in the same way as in every Java client: (murmur2(key) &
-//! 0x7fffffff) mod n.
+//! Partitioners, which map record keys to partitions.
+//!
+//! Invariant: the default partitioner matches the Java client: `(murmur2(key) & 0x7fffffff) % n`.
 
 /// Kafka's hash of a key: 32-bit MurmurHash2 with a fixed seed.
 pub fn murmur2(data: &[u8]) -> i32 {
@@ -29,19 +29,19 @@ pub fn murmur2(data: &[u8]) -> i32 {
     hash as i32
 }
 
-/// Maps a hash to one of `count` places. The mask, not the absolute value: the latter of `i32::MIN`
-/// is negative, and it sends keys elsewhere than Java does.
+/// Maps a hash to `0..count`. This masks the sign bit as Java does. Taking the absolute value would
+/// place keys differently, and overflows for `i32::MIN`.
 pub fn place(hash: i32, count: i32) -> i32 {
     (hash & 0x7fff_ffff) % count
 }
 
-/// The partition of a key in a topic of `partitions`.
+/// Returns a key's partition in a topic with `partitions` partitions.
 pub fn partition_for_key(key: &[u8], partitions: i32) -> i32 {
     place(murmur2(key), partitions)
 }
 
-/// Decides where a record with a key goes. Records without one are spread by the producer, which
-/// sticks to a partition until a batch is full (KIP-794).
+/// Chooses the partition for a record with a key. For records without a key, the producer sticks to
+/// one partition until a batch is full (KIP-794).
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -58,11 +58,11 @@ pub fn partition_for_key(key: &[u8], partitions: i32) -> i32 {
 /// assert_eq!(ByTenant.partition("t", b"a/1", 6), ByTenant.partition("t", b"a/2", 6));
 /// ```
 pub trait Partitioner: std::fmt::Debug + Send + Sync {
-    /// The partition of `key` in a topic that has `partitions` of them (at least one).
+    /// Returns the partition for `key`. `partitions` is the topic's partition count, at least 1.
     fn partition(&self, topic: &str, key: &[u8], partitions: i32) -> i32;
 }
 
-/// What every Java client does.
+/// The murmur2 partitioner, compatible with the Java client.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -78,8 +78,8 @@ impl Partitioner for DefaultPartitioner {
     }
 }
 
-/// Keeps every key where it was when the topic had `buckets` partitions, however many it has now.
-/// New partitions then get only records without a key, or with an explicit partition.
+/// Partitions keys as if the topic still had `buckets` partitions, so that adding partitions moves
+/// no keys. New partitions receive only records without a key or with an explicit partition.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -89,7 +89,7 @@ impl Partitioner for DefaultPartitioner {
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct PinnedPartitioner {
-    /// How many partitions the topic had when its order began to matter.
+    /// The partition count to hash over: the topic's count when key order began to matter.
     pub buckets: i32,
 }
 
@@ -99,13 +99,14 @@ impl Partitioner for PinnedPartitioner {
     }
 }
 
-/// The share of keys, 0 to 1, that change their partition when a topic grows from `from` to `to`
-/// partitions, if keys are many and spread evenly.
+/// Returns the fraction of keys, from 0 to 1, that change partition when a topic grows from `from`
+/// to `to` partitions. Assumes many keys with uniform hashes.
 pub fn share_of_keys_that_move(from: i32, to: i32) -> f64 {
     if from <= 0 || to <= 0 || from == to {
         return 0.0;
     }
-    // Over one common period every pair of remainders comes up; those with equal remainders stay.
+    // A key stays if its hash has the same remainder for both counts. The pattern repeats every
+    // lcm.
     let (from, to) = (i64::from(from), i64::from(to));
     let gcd = {
         let (mut a, mut b) = (from, to);
@@ -114,7 +115,7 @@ pub fn share_of_keys_that_move(from: i32, to: i32) -> f64 {
         }
         a
     };
-    // x mod from = x mod to holds exactly when x mod lcm is below the smaller of both.
+    // x mod from = x mod to holds exactly when x mod lcm is below min(from, to).
     let lcm = from / gcd * to;
     1.0 - from.min(to) as f64 / lcm as f64
 }

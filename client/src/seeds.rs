@@ -1,4 +1,4 @@
-//! Which seeds a simulation runs: `SIM_SEED=s` replays one, `SIM_SEEDS=n` runs the first n.
+//! Seed selection for simulations: `SIM_SEED=s` replays one seed, `SIM_SEEDS=n` runs the first n.
 
 use std::ops::Range;
 

@@ -1,19 +1,19 @@
-//! How often an event may count: what a producer and a consumer must be set to, by the name of the
-//! promise.
-//! Law: a producer's setting that breaks the promise is refused with the reason. A consumer's are
-//! set, because Kafka's defaults for them break it.
+//! Producer and consumer configuration for at-most-once, at-least-once and exactly-once delivery.
+//!
+//! Producer settings that break the chosen guarantee are rejected with a reason. Consumer settings
+//! are overwritten, because Kafka's defaults for them break the guarantee.
 
 use crate::config::{
     Acks, ConfigError, ConsumerConfig, IsolationLevel, OffsetReset, ProducerConfig,
 };
 
-/// How often an event may count when something fails on the way.
+/// The delivery guarantee: how many times an event may be processed when failures occur.
 ///
-/// | | may be lost | may count twice | the consumer commits |
+/// | | may be lost | may be duplicated | the consumer commits |
 /// |---|---|---|---|
-/// | `AtMostOnce` | yes: what was not acknowledged, and what a consumer died with | no | before the work |
-/// | `AtLeastOnce` | no | yes: what a consumer had done and not committed when it died | after the work |
-/// | `ExactlyOnce` | no | no, if the results are records of the same cluster | with the work, in a transaction |
+/// | `AtMostOnce` | yes: unacknowledged records, and those a crashed consumer had not processed | no | before processing |
+/// | `AtLeastOnce` | no | yes: records a crashed consumer had processed but not committed | after processing |
+/// | `ExactlyOnce` | no | no, if the results are records in the same cluster | in the transaction that writes the results |
 ///
 /// For results in a database, choose `AtLeastOnce` [`with_dedup`](Self::with_dedup).
 ///
@@ -27,15 +27,16 @@ use crate::config::{
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeliverySemantics {
-    /// Once or not at all. Nothing is sent a second time.
+    /// Events may be lost, but are never resent.
     AtMostOnce,
-    /// Once or several times.
+    /// Events are never lost, but may be processed more than once.
     AtLeastOnce,
-    /// Once, by the transactions of a [`TransactionalProducer`](crate::TransactionalProducer).
+    /// Events take effect exactly once, using a
+    /// [`TransactionalProducer`](crate::TransactionalProducer).
     ExactlyOnce,
 }
 
-/// When a consumer says that an event is done.
+/// When a consumer commits an event's offset, relative to processing the event.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -43,16 +44,16 @@ pub enum DeliverySemantics {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitPoint {
-    /// As soon as it has the event: [`commit`](crate::GroupConsumer::commit) comes before the work.
+    /// Call [`commit`](crate::GroupConsumer::commit) right after polling, before processing.
     BeforeWork,
-    /// When its work is done: [`commit`](crate::GroupConsumer::commit) comes after it.
+    /// Call [`commit`](crate::GroupConsumer::commit) after processing.
     AfterWork,
-    /// In the transaction in which the producer writes the results.
+    /// Commit the offsets in the transaction that writes the results.
     WithWork,
 }
 
 impl DeliverySemantics {
-    /// When the consumer is to commit. `enable.auto.commit` is switched off for all three.
+    /// Returns when the application must commit. All three semantics disable `enable.auto.commit`.
     pub fn commit_point(self) -> CommitPoint {
         match self {
             Self::AtMostOnce => CommitPoint::BeforeWork,
@@ -61,7 +62,7 @@ impl DeliverySemantics {
         }
     }
 
-    /// Sets both halves.
+    /// Configures a producer and a consumer for these semantics.
     ///
     /// # Errors
     /// As [`producer`](Self::producer).
@@ -73,10 +74,10 @@ impl DeliverySemantics {
         Ok((self.producer(producer)?, self.consumer(consumer)))
     }
 
-    /// Sets a producer whose consumers are elsewhere.
+    /// Configures only a producer, for when the consumers run elsewhere.
     ///
     /// # Errors
-    /// If a setting was changed to what breaks the promise.
+    /// If a setting conflicts with the guarantee.
     pub fn producer(self, mut config: ProducerConfig) -> Result<ProducerConfig, ConfigError> {
         let usual = ProducerConfig::default().own.retries;
         let own = &mut config.own;
@@ -122,11 +123,11 @@ impl DeliverySemantics {
         Ok(config)
     }
 
-    /// Sets a consumer whose producers are elsewhere.
+    /// Configures only a consumer, for when the producers run elsewhere.
     ///
-    /// Unless loss is allowed, `auto.offset.reset=latest` becomes `earliest`: a member that dies
-    /// before its first commit would skip what came meanwhile. To skip a topic's past on purpose,
-    /// set `latest` afterwards.
+    /// Except with `AtMostOnce`, `auto.offset.reset=latest` becomes `earliest`, because a member
+    /// that crashes before its first commit would skip the records produced in the meantime. To
+    /// skip a topic's history on purpose, set `latest` afterwards.
     #[must_use]
     pub fn consumer(self, mut config: ConsumerConfig) -> ConsumerConfig {
         config.own.enable_auto_commit = false;
@@ -139,10 +140,10 @@ impl DeliverySemantics {
         config
     }
 
-    /// What two halves promise together that were set by hand or in different places.
+    /// Returns the guarantee that a separately configured producer and consumer provide together.
     ///
     /// # Errors
-    /// If they do not fit together.
+    /// If the two configurations are incompatible.
     pub fn of(producer: &ProducerConfig, consumer: &ConsumerConfig) -> Result<Self, ConfigError> {
         let (writes, reads) = (&producer.own, &consumer.own);
         let is_transactional = writes.transactional_id.is_some();
@@ -189,7 +190,7 @@ mod tests {
     fn a_promise_sets_both_halves_or_says_what_breaks_it() {
         use DeliverySemantics::{AtLeastOnce, AtMostOnce, ExactlyOnce};
         let id = ("transactional.id", "checks-1");
-        // What is asked for; the producer's acks, retries and idempotence, or a word of the reason.
+        // (semantics, given settings, resulting acks, retries and idempotence or part of the error)
         type Row<'a> = (
             DeliverySemantics,
             Settings<'a>,

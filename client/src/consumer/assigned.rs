@@ -1,4 +1,4 @@
-//! What the consumer knows of one assigned partition.
+//! The consumer's state for one assigned partition.
 
 use std::time::Duration;
 
@@ -14,45 +14,45 @@ use crate::error::{ClientError, ConsumeError};
 #[derive(Debug)]
 pub(super) struct Assigned {
     pub(super) place: Place,
-    /// The topic that the position is in; zero until it is known.
+    /// The id of the topic that the position belongs to, or zero until it is known.
     pub(super) topic_id: TopicId,
-    /// The deleted topic of the same name that was read before.
+    /// The id of the deleted topic of the same name that was consumed before.
     pub(super) former_topic_id: Option<TopicId>,
-    /// The application has had an error that says that the topic was created again.
+    /// Whether `TopicRecreated` has been reported to the application.
     pub(super) recreation_reported: bool,
-    /// What is under way for an older one is ignored when it comes.
+    /// Responses to requests from an older generation are ignored.
     pub(super) generation: u64,
-    /// Who is being asked, and since when.
+    /// The broker and the send time of the in-flight request.
     pub(super) asking: Option<(i32, Instant)>,
-    /// Whether whoever leads it answered the last question.
+    /// Whether the last fetch succeeded.
     pub(super) answers: bool,
-    /// Since when the metadata says that there is no such partition.
+    /// When the partition was first found missing from the metadata.
     pub(super) missing_since: Option<Instant>,
     pub(super) paused: bool,
-    /// Not asked before.
+    /// No request is sent before this time.
     pub(super) retry_at: Instant,
-    /// The epoch of the log just before the position, or −1.
+    /// The leader epoch of the record before the position, or −1.
     pub(super) last_epoch: LeaderEpoch,
-    /// The end of what may be read, as last heard.
+    /// The high watermark or last stable offset from the last fetch.
     pub(super) readable_end: Option<i64>,
-    /// Nothing more is fetched until this is handed out.
+    /// Buffered data. The partition is not fetched again until this is drained.
     pub(super) fetched: Option<Fetched>,
-    /// The lowest is handed out first. The partitions of one response have the same.
+    /// Orders buffered data for delivery, lowest first. Partitions of one response share a value.
     pub(super) turn: u64,
     pub(super) read_replica: Option<ReadReplica>,
 }
 
-/// The follower that a leader has sent this consumer to (KIP-392).
+/// The preferred read replica to which the leader redirected this consumer (KIP-392).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReadReplica {
     pub(super) broker: i32,
-    /// It is read from while that leader epoch lasts, and for `metadata.max.age.ms`.
+    /// The redirect is valid during this leader epoch, for at most `metadata.max.age.ms`.
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) until: Instant,
 }
 
 impl Assigned {
-    /// The broker to ask next: the leader, or the follower that it has named.
+    /// Returns the broker to fetch from: the preferred read replica if valid, otherwise the leader.
     pub(super) fn source(&self, at: &TopicPartition, view: &View, now: Instant) -> Option<i32> {
         let (leader, epoch) = view.leader(&at.topic, at.partition)?;
         let holds = |it: &ReadReplica| it.leader_epoch == epoch && now < it.until;
@@ -63,7 +63,7 @@ impl Assigned {
         )
     }
 
-    /// Whether the name now belongs to another topic. The first id that is heard is adopted.
+    /// Returns whether the topic was recreated. Adopts `current` if no topic id is known yet.
     pub(super) fn is_replaced(&mut self, current: TopicId) -> bool {
         if self.topic_id.is_zero() {
             self.topic_id = current;
@@ -78,8 +78,8 @@ impl Assigned {
         }
     }
 
-    /// Whether to report a partition that is not there: once per `patience`, and not at first,
-    /// because a new topic takes a moment to reach every broker.
+    /// Returns whether to report the partition as missing. Reports come once per `patience` and
+    /// never immediately, because a new topic takes a moment to reach every broker.
     pub(super) fn stays_missing(
         &mut self,
         why: &ClientError,
@@ -103,7 +103,8 @@ impl Assigned {
         self.fetched.as_ref().is_some_and(Fetched::is_open)
     }
 
-    /// After an error the rest is dropped, to be fetched again.
+    /// Moves buffered records into `out`. On error, the remaining data is dropped and fetched
+    /// again.
     pub(super) fn hand_out(
         &mut self,
         at: &TopicPartition,

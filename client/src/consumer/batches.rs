@@ -1,6 +1,7 @@
-//! What a consumer makes of the bytes it has fetched.
-//! Law: pure. Markers and aborted records are passed over, and the position moves past them all the
-//! same. Batches are decompressed one at a time, when their records are wanted.
+//! Decoding of fetched batches into consumer records. Does no I/O.
+//!
+//! Control records and aborted records are skipped, but the position still advances past them.
+//! Batches are decompressed lazily, one at a time.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,7 +18,8 @@ use kuorum_protocol::{LeaderEpoch, TopicId};
 use super::{ConsumerRecord, TopicPartition};
 use crate::error::{ConsumeError, corrupt};
 
-/// The records of one poll, up to a number and a size. The record that crosses the size is in.
+/// The records of one poll, limited by count and size. The record that crosses the size limit is
+/// included.
 pub(super) struct Handout {
     pub(super) records: Vec<ConsumerRecord>,
     pub(super) bytes: usize,
@@ -39,7 +41,8 @@ impl Handout {
         self.records.len() >= self.max_records || self.bytes >= self.max_bytes
     }
 
-    /// Makes room for the records of a batch. Its count is only a claim, so its size limits it.
+    /// Reserves capacity for a batch's records. The record count is untrusted, so the batch size
+    /// caps it.
     fn reserve(&mut self, batch: &BatchView<'_>) {
         let claimed = usize::try_from(batch.record_count()).unwrap_or(0);
         let count = claimed.min(batch.size() / size_of::<ConsumerRecord>());
@@ -56,20 +59,20 @@ impl Handout {
     }
 }
 
-/// One partition's share of a fetch, as far as it is not handed out.
+/// The unconsumed part of one partition's fetch response.
 pub(super) struct Fetched {
-    /// From the start of the current batch.
+    /// The remaining data, from the start of the current batch.
     bytes: Bytes,
     /// The rest of the current batch, if it is open.
     reader: Option<Peekable<RecordsReader>>,
     aborted: Aborted,
     check_crcs: bool,
     is_first: bool,
-    /// `bytes` keeps the whole response alive.
+    /// Whether `bytes` still keeps the whole response buffer alive.
     is_shared: bool,
-    /// The position.
+    /// The offset of the next record to return.
     pub(super) next: i64,
-    /// The epoch just before the position, once that has moved.
+    /// The leader epoch of the record before `next`, once `next` has advanced.
     pub(super) epoch: Option<LeaderEpoch>,
 }
 
@@ -80,7 +83,8 @@ impl fmt::Debug for Fetched {
 }
 
 impl Fetched {
-    /// The batches fetched for `from`, if there are any. The first may begin before it.
+    /// Wraps the batches fetched at offset `from`, or returns `None` if there are none. The first
+    /// batch may start before `from`.
     pub(super) fn new(
         from: i64,
         data: &PartitionData,
@@ -104,12 +108,12 @@ impl Fetched {
         self.bytes.is_empty()
     }
 
-    /// Whether a batch is partly handed out, and may be held decompressed.
+    /// Returns whether a batch is partly consumed, and so may be held in decompressed form.
     pub(super) fn is_open(&self) -> bool {
         self.reader.is_some()
     }
 
-    /// For a pause: keeps only this partition's bytes, compressed as they came.
+    /// Frees memory for a paused partition by keeping only its own bytes, still compressed.
     pub(super) fn shrink(&mut self) {
         self.reader = None;
         if std::mem::take(&mut self.is_shared) {
@@ -117,7 +121,8 @@ impl Fetched {
         }
     }
 
-    /// Hands out records until `out` is full. Those before a damaged batch are handed out too.
+    /// Moves records into `out` until it is full. Records before a corrupt batch are still
+    /// delivered.
     pub(super) fn read(
         &mut self,
         at: &TopicPartition,
@@ -129,7 +134,7 @@ impl Fetched {
             let bytes = self.bytes.clone();
             let batch = match BatchView::parse(&bytes) {
                 Ok(batch) => batch,
-                // A broker may cut the last batch off at the size that was asked for.
+                // A broker may cut off the last batch at the requested size limit.
                 Err(BatchError::Truncated { .. }) if !self.is_first => {
                     self.bytes.clear();
                     break;
@@ -159,7 +164,7 @@ impl Fetched {
         Ok(())
     }
 
-    /// `true` if nothing of the batch is left.
+    /// Reads records from one batch. Returns `true` if the batch is fully consumed.
     fn read_batch(
         &mut self,
         at: &TopicPartition,
@@ -207,9 +212,9 @@ impl Fetched {
     }
 }
 
-/// Which producers' records are those of aborted transactions, at the batch that is being read.
+/// Tracks which producers are inside an aborted transaction at the current batch.
 struct Aborted {
-    /// Not begun yet, the first at the end.
+    /// Aborted transactions not reached yet, by descending first offset.
     ahead: Vec<AbortedTransaction>,
     producers: BTreeSet<i64>,
 }

@@ -1,4 +1,4 @@
-//! Fetch: the request, and what its answer means for each partition.
+//! Builds Fetch requests and applies their responses to each partition.
 
 use kuorum_protocol::messages::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
@@ -106,7 +106,7 @@ impl Consumer {
         let mut lost = response.is_none();
         self.last_turn += 1;
         for (partition, generation) in asked {
-            // An answer about a deleted topic is not looked at: its epochs mean nothing now.
+            // Match by the current topic id, because the epochs of a deleted topic no longer apply.
             let id = view.topic_id(&partition.topic);
             let Some(assigned) = self.awaited(&partition, generation) else {
                 continue;
@@ -115,7 +115,7 @@ impl Consumer {
                 .as_ref()
                 .and_then(|response| data_of(response, &partition, id));
             assigned.answers = data.is_some_and(|data| data.error_code == 0);
-            // A follower may lag: only the leader is believed that a position is gone.
+            // A follower may lag, so trust only the leader to say that a position is invalid.
             let is_plain =
                 assigned.answers && data.is_some_and(|it| it.diverging_epoch.end_offset < 0);
             let back_to_leader = !is_plain && assigned.read_replica.take().is_some();
@@ -139,7 +139,7 @@ impl Consumer {
         }
     }
 
-    /// Takes one partition's share of a fetch. `true` if the leader must be looked for.
+    /// Applies one partition's fetch response. Returns `true` if a metadata refresh is needed.
     fn on_data(
         &mut self,
         partition: &TopicPartition,
@@ -224,7 +224,7 @@ impl Consumer {
                 }
                 false
             }
-            // The broker is behind what this client knows; it will catch up.
+            // The broker is behind this client and will catch up.
             ErrorCode::UnknownLeaderEpoch | ErrorCode::OffsetNotAvailable => {
                 assigned.retry_at = retry_at;
                 false
@@ -245,7 +245,7 @@ impl Consumer {
                 assigned.retry_at = retry_at;
                 let doing = format!("fetch of {partition} at offset {offset}");
                 let message = match code {
-                    // Nothing changes that until somebody looks after it.
+                    // The error persists until an operator repairs the log.
                     ErrorCode::CorruptMessage => "its leader's log is damaged there",
                     _ => "",
                 };
@@ -264,7 +264,8 @@ impl Consumer {
     }
 }
 
-/// A partition's share of an answer, in which topics stand by name or by id, as the version has it.
+/// Finds a partition in a fetch response. Topics are identified by name or id, depending on the
+/// version.
 fn data_of<'a>(
     response: &'a FetchResponse,
     partition: &TopicPartition,
@@ -295,7 +296,8 @@ mod tests {
         TopicPartition::new("t", partition)
     }
 
-    /// Has got a batch of records of these sizes for partitions 1 and 3, and then for 0 and 2.
+    /// Returns a consumer with two buffered responses: partitions 1 and 3, then 0 and 2. Each
+    /// partition has one batch with records of these sizes.
     fn with_two_responses(sizes: &[usize], max_poll_records: usize) -> Consumer {
         let mut config = ConsumerConfig::new("localhost:1").expect("an address");
         config.own.max_poll_records = max_poll_records;
@@ -367,7 +369,7 @@ mod tests {
         }
     }
 
-    /// Whoever reads on by a policy is told that the log is not the one it read before.
+    /// An automatic reset is reported, so that the application learns that the log has changed.
     #[test]
     fn a_reset_is_told_once() {
         let cut = PartitionData {

@@ -1,4 +1,4 @@
-//! ListOffsets: finds the offset of a beginning, an end or a time.
+//! Offset lookups with ListOffsets: earliest, latest or by timestamp.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,16 +17,15 @@ use crate::cluster::View;
 use crate::config::IsolationLevel;
 use crate::error::ClientError;
 
-/// So long a leader may take to find a place the first time that it is asked, and twice as long
-/// each further time.
+/// Timeout of the first ListOffsets attempt. It doubles with each retry.
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
 
 impl Consumer {
-    /// Finds the same place in many partitions, asking until every leader has answered.
-    /// A timestamp later than every record finds −1.
+    /// Looks up the offset of `place` in each partition, retrying until every leader has responded.
+    /// A timestamp later than every record yields −1.
     ///
     /// # Errors
-    /// If one has not before `timeout`, or refuses.
+    /// If a leader does not respond within `timeout`, or returns an error.
     pub async fn offsets(
         &self,
         partitions: &[TopicPartition],
@@ -39,8 +38,8 @@ impl Consumer {
         }
     }
 
-    /// As [`offsets`](Self::offsets), but returns what was found also where others are missing, and
-    /// why they are.
+    /// Like [`offsets`](Self::offsets), but on failure returns the offsets found so far together
+    /// with the error.
     pub async fn offsets_found(
         &self,
         partitions: &[TopicPartition],
@@ -55,8 +54,9 @@ impl Consumer {
         (found, error.map(|error| error.after(begin)))
     }
 
-    /// For each partition the first offset whose timestamp is the given one or later, in
-    /// milliseconds since 1970; `None` if there is no such record. They need not be assigned.
+    /// Returns each partition's first offset with a timestamp at or after the given one, or `None`
+    /// if there is no such record. Timestamps are milliseconds since the Unix epoch. The partitions
+    /// need not be assigned.
     ///
     /// # Errors
     /// As [`offsets`](Self::offsets).
@@ -116,8 +116,8 @@ impl Consumer {
                     None => leaderless = Some(partition),
                 }
             }
-            // One that does not answer costs the others nothing, and another may lead by the next
-            // time.
+            // Query the leaders concurrently with a short timeout: an unresponsive one must not
+            // delay the others, and leadership may have moved by the next attempt.
             let answer_by = deadline.min(Instant::now() + patience);
             patience = (patience * 2).min(self.config.client.request_timeout);
             let questions = by_leader.into_iter().map(|(leader, asked)| {
@@ -229,7 +229,7 @@ impl Consumer {
                 .ok()
                 .and_then(|response| located(response, &partition));
             match answer {
-                // No record is so young: the end it is.
+                // No record is that recent, so start at the end.
                 Some((-1, ErrorCode::None)) => assigned.place = Place::Unknown(StartAt::End),
                 Some((offset, ErrorCode::None)) => {
                     assigned.place = Place::At(offset);
@@ -258,7 +258,7 @@ impl Consumer {
 
 fn why_not_found(view: &View, at: &TopicPartition) -> ClientError {
     match view.why_no_leader(&at.topic, at.partition) {
-        // It may have been added just now: callers can try again.
+        // The partition may have just been added, so return a retriable error.
         ClientError::UnknownPartition { topic, partition } => {
             ClientError::NoLeader { topic, partition }
         }
@@ -266,7 +266,7 @@ fn why_not_found(view: &View, at: &TopicPartition) -> ClientError {
     }
 }
 
-/// The request that finds places.
+/// Builds the ListOffsets request for these partitions.
 fn locate(
     view: &View,
     partitions: &[(TopicPartition, StartAt)],
@@ -300,7 +300,7 @@ fn locate(
     }
 }
 
-/// What the answer says of a partition.
+/// Returns a partition's offset and error code from the response.
 fn located(response: &ListOffsetsResponse, partition: &TopicPartition) -> Option<(i64, ErrorCode)> {
     response
         .topics

@@ -1,8 +1,8 @@
-//! Where reading begins, stands and jumps to.
+//! Start positions, current positions and position resets.
 
 use kuorum_protocol::messages::list_offsets::{EARLIEST, LATEST};
 
-/// Where to begin.
+/// Where to start reading a partition.
 ///
 /// ```no_run
 /// # async fn example(mut consumer: kuorum_client::Consumer)
@@ -17,14 +17,14 @@ use kuorum_protocol::messages::list_offsets::{EARLIEST, LATEST};
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartAt {
-    /// With the first record that is there.
+    /// At the first available record.
     Beginning,
-    /// With the first record that comes from now on.
+    /// At the end of the log, so that only new records are read.
     End,
-    /// With this offset.
+    /// At this offset.
     Offset(i64),
-    /// With the first record whose timestamp is this or later, in milliseconds since 1970; the end
-    /// if there is none.
+    /// At the first record with this timestamp or a later one, or at the end if there is none. In
+    /// milliseconds since the Unix epoch.
     Timestamp(i64),
 }
 
@@ -39,8 +39,8 @@ impl StartAt {
     }
 }
 
-/// A position that was not in the log any more, so that reading went on elsewhere, as
-/// `auto.offset.reset` says.
+/// An automatic reset, according to `auto.offset.reset`, of a position that was no longer in the
+/// log.
 ///
 /// ```no_run
 /// # async fn example(mut consumer: kuorum_client::Consumer)
@@ -55,21 +55,21 @@ impl StartAt {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PositionReset {
-    /// The offset of the record that would have been next.
+    /// The position before the reset.
     pub offset: i64,
-    /// Where the shared history ends and reading goes on, if the log was cut below the position (an
-    /// unclean election); `None` if the offset is out of the log's range, and reading goes on at
-    /// its beginning or end.
+    /// The offset at which the log diverged and reading resumes, if an unclean election truncated
+    /// the log below the position. Otherwise `None`, and reading resumes at the beginning or end of
+    /// the log.
     pub cut_at: Option<i64>,
-    /// The topic was deleted and created again. `offset` is of the deleted one, and reading goes on
-    /// at the beginning of the new one, also with `auto.offset.reset=latest`.
+    /// Whether the topic was deleted and recreated. If so, `offset` refers to the deleted topic,
+    /// and reading resumes at the beginning of the new one, even with `auto.offset.reset=latest`.
     pub recreated: bool,
 }
 
-/// The position: the next record to hand out.
+/// A partition's position: the next record to return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    /// To be asked of the leader.
+    /// The offset must still be looked up on the leader.
     Unknown(StartAt),
     At(i64),
 }

@@ -1,4 +1,4 @@
-//! A record as the application gets it, and the name of its partition.
+//! The `ConsumerRecord` and `TopicPartition` types.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kuorum_protocol::record::Header;
 use kuorum_protocol::{LeaderEpoch, TopicId};
 
-/// A partition by its topic's name.
+/// A topic name and a partition number.
 ///
 /// ```
 /// use kuorum_client::TopicPartition;
@@ -23,7 +23,7 @@ pub struct TopicPartition {
 }
 
 impl TopicPartition {
-    /// Names a partition.
+    /// Creates a `TopicPartition`.
     pub fn new(topic: impl Into<Arc<str>>, partition: i32) -> Self {
         Self {
             topic: topic.into(),
@@ -38,7 +38,7 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// A record on its way out.
+/// A record returned by a consumer.
 ///
 /// ```
 /// use kuorum_client::ConsumerRecord;
@@ -50,26 +50,27 @@ impl fmt::Display for TopicPartition {
 pub struct ConsumerRecord {
     /// The topic.
     pub topic: Arc<str>,
-    /// Tells the topic from a deleted one of the same name; zero if the brokers do not say.
+    /// Distinguishes the topic from a deleted one of the same name. Zero if the brokers do not
+    /// report topic ids.
     pub topic_id: TopicId,
     /// The partition.
     pub partition: i32,
-    /// Its place in the partition.
+    /// The record's offset in the partition.
     pub offset: i64,
-    /// Milliseconds since 1970.
+    /// The timestamp, in milliseconds since the Unix epoch.
     pub timestamp: i64,
-    /// The epoch of the leader that appended it.
+    /// The epoch of the leader that appended the record.
     pub leader_epoch: LeaderEpoch,
     /// The key.
     pub key: Option<Bytes>,
-    /// The content; `None` is a tombstone.
+    /// The value. `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// Notes beside the content.
+    /// The record headers.
     pub headers: Vec<Header>,
 }
 
 impl ConsumerRecord {
-    /// A record without a key that no broker has sent, to try out what handles records.
+    /// Creates a record without a key, for testing record handlers without a broker.
     pub fn new(
         topic: impl Into<Arc<str>>,
         partition: i32,
@@ -89,7 +90,7 @@ impl ConsumerRecord {
         }
     }
 
-    /// The same with a key.
+    /// Sets the key.
     #[must_use]
     pub fn with_key(self, key: impl Into<Bytes>) -> Self {
         Self {

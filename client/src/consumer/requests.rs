@@ -1,5 +1,7 @@
-//! Which broker is asked what and when, and where its answer goes.
-//! Law: one Fetch per broker is under way. An answer counts only for the generation that asked.
+//! Schedules the consumer's requests and dispatches their responses.
+//!
+//! Invariant: at most one fetch per broker is in flight. A response applies to a partition only if
+//! the partition's generation has not changed since the request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +17,7 @@ use crate::cluster::Link;
 use crate::config::{IsolationLevel, OffsetReset};
 use crate::error::{ClientError, ConsumeError};
 
-/// One question under way: to whom, about what, as of which generation.
+/// The partitions of an in-flight request, each with its generation at send time.
 pub(super) type Asked = Vec<(TopicPartition, u64)>;
 
 pub(super) enum Event {
@@ -33,7 +35,7 @@ pub(super) enum Event {
 }
 
 impl Consumer {
-    /// Asks for all that is worth asking now; returns when to look again.
+    /// Sends all requests that are due, and returns when to call this again.
     pub(crate) fn ask(&mut self) -> Instant {
         let now = Instant::now();
         let view = self.cluster.view();
@@ -42,7 +44,8 @@ impl Consumer {
         let mut fetch: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
         let mut find: BTreeMap<i32, Vec<(TopicPartition, StartAt)>> = BTreeMap::new();
         let patience = self.config.own.fetch_max_wait + STALLED;
-        // A fetch for a broker's idle partitions alone would wait there, and hold up the others.
+        // Skip brokers with undrained data. A fetch for only their idle partitions would wait at
+        // the broker and delay the busy ones.
         let unread: BTreeSet<i32> = self
             .assigned
             .iter()
@@ -62,7 +65,7 @@ impl Consumer {
                 if source.is_none_or(|source| source == broker) {
                     continue;
                 }
-                // Another broker is asked now: what the old one may still say does not count.
+                // The source broker has changed, so ignore any late response from the old one.
                 self.generation += 1;
                 assigned.generation = self.generation;
                 assigned.asking = None;
@@ -75,7 +78,7 @@ impl Consumer {
                 continue;
             }
             if assigned.is_replaced(view.topic_id(&partition.topic)) {
-                // The metadata may be that of a broker that lags.
+                // The metadata may come from a lagging broker.
                 wants_metadata |= self.keeps_topic_ids;
                 assigned.retry_at = now + self.config.client.retry_backoff;
                 wake_at = wake_at.min(assigned.retry_at);
@@ -119,7 +122,7 @@ impl Consumer {
             self.find(leader, &view, partitions);
         }
         for (leader, mut partitions) in fetch {
-            // An answer has an end, and those that are asked for last may always be beyond it.
+            // Responses are size-limited, so a fixed order could starve the last partitions.
             self.cluster.shuffle(&mut partitions);
             self.fetch(leader, &view, &partitions);
         }
@@ -143,7 +146,8 @@ impl Consumer {
             .collect()
     }
 
-    /// Asks for metadata at the next opportunity, whether or not a leader is known.
+    /// Starts a metadata refresh even if all leaders are known, unless one is in flight or backing
+    /// off.
     pub(super) fn want_metadata(&mut self) {
         let now = Instant::now();
         if !self.metadata_asked && self.next_metadata <= now {
@@ -206,7 +210,8 @@ impl Consumer {
         }
     }
 
-    /// The partition, if the answer is still waited for.
+    /// Marks a partition's request as complete and returns its state, or `None` if the response is
+    /// stale.
     pub(super) fn awaited(
         &mut self,
         partition: &TopicPartition,
@@ -220,7 +225,7 @@ impl Consumer {
     }
 }
 
-/// The broker is there, and the two sides do not understand each other.
+/// Returns whether the error is a protocol incompatibility with a reachable broker.
 fn is_misunderstanding(error: &ClientError) -> bool {
     matches!(
         error,

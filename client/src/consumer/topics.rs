@@ -1,5 +1,6 @@
-//! Topics that change while they are read: created again, or given more partitions.
-//! Law: a position belongs to one topic id, and is never used in a log that has another.
+//! Handling of topics that are recreated or gain partitions while they are being consumed.
+//!
+//! Invariant: a position belongs to one topic id and is never used with another.
 
 use std::sync::Arc;
 
@@ -9,8 +10,9 @@ use super::{Consumer, PositionReset, StartAt, TopicPartition};
 use crate::config::OffsetReset;
 
 impl Consumer {
-    /// From now on also reads every partition of a topic that is not assigned, from its beginning.
-    /// Added partitions are found within `metadata.max.age.ms`. [`assign`](Self::assign) ends this.
+    /// Assigns every unassigned partition of a topic, now and in the future, starting at its
+    /// beginning. New partitions are discovered within `metadata.max.age.ms`. Calling
+    /// [`assign`](Self::assign) cancels this.
     pub fn follow_topic(&mut self, topic: &str) {
         self.cluster.want(topic);
         self.followed.insert(topic.into());
@@ -18,14 +20,15 @@ impl Consumer {
         self.check_topics();
     }
 
-    /// The id of the topic that a partition's position is in; zero if that is not known.
+    /// Returns the id of the topic that a partition's position belongs to, or zero if it is
+    /// unknown.
     pub(crate) fn topic_id(&self, partition: &TopicPartition) -> TopicId {
         let assigned = self.assigned.get(partition);
         assigned.map_or(TopicId::ZERO, |assigned| assigned.topic_id)
     }
 
-    /// The same for an offset that the application names. If the topic was created again and the
-    /// new log was not read that far, the offset is of the old one.
+    /// Returns the id of the topic that an application-supplied offset belongs to. If the topic was
+    /// recreated and the new log has not been read that far, this is the old topic's id.
     pub(crate) fn topic_id_of(&self, partition: &TopicPartition, offset: i64) -> TopicId {
         let assigned = self.assigned.get(partition);
         let behind = assigned.filter(|assigned| assigned.position() < Some(offset));
@@ -33,8 +36,8 @@ impl Consumer {
         former.unwrap_or_else(|| self.topic_id(partition))
     }
 
-    /// Leaves a partition of a deleted topic unread, for a group that assigns by topic id: the new
-    /// partition of that name may be somebody else's.
+    /// Stops the consumer from switching to a recreated topic by itself. In a group that assigns by
+    /// topic id, the new partition of the same name may belong to another member.
     pub(crate) fn keep_topic_ids(&mut self) {
         self.keeps_topic_ids = true;
     }
@@ -43,7 +46,7 @@ impl Consumer {
         self.config.own.auto_offset_reset
     }
 
-    /// Has [`take_resets`](Self::take_resets) say that a topic was created again.
+    /// Records that a topic was recreated, for [`take_resets`](Self::take_resets) to report.
     pub(crate) fn report_recreated(&mut self, partition: TopicPartition, offset: i64) {
         tracing::warn!(%partition, offset, "the topic was created again; reading it from its start");
         let reset = PositionReset {
@@ -54,8 +57,8 @@ impl Consumer {
         self.resets.insert(partition, reset);
     }
 
-    /// Applies new metadata to the assignment. It runs before records are taken, so that a poll
-    /// never returns records of the old log together with the report of the new one.
+    /// Applies new metadata to the assignment. This runs before records are taken, so that a poll
+    /// never returns records of a deleted topic together with the report of its recreation.
     pub(super) fn check_topics(&mut self) {
         let view = self.cluster.view();
         if self.checked_view == Some(view.version) {

@@ -1,14 +1,15 @@
-//! Delivery semantics together with a store that skips events it has seen.
+//! Delivery semantics combined with a deduplication store.
 
 use super::{BoxError, DedupError, DedupStore, Done, EventId, Source};
 use crate::config::{ConfigError, ConsumerConfig, ProducerConfig};
 use crate::consumer::ConsumerRecord;
 use crate::semantics::DeliverySemantics;
 
-/// Delivery semantics whose effects in a store happen once. The group keeps the offsets.
+/// Delivery semantics combined with a store that applies each event's effect once. The consumer
+/// group tracks the offsets.
 ///
 /// With `ExactlyOnce`, the store commits before the producer's transaction, which may still abort.
-/// So send the results for every record, also for one that was [`Done::Before`].
+/// So produce the results for every record, even one that returned [`Done::Before`].
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -31,7 +32,7 @@ pub struct Deduplicated<S> {
 }
 
 impl DeliverySemantics {
-    /// Adds a store in which each event has its effect once, however often it is delivered.
+    /// Adds a store that applies each event's effect once, however often the event is delivered.
     ///
     /// # Errors
     /// For `AtMostOnce`: a store cannot bring back a lost event.
@@ -47,17 +48,17 @@ impl DeliverySemantics {
 }
 
 impl<S: DedupStore> Deduplicated<S> {
-    /// The semantics of the producer and the consumer.
+    /// Returns the delivery semantics of the producer and the consumer.
     pub fn semantics(&self) -> DeliverySemantics {
         self.semantics
     }
 
-    /// The store.
+    /// Returns the store.
     pub fn store(&self) -> &S {
         &self.store
     }
 
-    /// Sets the producer and the consumer.
+    /// Configures a producer and a consumer for these semantics.
     ///
     /// # Errors
     /// As [`DeliverySemantics::apply`].
@@ -82,10 +83,11 @@ impl<S: DedupStore> Deduplicated<S> {
         self.store.once(&id, Source::Group, effect).await
     }
 
-    /// The same for many records in one transaction. The effect gets the indexes of the new ones.
+    /// Like `once`, but for many records in one transaction. The effect receives the indexes of the
+    /// new records.
     ///
     /// # Errors
-    /// As [`once`](Self::once). Then nothing is kept of any record.
+    /// As [`once`](Self::once). The transaction fails for all records together.
     pub async fn once_all<E: Into<BoxError>>(
         &self,
         records: &[ConsumerRecord],

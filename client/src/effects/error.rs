@@ -1,6 +1,7 @@
-//! Why an effect did not happen.
-//! Law: whatever is said here, the effect and its event id are both kept or both not. The same call
-//! again finds out.
+//! Errors of deduplication stores.
+//!
+//! Invariant: after any error, the effect and its event id are either both stored or both absent.
+//! Repeating the call reveals which.
 
 use thiserror::Error;
 
@@ -8,8 +9,10 @@ use super::{BoxError, EventIdError};
 use crate::consumer::TopicPartition;
 use crate::error::ConsumeError;
 
-/// Why an effect did not happen. Nothing of it is kept, unless the store was lost while the
-/// transaction ended: then all of it may be. Calling again is right in both cases.
+/// An error from applying an effect.
+///
+/// Nothing was stored, unless the store became unreachable during the commit, in which case
+/// everything may have been. Retrying is safe in both cases.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -20,7 +23,7 @@ use crate::error::ConsumeError;
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum DedupError {
-    /// The effect itself says so.
+    /// The effect returned an error.
     #[error("the effect failed: {0}")]
     Effect(#[source] BoxError),
     /// The record has no valid event id. Trying again does not help.
@@ -29,17 +32,17 @@ pub enum DedupError {
     /// The effect panicked.
     #[error("the effect panicked: {0}; it was rolled back, so fix it and process the event again")]
     Panicked(String),
-    /// The disk, or what the store may take of it, is full.
+    /// The disk is full, or the store has reached its quota.
     #[error("the store is full: {0}; free some space, then handle the event again")]
     Full(#[source] BoxError),
-    /// The connection to the store broke, or there is none.
+    /// The connection to the store broke or could not be opened.
     #[error("the store cannot be reached: {0}")]
     Unreachable(#[source] BoxError),
-    /// Others held what was needed for too long.
+    /// The operation timed out or conflicted with other transactions.
     #[error("the store is busy: {0}")]
     Busy(#[source] BoxError),
-    /// The record lies before the position of its partition and its event id is not known: it might
-    /// have been done.
+    /// The record is behind its partition's stored position but its event id is unknown, so its
+    /// effect may already have been applied.
     #[error(
         "{partition} is done up to {position}, but the event id of record {offset} is not known: \
          ids are kept for less time than records are read again, or records are not worked on in order \
@@ -48,9 +51,9 @@ pub enum DedupError {
     Behind {
         /// The partition.
         partition: TopicPartition,
-        /// The record.
+        /// The record's offset.
         offset: i64,
-        /// What should come next.
+        /// The stored position: the next expected offset.
         position: i64,
     },
     /// A newer version of this library has written the store.
@@ -61,27 +64,28 @@ pub enum DedupError {
     Newer {
         /// The store's format.
         found: i64,
-        /// The newest one known.
+        /// The newest format that this library supports.
         known: i64,
     },
-    /// A value is larger than the store keeps safely.
+    /// A key or value exceeds the size that the store can safely hold.
     #[error("a value of {size} bytes is too large for the store: {limit} is the limit")]
     TooLarge {
-        /// Its size.
+        /// The size in bytes.
         size: usize,
-        /// The largest.
+        /// The limit in bytes.
         limit: usize,
     },
     /// A topic cannot be read from the saved positions.
     #[error(transparent)]
     Consume(ConsumeError),
-    /// Anything else that the store says.
+    /// Any other error from the store.
     #[error("the store failed: {0}")]
     Store(#[source] BoxError),
 }
 
 impl DedupError {
-    /// What an effect returned. The store's own troubles are told apart there, too.
+    /// Classifies an error returned by an effect. Store failures inside the effect keep their own
+    /// variants.
     pub(super) fn of_effect(error: BoxError) -> Self {
         let error = match error.downcast::<Self>() {
             Ok(known) => return *known,
@@ -90,7 +94,7 @@ impl DedupError {
         #[cfg(any(feature = "postgres", feature = "sqlite"))]
         let error = match error.downcast::<sqlx::Error>() {
             Ok(error) => match Self::from(*error) {
-                // What the effect asked for was wrong, and not the store.
+                // The effect's statement is at fault, not the store.
                 Self::Store(error) => error,
                 known => return known,
             },

@@ -1,6 +1,7 @@
-//! What an event is recognised by.
-//! Law: set once, where the event arises, and the same on every retry. A place in a log and a time
-//! are no names.
+//! Event ids, which identify an event for deduplication.
+//!
+//! Invariant: an id is set once, where the event originates, and stays the same on every retry.
+//! Offsets and timestamps do not qualify.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,11 +13,11 @@ use uuid::Uuid;
 use crate::consumer::{ConsumerRecord, TopicPartition};
 use crate::producer::ProducerRecord;
 
-/// The longest, in bytes.
+/// The maximum length of an event id in bytes.
 const LONGEST: usize = 255;
 
-/// The name of an event: 1 to 255 bytes of text without control characters. In a record it is the
-/// text of the header `event-id`, for clients of all languages.
+/// The id of an event: 1 to 255 bytes of text without control characters. Records carry it as the
+/// value of the `event-id` header, so clients in any language can set it.
 ///
 /// ```
 /// use kuorum_client::{EventId, ProducerRecord};
@@ -26,8 +27,7 @@ const LONGEST: usize = 255;
 /// # Ok::<(), kuorum_client::EventIdError>(())
 /// ```
 ///
-/// An offset or the time of receipt is another one when the event is sent again, so none of them
-/// becomes an id:
+/// Offsets and receive times change when an event is resent, so they cannot be converted to an id:
 ///
 /// ```compile_fail,E0277
 /// # use kuorum_client::{ConsumerRecord, EventId};
@@ -38,7 +38,7 @@ const LONGEST: usize = 255;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EventId(Arc<str>);
 
-/// Why there is no event id.
+/// A missing or invalid event id.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -48,17 +48,17 @@ pub struct EventId(Arc<str>);
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum EventIdError {
-    /// The record has none.
+    /// The record has no `event-id` header.
     #[error(
         "record {offset} of {partition} has no header event-id: whoever writes the event must set it"
     )]
     Missing {
-        /// Where the record is.
+        /// The record's partition.
         partition: TopicPartition,
-        /// Its place there.
+        /// The record's offset.
         offset: i64,
     },
-    /// It is empty, too long, or no plain text.
+    /// The id is empty, too long, or not plain text.
     #[error("an event id is 1 to 255 bytes of text without control characters, not {0:?}")]
     Invalid(String),
 }
@@ -67,7 +67,7 @@ impl EventId {
     /// The name of the header.
     pub const HEADER: &'static str = "event-id";
 
-    /// The id that the source of the event has for it: the number of an order, of a payment.
+    /// Creates an id from the event's natural identifier, such as an order or payment number.
     ///
     /// # Errors
     /// If the text is empty, longer than 255 bytes or has control characters.
@@ -79,16 +79,17 @@ impl EventId {
         Ok(Self(text.into()))
     }
 
-    /// A new one, for a source that has no name for its events. Make it before the first try, and
-    /// keep it for the next.
+    /// Creates a random id, for events without a natural identifier. Create it before the first
+    /// attempt and reuse it for retries.
     pub fn random() -> Self {
         Uuid::new_v4().into()
     }
 
-    /// The id that a record carries. Of several headers the last counts, as in Kafka.
+    /// Reads the id from a record's headers. If the header is repeated, the last one wins, as in
+    /// Kafka.
     ///
     /// # Errors
-    /// If it carries none, or one that is not valid.
+    /// If the record has no id, or an invalid one.
     pub fn of(record: &ConsumerRecord) -> Result<Self, EventIdError> {
         let mut headers = record.headers.iter().rev();
         let Some((_, value)) = headers.find(|(name, _)| name == Self::HEADER) else {
@@ -105,7 +106,7 @@ impl EventId {
         }
     }
 
-    /// The text.
+    /// Returns the id as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -124,8 +125,7 @@ impl fmt::Display for EventId {
 }
 
 impl ProducerRecord {
-    /// The same with this event id and no other. Whoever sends the event again sends it with the
-    /// same id.
+    /// Sets the event id, replacing any existing one. Use the same id when resending the event.
     #[must_use]
     pub fn with_event_id(mut self, id: &EventId) -> Self {
         self.headers.retain(|(name, _)| name != EventId::HEADER);

@@ -1,15 +1,16 @@
-//! What every store writes down, whichever it is.
-//! Law: pure. A position never passes an event that is not done.
+//! Bookkeeping shared by all deduplication stores. Does no I/O.
+//!
+//! Invariant: a position never advances past an unprocessed event.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::{DedupError, Done, EventId, Source};
 use crate::consumer::TopicPartition;
 
-/// For each partition the offset that comes next.
+/// The next offset of each partition.
 pub(super) type Positions = BTreeMap<TopicPartition, i64>;
 
-/// The partitions whose positions count for these events.
+/// Returns the partitions of the `Source::InOrder` events.
 pub(super) fn partitions(events: &[(EventId, Source)]) -> BTreeSet<&TopicPartition> {
     let sources = events.iter().map(|(_, source)| source);
     sources
@@ -20,8 +21,8 @@ pub(super) fn partitions(events: &[(EventId, Source)]) -> BTreeSet<&TopicPartiti
         .collect()
 }
 
-/// Which events are done now, and the positions that move with them. `new` are the ids that nobody
-/// had noted before.
+/// Returns each event's outcome and the positions that advance. `new` holds the ids that the store
+/// had not seen before.
 pub(super) fn weigh(
     events: &[(EventId, Source)],
     mut new: HashSet<String>,
@@ -30,7 +31,7 @@ pub(super) fn weigh(
     let mut moved = Positions::new();
     let mut outcomes = Vec::with_capacity(events.len());
     for (id, source) in events {
-        // The second of two with one id was done with the first.
+        // If an id occurs twice, the second occurrence is a duplicate of the first.
         let done = match new.remove(id.as_str()) {
             true => Done::Now,
             false => Done::Before,
@@ -57,8 +58,8 @@ pub(super) fn weigh(
     Ok((outcomes, moved))
 }
 
-/// How many ids may be forgotten in a transaction that notes `new` ones: more than come, so that
-/// the store shrinks, and few, so that nobody waits for it.
+/// Returns how many expired ids to delete in a transaction that records `new` ids: more than are
+/// added, so that the store shrinks, but few enough to keep the transaction fast.
 pub(super) fn forgotten_with(new: usize) -> usize {
     2 * new + 8
 }
@@ -69,8 +70,7 @@ mod tests {
 
     #[test]
     fn positions_move_with_events_and_never_pass_one_that_is_not_done() {
-        // Known ids, the position before; events by id and offset; which are done now, and the
-        // position after.
+        // (known ids, position before, events as id and offset, ids applied now and position after)
         type Row<'a> = (
             &'a str,
             Option<i64>,
@@ -82,10 +82,10 @@ mod tests {
             ("", Some(5), &[("a", 5), ("b", 9)], Ok(("ab", Some(10)))),
             ("a", Some(6), &[("a", 5), ("b", 6)], Ok(("b", Some(7)))),
             ("a", Some(6), &[("a", 5)], Ok(("", None))),
-            // Sent twice: the second record is passed, too.
+            // A resent event still advances the position.
             ("a", Some(6), &[("a", 6)], Ok(("", Some(7)))),
             ("", None, &[("a", 5), ("a", 6)], Ok(("a", Some(7)))),
-            // Its id was forgotten, or records are not worked on in order.
+            // The id has expired, or records are not processed in order.
             ("", Some(6), &[("a", 5)], Err(5)),
             ("", Some(3), &[("b", 4), ("a", 3)], Err(3)),
         ];

@@ -1,6 +1,7 @@
-//! Effects that happen once, however often their events are delivered.
-//! Law: an effect, the id of its event and the event's offset are written in one transaction, or
-//! none of them is.
+//! Deduplication stores, which apply an event's side effect once however often it is delivered.
+//!
+//! Invariant: an effect, its event id and the event's offset are written atomically in one
+//! transaction.
 
 mod deduplicated;
 mod error;
@@ -40,10 +41,10 @@ use crate::consumer::{Consumer, TopicPartition};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// So long a store may take to begin a transaction, and to end one.
+/// Timeout for beginning a store transaction, and for committing one.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// When the effect of an event happened.
+/// When an event's effect was applied.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -55,13 +56,13 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// With this call.
+    /// This call applied the effect.
     Now,
-    /// With an earlier one, so not again.
+    /// An earlier call applied the effect, so it was skipped.
     Before,
 }
 
-/// Keeps effects together with the ids of their events.
+/// A store that commits effects atomically with the ids of their events.
 ///
 /// ```
 /// # use kuorum_client::{ConsumerRecord, DedupError, DedupStore, EventId, Source};
@@ -74,39 +75,41 @@ pub enum Done {
 /// }
 /// ```
 ///
-/// Ids are forgotten after the time that the store was opened with. It must be longer than events
-/// may be delivered again: as long as their topic keeps them (`retention.ms`), if somebody may read
-/// it all anew.
+/// Ids expire after the retention that the store was opened with. The retention must exceed the
+/// period in which events can be redelivered. If the topic may be reread from the beginning, that
+/// is its `retention.ms`.
 pub trait DedupStore: Send + Sync {
-    /// What an effect writes through. Dropped, it leaves nothing.
+    /// The transaction that an effect writes to. Dropping it rolls it back.
     type Transaction: Send;
 
-    /// Opens a transaction in which these events are noted, and says which of them were before.
+    /// Begins a transaction that records these events, and returns which of them were seen before.
     fn begin(
         &self,
         events: &[(EventId, Source)],
     ) -> impl Future<Output = Result<(Self::Transaction, Vec<Done>), DedupError>> + Send;
 
-    /// Makes a transaction durable.
+    /// Commits a transaction durably.
     fn commit(
         &self,
         transaction: Self::Transaction,
     ) -> impl Future<Output = Result<(), DedupError>> + Send;
 
-    /// The next offset of each partition that was read as [`Source::InOrder`]: where to begin after
-    /// a restart. [`resume`](Self::resume) also checks that the topic is still the same.
+    /// Returns the next offset of each partition read as [`Source::InOrder`], which is where to
+    /// start after a restart. [`resume`](Self::resume) also checks that the topic was not
+    /// recreated.
     fn positions(
         &self,
     ) -> impl Future<Output = Result<BTreeMap<TopicPartition, i64>, DedupError>> + Send;
 
-    /// Forgets how far a partition is done: its topic was made anew, or has lost its end.
+    /// Deletes a partition's stored position, for use after its topic was recreated or its log
+    /// truncated.
     fn forget_position(
         &self,
         partition: &TopicPartition,
     ) -> impl Future<Output = Result<(), DedupError>> + Send;
 
-    /// The id that was last saved for a topic. By default a store saves none, and
-    /// [`resume`](Self::resume) cannot tell that a topic was created again.
+    /// Returns the id last saved for a topic. The default implementation saves no ids, so
+    /// [`resume`](Self::resume) cannot detect a recreated topic.
     fn topic_id(
         &self,
         _topic: &str,
@@ -114,7 +117,7 @@ pub trait DedupStore: Send + Sync {
         async { Ok(None) }
     }
 
-    /// Saves which topic the positions under a name are in.
+    /// Saves the id of the topic that the positions under this name belong to.
     fn save_topic_id(
         &self,
         _topic: &str,
@@ -123,14 +126,16 @@ pub trait DedupStore: Send + Sync {
         async { Ok(()) }
     }
 
-    /// Assigns all partitions of a topic at their [`positions`](Self::positions), and those
-    /// without one at their beginning. If the topic was created again, its positions are forgotten
-    /// and [`Consumer::take_resets`] says so. Call it at the start, and after the consumer has
-    /// reported a reset that is [`recreated`](crate::PositionReset::recreated).
+    /// Assigns all partitions of a topic at their stored [`positions`](Self::positions), or at the
+    /// beginning if they have none.
+    ///
+    /// If the topic was recreated, its positions are deleted and [`Consumer::take_resets`] reports
+    /// it. Call this at startup, and after the consumer reports a reset with
+    /// [`recreated`](crate::PositionReset::recreated) set.
     ///
     /// # Errors
-    /// If the store fails, or the topic is not known before `timeout`. With
-    /// `auto.offset.reset=none` also while the store has positions of a deleted topic.
+    /// If the store fails, or the topic's metadata is not available within `timeout`. With
+    /// `auto.offset.reset=none`, also while the store has positions of a deleted topic.
     fn resume(
         &self,
         consumer: &mut Consumer,
@@ -140,14 +145,14 @@ pub trait DedupStore: Send + Sync {
         resume::resume(self, consumer, topic, timeout)
     }
 
-    /// Has the effect of an event, unless it was had before. `Ok` means that it is durable.
+    /// Applies an event's effect, unless it was applied before. `Ok` means that the effect is
+    /// durable.
     ///
     /// In a handler or a spawned task, let the effect return a named error type, such as
     /// [`DedupError`]. With `Box<dyn Error>` the compiler cannot prove that the future is `Send`.
     ///
     /// # Errors
-    /// If the effect returns one or panics, or the store fails. The event may then be handled
-    /// again.
+    /// If the effect returns an error or panics, or the store fails. The event can then be retried.
     #[allow(
         async_fn_in_trait,
         reason = "with a store that is named, the compiler sees whether it is Send"
@@ -163,12 +168,12 @@ pub trait DedupStore: Send + Sync {
         Ok(self.once_all(&event, effect).await?[0])
     }
 
-    /// The same for many events in one transaction, which costs little more than one event. The
-    /// effect gets the places of those in `events` that were not done before; it is not called if
+    /// Like `once`, but for many events in one transaction, which costs little more than a single
+    /// event. The effect receives the indexes of the new events in `events`, and is not called if
     /// there are none.
     ///
     /// # Errors
-    /// As [`once`](Self::once). Then nothing is kept of any of them.
+    /// As [`once`](Self::once). The transaction fails for all events together.
     #[allow(async_fn_in_trait, reason = "as above")]
     async fn once_all<E: Into<BoxError>>(
         &self,
@@ -197,7 +202,7 @@ async fn in_time<T>(step: impl Future<Output = Result<T, DedupError>>) -> Result
     step.unwrap_or_else(|late| Err(DedupError::Busy(late.into())))
 }
 
-/// What a panic said.
+/// Extracts the message from a panic payload.
 fn words(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().copied();
     let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));

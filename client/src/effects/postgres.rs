@@ -1,4 +1,4 @@
-//! Effects, ids and positions in a PostgreSQL database.
+//! A deduplication store backed by PostgreSQL.
 
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -12,9 +12,11 @@ use super::{DedupError, DedupStore, Done, EventId, Source};
 use crate::consumer::TopicPartition;
 
 sql_store! {
-    /// Effects in the tables of a PostgreSQL database, beside those of the application. Clones and
-    /// processes may share it. Once its tables exist, a role needs no more than `SELECT`, `INSERT`,
-    /// `UPDATE` and `DELETE` on `kuorum_store`, `kuorum_events` and `kuorum_positions`.
+    /// A deduplication store in a PostgreSQL database, next to the application's own tables. Clones
+    /// and separate processes can share it.
+    ///
+    /// Once its tables exist, a role needs only `SELECT`, `INSERT`, `UPDATE` and `DELETE` on
+    /// `kuorum_store`, `kuorum_events` and `kuorum_positions`.
     ///
     /// ```no_run
     /// # async fn example(record: kuorum_client::ConsumerRecord) -> Result<(), Box<dyn std::error::Error>> {
@@ -32,10 +34,12 @@ sql_store! {
     /// # }
     /// ```
     PostgresStore, PostgresTransaction on sqlx::Postgres {
-        // A stricter one would fail where this one waits for the other and finds its id.
+        // At this level, a concurrent insert of the same id waits and then sees the duplicate. A
+        // stricter level would fail instead.
         begin: "BEGIN ISOLATION LEVEL READ COMMITTED",
-        // Two that make a table at the same time would fail. IF NOT EXISTS alone is not enough: it
-        // needs the right to create tables even if the table exists.
+        // Concurrent `CREATE TABLE` statements conflict, so take a lock first. Check `to_regclass`
+        // too, because `IF NOT EXISTS` needs the privilege to create tables even if the table
+        // exists.
         format: "
             SELECT pg_advisory_xact_lock(hashtext('kuorum_store'));
             DO $$ BEGIN

@@ -1,5 +1,6 @@
 //! Assigns a topic at the positions that a store has saved.
-//! Law: the positions of a deleted topic are forgotten before the id of its successor is saved.
+//!
+//! Invariant: a deleted topic's positions are removed before the recreated topic's id is saved.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ pub(super) async fn resume(
 
     let saved = store.topic_id(topic).await?;
     if !id.is_zero() && saved != Some(id) {
-        // Positions without an id, as older releases saved them, are taken to be of this topic.
+        // Older releases saved no topic id. Assume that their positions belong to this topic.
         let outdated = saved.map(|_| std::mem::take(&mut positions));
         for (partition, offset) in outdated.unwrap_or_default() {
             if consumer.reset_policy() == OffsetReset::None {

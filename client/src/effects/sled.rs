@@ -1,6 +1,7 @@
-//! Effects, ids and positions in an embedded sled database, which is the application's own small
-//! key-value store.
-//! Law: one transaction at a time, and `Ok` means synced.
+//! A deduplication store backed by an embedded sled database, which also serves as the
+//! application's key-value store.
+//!
+//! Invariant: transactions run one at a time, and a successful commit has been synced to disk.
 
 use std::collections::HashSet;
 use std::io;
@@ -18,25 +19,25 @@ use super::ledger::{Positions, forgotten_with, partitions, weigh};
 use super::{BoxError, DedupError, DedupStore, Done, EventId, Source};
 use crate::consumer::TopicPartition;
 
-/// What is written. Another number when older versions could not read it.
+/// The storage format version. Increase it when older releases could not read the data.
 const FORMAT: u32 = 1;
-/// The largest key or value: sled rewrites a whole page of them at a time.
+/// The maximum size of a key or value, limited because sled rewrites a whole page at a time.
 const LARGEST: usize = 32 * 1024;
 
-/// The first byte of a key says what it is.
+/// The first byte of each key, which identifies the kind of row.
 mod kind {
     pub(super) const DATA: u8 = b'd';
     pub(super) const FORMAT: u8 = b'f';
-    /// The id of an event; the time when it was done.
+    /// Maps an event id to the time at which it was processed.
     pub(super) const ID: u8 = b'i';
     pub(super) const POSITION: u8 = b'p';
-    /// That time and the id.
+    /// Indexes event ids by processing time, for expiry.
     pub(super) const TIME: u8 = b't';
-    /// The name of a topic; the id that its positions belong to.
+    /// Maps a topic name to the topic id that its positions belong to.
     pub(super) const TOPIC: u8 = b'u';
 }
 
-/// Effects in a directory of this process alone. Clones share it.
+/// A deduplication store in a local directory that only one process can open. Clones share it.
 ///
 /// ```no_run
 /// # async fn example(record: kuorum_client::ConsumerRecord) -> Result<(), Box<dyn std::error::Error>> {
@@ -60,7 +61,8 @@ pub struct SledStore {
     turn: Arc<Semaphore>,
 }
 
-/// What an effect reads and writes. Nothing is written before all of it.
+/// The key-value transaction passed to an effect. Writes are buffered and applied atomically on
+/// commit.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -79,8 +81,7 @@ pub struct SledTransaction {
 }
 
 impl SledStore {
-    /// Opens the store in a directory, which is made if it is not there. Event ids are kept for
-    /// `retention`.
+    /// Opens the store in a directory, creating it if needed. Event ids are kept for `retention`.
     ///
     /// # Errors
     /// If another process has it open, or it cannot be read.
@@ -95,21 +96,21 @@ impl SledStore {
         })
     }
 
-    /// The same by another clock.
+    /// Sets the clock used to expire event ids.
     #[must_use]
     pub fn with_clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
     }
 
-    /// What effects have written under a key.
+    /// Returns the value that effects have committed under a key.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the database cannot be read.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, DedupError> {
         Ok(self.db.get(data(key.as_ref()))?.map(|value| value.to_vec()))
     }
 
-    /// Notes events in a transaction, and forgets some old ones.
+    /// Records events in a transaction, and deletes some expired ids.
     fn note(
         &self,
         transaction: &mut SledTransaction,
@@ -155,7 +156,7 @@ impl SledStore {
     fn write(&self, transaction: SledTransaction) -> Result<(), DedupError> {
         let SledTransaction { changes, turn, .. } = transaction;
         self.db.apply(changes)?;
-        // The next one may begin: it is synced no earlier than this one.
+        // The next transaction can begin already, because it cannot be synced before this one.
         drop(turn);
         Ok(self.db.sync()?)
     }
@@ -220,10 +221,10 @@ impl DedupStore for SledStore {
 }
 
 impl SledTransaction {
-    /// What is under a key, as this transaction has left it.
+    /// Returns the value under a key, including this transaction's own writes.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the database cannot be read.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, DedupError> {
         let key = data(key.as_ref());
         match self.changes.get(&key) {
@@ -232,10 +233,10 @@ impl SledTransaction {
         }
     }
 
-    /// Puts a value under a key, in place of what was there.
+    /// Stores a value under a key, replacing any previous value.
     ///
     /// # Errors
-    /// If one of them is larger than 32 KiB.
+    /// If the key or the value is larger than 32 KiB.
     pub fn insert(
         &mut self,
         key: impl AsRef<[u8]>,
@@ -253,13 +254,14 @@ impl SledTransaction {
         Ok(())
     }
 
-    /// Removes what is under a key.
+    /// Removes a key.
     pub fn remove(&mut self, key: impl AsRef<[u8]>) {
         self.changes.insert(data(key.as_ref()), None);
     }
 }
 
-/// Runs where waiting for a disk harms nobody. sled panics where it meets damage.
+/// Runs disk I/O on the blocking pool. sled panics on corrupt data, so panics are returned as
+/// errors.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, DedupError> + Send + 'static,
 ) -> Result<T, DedupError> {

@@ -1,10 +1,10 @@
-//! Where an event was read, and who remembers how far that is.
+//! The origin of an event, and whether the store or the consumer group tracks its offset.
 
 use std::sync::Arc;
 
 use crate::consumer::{ConsumerRecord, TopicPartition};
 
-/// Where an event was read, and who remembers how far its partition is done.
+/// Where an event was read, and whether the store or the consumer group tracks its offset.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -14,22 +14,22 @@ use crate::consumer::{ConsumerRecord, TopicPartition};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Source {
-    /// The store does, in the transaction of the effect, and
-    /// [`positions`](super::DedupStore::positions) says where to begin after a restart. For records
-    /// of a partition that are worked on one after the other.
+    /// The store saves the offset in the effect's transaction, and
+    /// [`positions`](super::DedupStore::positions) returns where to start after a restart. Records
+    /// of a partition must be processed sequentially.
     InOrder {
         /// The partition.
         partition: TopicPartition,
-        /// The record's place in it.
+        /// The record's offset.
         offset: i64,
     },
-    /// The consumer group does, by its committed offsets. Records of a partition may be worked on
-    /// at the same time.
+    /// The consumer group's committed offsets track progress. Records of a partition may be
+    /// processed concurrently.
     Group,
 }
 
 impl Source {
-    /// Where a record is, for partitions that are worked off in order.
+    /// Returns the `InOrder` source of a record.
     pub fn in_order(record: &ConsumerRecord) -> Self {
         Self::InOrder {
             partition: TopicPartition::new(Arc::clone(&record.topic), record.partition),

@@ -1,29 +1,29 @@
-//! What SQLite and PostgreSQL have in common: the order of steps in a transaction, and what their
-//! errors mean.
-//! Law: ids are noted before anything else, so that of two transactions with one id the second
-//! waits for the first.
+//! Code shared by the SQLite and PostgreSQL stores: transaction steps and error classification.
+//!
+//! Invariant: a transaction inserts its event ids first, so that a concurrent transaction with the
+//! same id waits for it.
 
 use super::{BoxError, DedupError, EventId, Source};
 
-/// What is written. Another number when older versions could not read it.
+/// The storage format version. Increase it when older releases could not read the data.
 pub(super) const FORMAT: i64 = 1;
 
-/// The ids of events, each once.
+/// Returns the distinct event ids, sorted.
 pub(super) fn ids(events: &[(EventId, Source)]) -> Vec<String> {
     let mut ids: Vec<String> = events.iter().map(|(id, _)| id.to_string()).collect();
-    // In one order for everybody, so that no two wait for each other.
+    // A consistent lock order prevents deadlocks between transactions.
     ids.sort_unstable();
     ids.dedup();
     ids
 }
 
-/// The `group_id` under which a group's topic ids are saved, each as two rows of positions. A table
-/// of their own could not be created by the usual role of an application.
+/// Returns the `group_id` under which a group's topic ids are saved, each as two rows of
+/// `kuorum_positions`. A typical application role could not create a separate table for them.
 pub(super) fn topic_ids_of(group: &str) -> String {
     format!("{group}\u{1f}topic-ids")
 }
 
-/// Defines a store on a database of sqlx. The statements that differ come as arguments.
+/// Defines a store for a sqlx database. The dialect-specific statements are arguments.
 macro_rules! sql_store {
     (
         $(#[$doc:meta])*
@@ -42,9 +42,9 @@ macro_rules! sql_store {
         }
 
         impl $store {
-            /// Opens the store in the database of a pool, and makes its tables if they are not
-            /// there. `group` keeps apart what several applications have done with the same events.
-            /// Event ids are kept for `retention`.
+            /// Opens the store in the pool's database, creating its tables if needed. `group`
+            /// separates applications that process the same events. Event ids are kept for
+            /// `retention`.
             ///
             /// # Errors
             /// If the database cannot be reached, or a newer version has written the tables.
@@ -78,7 +78,7 @@ macro_rules! sql_store {
                 })
             }
 
-            /// The same by another clock.
+            /// Sets the clock used to expire event ids.
             #[must_use]
             pub fn with_clock(self, clock: Clock) -> Self {
                 Self { clock, ..self }
@@ -123,7 +123,8 @@ macro_rules! sql_store {
             }
         }
 
-        /// What an effect writes through: sqlx takes `&mut **transaction` as a connection.
+        /// The transaction passed to an effect. Pass `&mut **transaction` to sqlx as the
+        /// connection.
         ///
         /// ```
         /// # use kuorum_client::*;
@@ -134,8 +135,8 @@ macro_rules! sql_store {
         ///     sqlx::query(sql).execute(&mut **transaction).await.map(drop)
         /// }
         /// ```
-        // A type without a lifetime: with one, the compiler cannot tell that a handler may go to
-        // other threads.
+        // This newtype has no lifetime parameter, because one would keep the compiler from
+        // proving that a handler is `Send`.
         #[derive(Debug)]
         pub struct $transaction(sqlx::Transaction<'static, $database>);
 
@@ -192,8 +193,9 @@ macro_rules! sql_store {
             }
 
             async fn commit(&self, mut transaction: Self::Transaction) -> Result<(), DedupError> {
-                // After a failed statement PostgreSQL answers COMMIT with a rollback and no error.
-                // An effect that ignored the failure would pass for done.
+                // After a failed statement, PostgreSQL turns COMMIT into a rollback without an
+                // error. Probe first, or an effect that ignored the failure would appear to be
+                // committed.
                 sqlx::query("SELECT 1").execute(&mut *transaction).await?;
                 Ok(transaction.0.commit().await?)
             }
@@ -262,7 +264,7 @@ macro_rules! sql_store {
 }
 pub(super) use sql_store;
 
-/// What the caller can do about an error of a database.
+/// The class of a database error, which selects the `DedupError` variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Full,
@@ -271,14 +273,15 @@ enum Kind {
     Other,
 }
 
-/// PostgreSQL has codes of five letters, SQLite numbers whose lowest byte is the kind.
+/// Classifies an error code: a five-character PostgreSQL SQLSTATE, or a SQLite number whose low
+/// byte is the primary result code.
 fn kind(code: &str) -> Kind {
     if code.len() == 5 {
         return match code {
             "53100" => Kind::Full,
-            // Conflicts between transactions, deadlocks, locks that were waited for too long.
+            // Serialization failure, deadlock, lock timeout, statement timeout.
             "40001" | "40P01" | "55P03" | "57014" => Kind::Busy,
-            // Ended by an administrator, by a crash, or not open yet; too many connections.
+            // Administrator shutdown, crash shutdown, still starting up, too many connections.
             "57P01" | "57P02" | "57P03" | "53300" => Kind::Unreachable,
             code if code.starts_with("08") => Kind::Unreachable,
             _ => Kind::Other,

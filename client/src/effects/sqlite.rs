@@ -1,4 +1,4 @@
-//! Effects, ids and positions in a SQLite database.
+//! A deduplication store backed by SQLite.
 
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::sql::{FORMAT, ids, sql_store, topic_ids_of};
 use super::{DedupError, DedupStore, Done, EventId, Source};
 use crate::consumer::TopicPartition;
 
-/// Ids have no control characters, so these two are all that JSON wants to be escaped.
+/// Encodes ids as a JSON array. Ids have no control characters, so only `\` and `"` need escaping.
 fn json(ids: Vec<String>) -> String {
     let quoted = ids.into_iter().map(|id| {
         let id = id.replace('\\', "\\\\").replace('"', "\\\"");
@@ -21,8 +21,8 @@ fn json(ids: Vec<String>) -> String {
 }
 
 sql_store! {
-    /// Effects in the tables of a SQLite database, beside those of the application. Clones share
-    /// it.
+    /// A deduplication store in a SQLite database, next to the application's own tables. Clones
+    /// share it.
     ///
     /// ```no_run
     /// # async fn example(record: kuorum_client::ConsumerRecord) -> Result<(), Box<dyn std::error::Error>> {
@@ -40,9 +40,10 @@ sql_store! {
     /// # }
     /// ```
     ///
-    /// `Ok` means durable with `PRAGMA synchronous` at FULL, which is SQLite's default.
+    /// Commits are durable if `PRAGMA synchronous` is `FULL`, which is SQLite's default.
     SqliteStore, SqliteTransaction on sqlx::Sqlite {
-        // One that begins by reading could not wait for another that writes.
+        // Take the write lock up front: a transaction that starts by reading cannot wait for
+        // another writer.
         begin: "BEGIN IMMEDIATE",
         format: "CREATE TABLE IF NOT EXISTS kuorum_store (format INTEGER NOT NULL)",
         tables: "

@@ -1,6 +1,8 @@
-//! Who reads what: the leader of a group shares its partitions out.
-//! Law: pure, and the same for the same members whoever leads. Under the cooperative protocol
-//! nobody gets what another member still holds: it has to be given back first.
+//! The client-side partition assignors, which run on the group leader.
+//!
+//! Invariant: the assignment depends only on the members and partition counts, not on which member
+//! leads. Under the cooperative protocol, a partition is not reassigned until its owner has revoked
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,19 +11,19 @@ use super::subscription::Subscription;
 use crate::config::AssignmentStrategy;
 use crate::consumer::TopicPartition;
 
-/// A member as its leader sees it.
+/// A group member as listed in the leader's JoinGroup response.
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) id: String,
-    /// The name of a static member.
+    /// The `group.instance.id` of a static member.
     pub(super) instance: Option<String>,
     pub(super) subscription: Subscription,
 }
 
-/// How many partitions each topic has; one that is not there has none.
+/// The partition count of each topic. A missing topic has zero partitions.
 pub(super) type Counts = BTreeMap<String, i32>;
 
-/// Shares out; the shares stand in the order of the members.
+/// Computes the assignment. The result is in the same order as `members`.
 pub(super) fn assign(
     strategy: AssignmentStrategy,
     members: &[Member],
@@ -33,7 +35,7 @@ pub(super) fn assign(
     }
 }
 
-/// Those who subscribe to each topic that is there.
+/// Returns the indexes of the members subscribed to each existing topic.
 fn subscribers<'a>(members: &[Member], counts: &'a Counts) -> BTreeMap<&'a str, Vec<usize>> {
     let there = counts.iter().filter(|(_, count)| **count > 0);
     there
@@ -46,8 +48,9 @@ fn subscribers<'a>(members: &[Member], counts: &'a Counts) -> BTreeMap<&'a str, 
         .collect()
 }
 
-/// Neighbouring partitions of each topic to each subscriber, the first of them one more if it does
-/// not come out even. Static members come first, by their names: a restart changes nothing.
+/// Gives each subscriber a contiguous range of each topic, and the first ones one extra partition
+/// if the count does not divide evenly. Static members sort first, by instance id, so that a
+/// restart does not change the assignment.
 fn range(members: &[Member], counts: &Counts) -> Vec<BTreeSet<TopicPartition>> {
     let mut shares = vec![BTreeSet::new(); members.len()];
     for (topic, mut who) in subscribers(members, counts) {
@@ -70,7 +73,8 @@ fn range(members: &[Member], counts: &Counts) -> Vec<BTreeSet<TopicPartition>> {
     shares
 }
 
-/// Everybody keeps what can be kept while the shares become as even as the subscriptions allow.
+/// Balances the assignment as far as the subscriptions allow, while keeping partitions with their
+/// current owners where possible.
 fn cooperative_sticky(members: &[Member], counts: &Counts) -> Vec<BTreeSet<TopicPartition>> {
     let subscribers = subscribers(members, counts);
     let holders = holders(members);
@@ -90,7 +94,7 @@ fn cooperative_sticky(members: &[Member], counts: &Counts) -> Vec<BTreeSet<Topic
             }
         }
     }
-    // Who could take few topics is served before those who have the choice.
+    // Assign the partitions with the fewest eligible members first.
     free.sort_by_key(|(who, _)| who.len());
     for (who, at) in free {
         if let Some(least) = shares.least(who) {
@@ -98,7 +102,7 @@ fn cooperative_sticky(members: &[Member], counts: &Counts) -> Vec<BTreeSet<Topic
         }
     }
     shares.even_out(&subscribers);
-    // What somebody else holds comes with the next round, when it has been given back.
+    // Withhold partitions that another member still owns. The next rebalance assigns them.
     for (member, share) in shares.of.iter_mut().enumerate() {
         share.retain(|at| match holders.get(at) {
             None => true,
@@ -109,8 +113,8 @@ fn cooperative_sticky(members: &[Member], counts: &Counts) -> Vec<BTreeSet<Topic
     shares.of
 }
 
-/// Who says that it holds a partition. The newest generation is believed; if two of one generation
-/// say so, neither is.
+/// The member that claims to own a partition. The newest generation wins, and conflicting claims
+/// within one generation cancel out.
 #[derive(Clone, Copy, Debug)]
 enum Holder {
     One { member: usize, generation: i32 },
@@ -144,22 +148,22 @@ struct Shares {
 }
 
 impl Shares {
-    /// The one of `who` that has least.
+    /// Returns the member of `who` with the fewest partitions.
     fn least(&self, who: &[usize]) -> Option<usize> {
         who.iter()
             .copied()
             .min_by_key(|member| (self.of[*member].len(), *member))
     }
 
-    /// Moves single partitions from who has more to who has less, until no move makes two shares
-    /// more even. Each move makes the sum of the squares smaller, so there is an end.
+    /// Moves partitions one at a time to less loaded members until no move improves the balance.
+    /// This terminates because each move lowers the sum of the squared loads.
     fn even_out(&mut self, subscribers: &BTreeMap<&str, Vec<usize>>) {
         loop {
             let mut moved = false;
             let mut by_load: Vec<usize> = (0..self.of.len()).collect();
             by_load.sort_by_key(|member| std::cmp::Reverse(self.of[*member].len()));
             for member in by_load {
-                // The last ones go: who reads partition 0 goes on reading it.
+                // Move the highest partitions first, so that partition 0 stays with its owner.
                 for at in self.of[member].clone().into_iter().rev() {
                     let who = subscribers.get(&*at.topic).map_or(&[][..], Vec::as_slice);
                     let Some(least) = self.least(who) else {

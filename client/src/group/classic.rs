@@ -1,5 +1,6 @@
-//! What a member of a group does next, in Kafka's classic protocol.
-//! Law: pure; time, chance and answers are handed in.
+//! The member state machine for Kafka's classic group protocol.
+//!
+//! Does no I/O: the caller passes in the time, randomness and responses.
 
 mod answers;
 mod requests;
@@ -27,17 +28,19 @@ use super::subscription::NO_GENERATION;
 use crate::config::AssignmentStrategy;
 use crate::consumer::TopicPartition;
 
-/// How often the leader looks for a topic that is subscribed to and not there yet.
+/// How often the group leader checks for a subscribed topic that does not exist yet.
 const LOOK_FOR_TOPIC: Duration = Duration::from_secs(5);
 
-/// A static member's new id is recorded only with the next assignment. A coordinator that takes
-/// over before that knows the old id and fences the new one. So many times in a row the member
-/// takes that for the reason, and asks for another id.
+/// How many times in a row a static member handles `FENCED_INSTANCE_ID` by requesting a new member
+/// id.
+///
+/// A new id is persisted only with the next assignment. A coordinator that takes over before then
+/// knows only the old id and fences the new one.
 const UNRECORDED_IDS: u32 = 3;
 
 impl Settings {
-    /// Whether partitions are kept while the group shares them out anew. As in Java, all strategies
-    /// must be for it.
+    /// Returns whether partitions are kept during a rebalance. As in Java, all configured
+    /// strategies must be cooperative.
     fn is_cooperative(&self) -> bool {
         self.strategies
             .iter()
@@ -45,35 +48,35 @@ impl Settings {
     }
 }
 
-/// Where a member stands.
+/// The member's state in the classic protocol.
 #[derive(Debug)]
 enum Phase {
-    /// It takes no part until the application polls.
+    /// Not in the group until the application polls.
     Out,
-    /// The application has to give `going` back.
+    /// Waiting for the application to release the revoked partitions.
     Releasing,
-    /// It waits for the others.
+    /// Waiting for the JoinGroup response.
     Joining,
-    /// As the leader it asks how many partitions there are.
+    /// Fetching partition counts, as the group leader.
     Counting {
         members: Vec<Member>,
         skip: bool,
     },
-    /// It waits for its share.
+    /// Waiting for the SyncGroup response.
     Syncing {
         shares: Vec<SyncGroupRequestAssignment>,
     },
-    /// It asks how far these were read.
+    /// Fetching the committed offsets of newly assigned partitions.
     Locating {
         added: BTreeSet<TopicPartition>,
     },
     Stable,
-    /// It says goodbye, and then is done.
+    /// Sending the final commit and LeaveGroup.
     Leaving {
         until: Monotonic,
     },
     Left,
-    /// The coordinator will not have it.
+    /// Rejected by the coordinator with a non-retriable error.
     Refused(ErrorCode),
 }
 
@@ -81,19 +84,20 @@ enum Phase {
 struct Heartbeat {
     under_way: bool,
     next: Monotonic,
-    /// When a question was sent that the coordinator has answered to a member.
+    /// The send time of the latest request that confirmed the membership.
     heard: Monotonic,
 }
 
-/// What the leader has shared out.
+/// The state that the group leader monitors to decide when to rebalance.
 #[derive(Debug)]
 struct Watched {
     counts: Counts,
     next_look: Monotonic,
-    /// Some partitions wait for a second round. Their old owner begins it, unless that is a static
-    /// member and restarts first: then the leader has to.
+    /// Whether some partitions await a second rebalance. Their old owner normally triggers it, but
+    /// if that is a static member that restarts first, the leader must.
     is_partial: bool,
-    /// A static leader is back without assigning, and has yet to look whether all is assigned.
+    /// Whether a static leader rejoined without assigning, and must still check that all partitions
+    /// are assigned.
     is_inherited: bool,
 }
 
@@ -101,20 +105,20 @@ struct Watched {
 pub(super) struct Classic {
     settings: Settings,
     topics: BTreeSet<String>,
-    /// The topics it joined with.
+    /// The subscription sent in the last JoinGroup request.
     joined_with: BTreeSet<String>,
     member_id: String,
-    /// How many ids it was given since its last assignment.
+    /// How many member ids were received since the last assignment.
     unrecorded_ids: u32,
     generation: i32,
     strategy: AssignmentStrategy,
     phase: Phase,
     turn: u64,
-    /// The question of this phase is under way.
+    /// Whether this phase's request is in flight.
     asked: bool,
     retry_at: Monotonic,
     backoff: Backoff,
-    /// The group wants to begin anew, or this member wants it to.
+    /// Whether the coordinator or this member wants a rebalance.
     rejoin: bool,
     holdings: Holdings,
     last_poll: Monotonic,
@@ -122,14 +126,14 @@ pub(super) struct Classic {
     watched: Option<Watched>,
     retry_commit_at: Monotonic,
     commit_backoff: Backoff,
-    /// Until then joining and leaving wait for commits.
+    /// Joining and leaving wait for pending commits until this time.
     commit_until: Monotonic,
-    /// It was closed in a rebalance and takes part until its last commit is done, which may need
-    /// the next generation. The deadlines for that commit, and for the goodbye.
+    /// The deadlines for the final commit and for leaving, if the consumer was closed during a
+    /// rebalance. The member stays until then because the commit may need the next generation.
     closing: Option<(Monotonic, Monotonic)>,
-    /// Said once, without waiting for the answer.
+    /// A LeaveGroup request to send once, without waiting for the response.
     farewell: Option<LeaveGroupRequest>,
-    /// What went wrong last, until something goes right.
+    /// The latest error, cleared on success.
     trouble: Option<String>,
 }
 
@@ -173,14 +177,14 @@ impl Classic {
         self.retry_at = Monotonic::default();
     }
 
-    /// Joins, after whatever is to be committed.
+    /// Starts joining the group, after any pending commits.
     fn join(&mut self, now: Monotonic) {
-        // The others may wait no longer than a session for somebody who cannot commit.
+        // A failing commit must not delay the other members for more than a session.
         self.commit_until = now + self.settings.session_timeout / 2;
         self.enter(Phase::Joining);
     }
 
-    /// Begins anew with the group. What the next generation may give to others is given back first.
+    /// Starts a rebalance, first revoking the partitions that the next generation may reassign.
     fn begin_anew(&mut self, now: Monotonic) {
         self.rejoin = false;
         self.holdings.granted.clear();
@@ -197,7 +201,7 @@ impl Classic {
         self.release(now, going);
     }
 
-    /// Has these given back, and joins then.
+    /// Revokes `going`, and then rejoins.
     fn release(&mut self, now: Monotonic, going: BTreeSet<TopicPartition>) {
         if going.is_empty() {
             return self.join(now);
@@ -206,7 +210,8 @@ impl Classic {
         self.enter(Phase::Releasing);
     }
 
-    /// The group goes on without this member, which may have to hear it from others.
+    /// Drops all partitions and the generation, because the group has continued without this
+    /// member.
     fn lose(&mut self, code: ErrorCode) {
         self.holdings.lose(code);
         self.generation = NO_GENERATION;
@@ -292,7 +297,8 @@ impl Membership for Classic {
             return;
         }
         let is_known = !self.member_id.is_empty();
-        // A static member comes back and finds its partitions, unless its session ends before.
+        // A static member sends no LeaveGroup, so that it keeps its partitions if it returns within
+        // the session timeout.
         let says_goodbye = is_known && self.settings.instance.is_none();
         let has_work = self.generation >= 0 && !self.holdings.commits.is_idle();
         let (commit_until, until) = (now + (patience - patience / 4), now + patience);

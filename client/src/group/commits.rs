@@ -1,5 +1,7 @@
-//! Which offsets are to be committed, and which are.
-//! Law: one request at a time, so that an older offset never lands after a newer one.
+//! Tracking of pending and completed offset commits.
+//!
+//! Invariant: only one commit request is in flight, so an older offset never overwrites a newer
+//! one.
 
 use std::collections::BTreeMap;
 
@@ -11,42 +13,42 @@ use kuorum_protocol::{ErrorCode, LeaderEpoch, TopicId};
 use crate::consumer::TopicPartition;
 use crate::coordinator::worst;
 
-/// How far a partition has been read.
+/// A consumer's position in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Position {
-    /// The next record.
+    /// The offset of the next record.
     pub(crate) offset: i64,
-    /// The epoch of the record before it, or −1.
+    /// The leader epoch of the record before `offset`, or −1.
     pub(crate) epoch: LeaderEpoch,
-    /// The topic that the offset is in; zero if that is not known.
+    /// The id of the topic that the offset belongs to, or zero if it is unknown.
     pub(crate) topic_id: TopicId,
 }
 
 pub(crate) type Positions = BTreeMap<TopicPartition, Position>;
 
-/// Names one call for a commit. A later one is greater.
+/// The sequence number of a commit call.
 pub(super) type Number = u64;
 
 #[derive(Debug, Default)]
 pub(super) struct Commits {
-    /// To be committed with the next request.
+    /// The offsets to send in the next request.
     wanted: Positions,
-    /// In the request under way.
+    /// The offsets of the in-flight request.
     under_way: Option<Positions>,
-    /// What the coordinator has, as far as this member knows.
+    /// The last known committed offsets.
     kept: Positions,
     last: Number,
-    /// All calls up to this one are in the request under way.
+    /// The latest commit call covered by the last request sent.
     sent: Number,
-    /// Calls up to this one have their outcome.
+    /// Commit calls up to this number have completed.
     settled: Number,
-    /// The outcome of the last ones that have it; `None` is success.
+    /// The result of the most recently completed calls. `ErrorCode::None` means success.
     outcome: ErrorCode,
 }
 
 impl Commits {
-    /// Takes offsets that are not committed yet. What was wanted before of the same partitions is
-    /// forgotten.
+    /// Queues offsets for commit, replacing any queued offsets of the same partitions. Returns the
+    /// number of this call.
     pub(super) fn want(&mut self, positions: Positions) -> Number {
         self.last += 1;
         for (partition, position) in positions {
@@ -66,7 +68,7 @@ impl Commits {
         self.last
     }
 
-    /// The coordinator says what it has of a partition, if anything.
+    /// Records a partition's committed offset, as fetched from the coordinator.
     pub(super) fn know(&mut self, partition: &TopicPartition, position: Option<Position>) {
         match position {
             Some(position) => self.kept.insert(partition.clone(), position),
@@ -74,28 +76,28 @@ impl Commits {
         };
     }
 
-    /// Whether nothing is left to do.
+    /// Returns whether no commit is queued or in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.wanted.is_empty() && self.under_way.is_none()
     }
 
-    /// Whether an offset of this partition is still to be committed.
+    /// Returns whether a commit for this partition is queued or in flight.
     pub(super) fn is_pending(&self, partition: &TopicPartition) -> bool {
         let mut pending = self.under_way.iter().chain([&self.wanted]);
         pending.any(|positions| positions.contains_key(partition))
     }
 
-    /// Names the request that was sent last.
+    /// Returns the number that identifies the last request sent.
     pub(super) fn sent(&self) -> Number {
         self.sent
     }
 
-    /// Whether that request still waits for its answer.
+    /// Returns whether the request identified by `sent` is still in flight.
     pub(super) fn awaits(&self, sent: Number) -> bool {
         self.under_way.is_some() && self.sent == sent
     }
 
-    /// What became of a call; `None` as long as nobody knows.
+    /// Returns the result of a commit call, or `None` while it is pending.
     pub(super) fn outcome(&self, number: Number) -> Option<Result<(), ErrorCode>> {
         (self.settled >= number).then_some(match self.outcome {
             ErrorCode::None => Ok(()),
@@ -111,8 +113,8 @@ impl Commits {
         self.outcome = outcome;
     }
 
-    /// The topics of the next request, if there is something to ask and no other request is under
-    /// way.
+    /// Marks the queued offsets as in flight and returns them. Returns `None` if none are queued or
+    /// a request is already in flight.
     pub(super) fn send(&mut self) -> Option<Vec<OffsetCommitRequestTopic>> {
         if self.wanted.is_empty() || self.under_way.is_some() {
             return None;
@@ -137,27 +139,26 @@ impl Commits {
         Some(topics)
     }
 
-    /// The coordinator has them all.
+    /// Completes the in-flight request successfully.
     pub(super) fn done(&mut self) {
         self.kept.extend(self.under_way.take().unwrap_or_default());
         self.settle(ErrorCode::None);
     }
 
-    /// They have to be sent again, except where something newer is wanted.
+    /// Requeues the in-flight offsets for a retry, except where newer ones are queued.
     pub(super) fn again(&mut self) {
         let newer = std::mem::take(&mut self.wanted);
         self.wanted = self.under_way.take().unwrap_or_default();
         self.wanted.extend(newer);
     }
 
-    /// They cannot be committed.
+    /// Fails the in-flight request with `code`.
     pub(super) fn refuse(&mut self, code: ErrorCode) {
         self.under_way = None;
         self.settle(code);
     }
 
-    /// Nothing of what is wanted or under way can be committed any more, and nothing is known of
-    /// the coordinator's offsets.
+    /// Fails all queued and in-flight commits with `code`, and forgets the known committed offsets.
     pub(super) fn give_up(&mut self, code: ErrorCode) {
         let failed = !self.is_idle();
         self.wanted.clear();
@@ -178,11 +179,11 @@ fn part(at: &TopicPartition, position: Position) -> OffsetCommitRequestPartition
     }
 }
 
-/// The one code that says most of an answer.
+/// Returns the most significant error code in a commit response.
 pub(super) fn code_of(response: &OffsetCommitResponse) -> ErrorCode {
     let parts = response.topics.iter().flat_map(|topic| &topic.partitions);
     match worst(parts.map(|part| part.error_code)) {
-        // The same for a member, whether the topic was named or given by its id.
+        // Treat a missing topic alike whether the request used its name or its id.
         ErrorCode::UnknownTopicId => ErrorCode::UnknownTopicOrPartition,
         code => code,
     }
@@ -205,7 +206,7 @@ mod tests {
         .into()
     }
 
-    /// What the next request says, as (partition, offset).
+    /// Returns the next request's contents as (partition, offset).
     fn sent(commits: &mut Commits) -> Vec<(i32, i64)> {
         let topics = commits.send().unwrap_or_default();
         let parts = topics.iter().flat_map(|topic| &topic.partitions);
@@ -236,7 +237,7 @@ mod tests {
             (commits.is_idle(), commits.outcome(third)),
             (true, Some(Ok(())))
         );
-        // Whoever goes back commits the lower offset.
+        // After a backward seek, the lower offset is committed.
         commits.want(at(1, 3));
         assert_eq!(sent(&mut commits), [(1, 3)]);
     }

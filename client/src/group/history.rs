@@ -1,6 +1,7 @@
-//! How the subscribed topics have changed since the member first saw them.
-//! Law: pure. A partition that came into being after that has no records from before the member,
-//! so `auto.offset.reset=latest` skips none of it.
+//! Tracks how the subscribed topics have changed since the member first saw them.
+//!
+//! A partition created after that point holds no records older than the subscription, so it is read
+//! from the beginning even with `auto.offset.reset=latest`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,14 +10,14 @@ use kuorum_protocol::TopicId;
 use crate::cluster::View;
 use crate::consumer::TopicPartition;
 
-/// Where an assigned partition comes from.
+/// When an assigned partition was created, relative to the subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// It was there when the member first saw its topic.
+    /// The partition existed when the member first saw its topic.
     Original,
-    /// It was added since, or its new topic has been reported already.
+    /// The partition was added later, or its topic's recreation was already reported.
     Added,
-    /// Its topic was created again. The member had read the old one up to this offset.
+    /// The topic was recreated. The member had read the old partition up to this offset.
     Recreated(i64),
 }
 
@@ -24,7 +25,7 @@ pub(super) enum Origin {
 pub(super) struct History {
     /// The id and the partition count with which each subscribed topic was first seen.
     first: BTreeMap<String, Option<(TopicId, usize)>>,
-    /// Where the member last stood in partitions that it has had.
+    /// The last topic id and position in each previously owned partition.
     last: BTreeMap<TopicPartition, (TopicId, i64)>,
 }
 
@@ -44,12 +45,12 @@ impl History {
         }
     }
 
-    /// The member stops reading a partition at this position.
+    /// Records the position at which the member stopped reading a partition.
     pub(super) fn leave(&mut self, partition: &TopicPartition, id: TopicId, offset: i64) {
         self.last.insert(partition.clone(), (id, offset));
     }
 
-    /// `id` is that of the topic as it is assigned now.
+    /// Classifies an assigned partition. `id` is the topic id in the current assignment.
     pub(super) fn origin(&self, partition: &TopicPartition, id: TopicId) -> Origin {
         let Some(&Some((first_id, count))) = self.first.get(&*partition.topic) else {
             return Origin::Original;

@@ -1,5 +1,7 @@
-//! The partitions of a member, what the application has been told of them, and their commits.
-//! Law: a partition is held from the poll that announces it until the poll after its revocation.
+//! A member's partitions, their commits, and the changes not yet reported to the application.
+//!
+//! Invariant: a partition is held from the poll that announces it until the poll after its
+//! revocation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,29 +13,29 @@ use crate::consumer::TopicPartition;
 /// Partitions, each with the group's committed position if there is one.
 pub(super) type Starts = BTreeMap<TopicPartition, Option<Position>>;
 
-/// What the application has to hear, in this order.
+/// An assignment change to report to the application. Changes are reported in variant order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum News {
-    /// Others may read these already.
+    /// Other members may already own these partitions.
     Lost(BTreeSet<TopicPartition>),
-    /// These go when the application polls next.
+    /// These partitions are released at the next poll.
     Revoke(BTreeSet<TopicPartition>),
-    /// These are read from now on.
+    /// These partitions are newly assigned.
     Assign(Starts),
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Holdings {
-    /// What the application reads.
+    /// The partitions that the application is consuming.
     pub(super) held: BTreeSet<TopicPartition>,
-    /// Assigned, and not announced yet.
+    /// Partitions assigned but not yet reported to the application.
     pub(super) granted: Starts,
     pub(super) commits: Commits,
     /// The part of `held` that is being revoked.
     going: BTreeSet<TopicPartition>,
-    /// The application knows of `going`.
+    /// Whether `going` has been reported to the application.
     told: bool,
-    /// Lost, and not announced yet.
+    /// Partitions lost but not yet reported to the application.
     lost: BTreeSet<TopicPartition>,
 }
 
@@ -61,7 +63,7 @@ impl Holdings {
         self.granted.extend(starts);
     }
 
-    /// Asks the application to give these back.
+    /// Starts revoking these partitions.
     pub(super) fn revoke(&mut self, going: BTreeSet<TopicPartition>) {
         self.going = going;
         self.told = false;
@@ -71,7 +73,8 @@ impl Holdings {
         !self.going.is_empty()
     }
 
-    /// Ends the revocation that the application was told of; `false` if there is none.
+    /// Completes a revocation that was reported to the application. Returns `false` if there is
+    /// none.
     pub(super) fn release(&mut self) -> bool {
         let is_due = self.is_revoking() && self.told;
         if is_due {
@@ -80,12 +83,12 @@ impl Holdings {
         is_due
     }
 
-    /// Whether the application still believes in partitions that are lost.
+    /// Returns whether any lost partitions have not been reported to the application yet.
     pub(super) fn has_untold_loss(&self) -> bool {
         !self.lost.is_empty()
     }
 
-    /// Drops everything. Commits that are not done fail with `code`.
+    /// Marks all partitions as lost. Pending commits fail with `code`.
     pub(super) fn lose(&mut self, code: ErrorCode) {
         self.lost.append(&mut self.held);
         self.going.clear();

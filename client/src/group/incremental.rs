@@ -1,10 +1,11 @@
-//! A member in the consumer protocol (KIP-848): the coordinator assigns, and the member reconciles
-//! what it holds with that, one heartbeat at a time.
-//! Law: pure. The coordinator may give away any partition that a heartbeat leaves out. So one is
-//! claimed from the answer that assigns it until it is given back and its offset is committed.
+//! The member state machine for the consumer protocol (KIP-848). The coordinator computes the
+//! assignment, and the member reconciles with it through heartbeats. Does no I/O.
 //!
-//! Every heartbeat says everything. The coordinator then repeats the assignment, and a lost answer
-//! needs no handling of its own.
+//! Invariant: heartbeats claim a partition from the response that assigns it until it is released
+//! and its offset is committed, because the coordinator may reassign any partition that they omit.
+//!
+//! Every heartbeat carries the member's full state. The coordinator then repeats the assignment, so
+//! a lost response needs no special handling.
 
 mod answers;
 mod requests;
@@ -19,28 +20,28 @@ use super::holdings::Holdings;
 use super::membership::{Answer, Membership, Settings, Step, Ticket, TopicNames};
 use crate::consumer::TopicPartition;
 
-/// Member epochs with a meaning of their own.
+/// Special member epochs for joining and leaving.
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 const LEAVE_STATIC: i32 = -2;
 
-/// Members are not told their session timeout. Within the brokers' default limits it is at least
-/// three heartbeat intervals (45 s against 15 s).
+/// The assumed session timeout in heartbeat intervals, since members do not receive the real one.
+/// The brokers' default limits allow no fewer than three (45 s against 15 s).
 const BEATS_PER_SESSION: u32 = 3;
 
-/// No shorter session is assumed, or a slow network would stop all reading.
+/// Lower bound for the assumed session timeout, so that a slow network does not stop consumption.
 const SHORTEST_SESSION: Duration = Duration::from_secs(6);
 
-/// Partitions as heartbeats name them.
+/// Partitions identified by topic id, as in heartbeats.
 type ById = BTreeSet<(TopicId, i32)>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// It takes no part until the application polls.
+    /// Not in the group until the application polls.
     Out,
-    /// It joins, or has joined.
+    /// Joining or joined.
     Active,
-    /// It commits, and then says goodbye.
+    /// Sending the final commit, and then the leave heartbeat.
     Leaving {
         until: Monotonic,
     },
@@ -48,23 +49,23 @@ enum Phase {
     Refused(ErrorCode),
 }
 
-/// The heartbeat under way. There is only one, so that a goodbye cannot overtake a join.
+/// The kind of the in-flight heartbeat. Only one is in flight, so a leave cannot overtake a join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Beat {
     Stay,
     Leave,
-    /// The member has lost its partitions since: the answer means nothing.
+    /// The member has lost its partitions since sending it, so the response is ignored.
     Outdated,
 }
 
-/// What is being asked about newly assigned partitions.
+/// An in-flight lookup for newly assigned partitions.
 #[derive(Debug)]
 enum Lookup {
     Names,
     Offsets(BTreeMap<TopicPartition, TopicId>),
 }
 
-/// When a request that failed may be sent again.
+/// The backoff state of one request type.
 #[derive(Debug)]
 struct Retry {
     at: Monotonic,
@@ -94,33 +95,34 @@ pub(super) struct Incremental {
     member_id: String,
     epoch: i32,
     phase: Phase,
-    /// The coordinator may count this member.
+    /// Whether the coordinator may have registered this member.
     is_known: bool,
-    /// The application stopped polling, and the coordinator is yet to be told.
+    /// Whether a leave heartbeat must be sent because the application stopped polling.
     owes_goodbye: bool,
     last_poll: Monotonic,
-    /// What the coordinator said last.
+    /// The latest assignment from the coordinator.
     assigned: ById,
-    /// What is granted, held, or given back with a commit pending.
+    /// Partitions that are granted, held, or released with a commit pending.
     taken: BTreeMap<TopicPartition, TopicId>,
-    /// What the last heartbeat claimed.
+    /// The partitions that the last heartbeat reported as owned.
     claimed: ById,
     holdings: Holdings,
     beat: Option<Beat>,
-    /// The heartbeat interval, as the coordinator gave it.
+    /// The heartbeat interval set by the coordinator.
     interval: Duration,
     next_beat: Monotonic,
     beat_retry: Retry,
-    /// When the last heartbeat was sent that succeeded.
+    /// The send time of the last successful heartbeat.
     heard: Monotonic,
-    /// The same of those that left nothing to revoke. The rebalance timeout starts no earlier.
+    /// The send time of the last successful heartbeat that left nothing to revoke. The rebalance
+    /// timeout starts no earlier than this.
     reconciled: Monotonic,
     lookup: Option<Lookup>,
-    /// Rises with every lookup, so that the answer to an abandoned one is ignored.
+    /// Increases with every lookup, so that the response to an abandoned one is ignored.
     turn: u64,
     lookup_retry: Retry,
     commit_retry: Retry,
-    /// Until then a revocation or a goodbye waits for commits.
+    /// Revoking and leaving wait for pending commits until this time.
     commit_until: Monotonic,
     trouble: Option<String>,
 }
@@ -158,7 +160,7 @@ impl Incremental {
         }
     }
 
-    /// How long the session is taken to last after a heartbeat.
+    /// Returns the assumed session timeout.
     fn session(&self) -> Duration {
         (self.interval * BEATS_PER_SESSION).max(SHORTEST_SESSION)
     }
@@ -180,8 +182,8 @@ impl Incremental {
         self.next_beat = Monotonic::default();
     }
 
-    /// Revokes what is no longer assigned or subscribed to, and drops the claim to what is given
-    /// back and committed.
+    /// Revokes partitions that are no longer assigned or subscribed, and stops claiming those that
+    /// are released and committed.
     fn reconcile(&mut self, now: Monotonic) {
         let stays = |at: &TopicPartition| {
             let is_assigned = |id: &TopicId| self.assigned.contains(&(*id, at.partition));
@@ -214,7 +216,7 @@ impl Incremental {
         self.holdings.commits.give_up(ErrorCode::RequestTimedOut);
     }
 
-    /// Drops all partitions and goes on in `next`, unless the member is leaving anyway.
+    /// Drops all partitions and enters `next`, unless the member is already leaving.
     fn lose(&mut self, code: ErrorCode, next: Phase) {
         self.holdings.lose(code);
         self.assigned.clear();

@@ -1,7 +1,8 @@
-//! The task that keeps a member in its group: it asks what the membership wants to know and brings
-//! the answers back.
-//! Law: it ends by itself once the member has left. Whoever waits long at the coordinator (joining,
-//! syncing) has a connection of its own, because a broker answers in the order of the questions.
+//! The background task of a group member. It sends the state machine's requests, feeds the
+//! responses back, and exits once the member has left.
+//!
+//! JoinGroup and SyncGroup use dedicated connections, because they can block for a long time and a
+//! broker responds in request order.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use super::membership::{Answer, Membership, Question, Ticket, TopicNames};
 use crate::cluster::{Cluster, Link, View, newest_by_name};
 use crate::error::ClientError;
 
-/// How long a broker has to say who coordinates now, while another is waited for.
+/// Timeout for rechecking the coordinator while JoinGroup or SyncGroup is in flight.
 const LOOK: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -30,17 +31,18 @@ pub(super) struct Shared {
     pub(super) cluster: Cluster,
     pub(super) group: String,
     pub(super) membership: Mutex<Box<dyn Membership>>,
-    /// Wakes the task.
+    /// Wakes the background task.
     pub(super) wake: Notify,
-    /// Tells the application's side that something has changed.
+    /// Notifies the `GroupConsumer` that the membership state may have changed.
     pub(super) news: Notify,
-    /// The coordinator, as far as it is known.
+    /// The cached broker id of the coordinator.
     pub(super) coordinator: Mutex<Option<i32>>,
-    /// How long an answer may take that waits for nobody else.
+    /// Timeout for requests that do not wait for other members.
     pub(super) patience: Duration,
-    /// How long one may take that waits for the other members.
+    /// Timeout for JoinGroup and SyncGroup, which wait for the other members.
     pub(super) long_patience: Duration,
-    /// How often it is looked whether the coordinator is still the one that is waited for.
+    /// How often to check whether the coordinator has moved while JoinGroup or SyncGroup is in
+    /// flight.
     pub(super) look_every: Duration,
 }
 
@@ -76,7 +78,7 @@ async fn ask(shared: Arc<Shared>, ticket: Ticket, question: Question) -> (Ticket
         Question::Names(topics) => Answer::Names(shared.names(&topics).await),
         Question::ConsumerHeartbeat(request) => {
             let answer = match shared.send(&request).await {
-                // A broker that is too old is not worth asking again.
+                // The broker is too old for this protocol, so fail instead of retrying.
                 Err(ClientError::UnsupportedApi { .. }) => Ok(ConsumerGroupHeartbeatResponse {
                     error_code: ErrorCode::UnsupportedVersion.code(),
                     ..ConsumerGroupHeartbeatResponse::default()
@@ -114,7 +116,7 @@ async fn ask(shared: Arc<Shared>, ticket: Ticket, question: Question) -> (Ticket
 }
 
 impl Shared {
-    /// Asks the coordinator something that it answers at once.
+    /// Sends a request that the coordinator handles without waiting for other members.
     async fn call<Q: RequestMessage>(
         &self,
         request: &Q,
@@ -123,8 +125,8 @@ impl Shared {
         self.learn(self.send(request).await, code)
     }
 
-    /// Fetches committed offsets, and marks each with its topic's id. The ids are asked for first:
-    /// if a topic is created again in between, records are repeated and none is skipped.
+    /// Fetches committed offsets and tags each with its topic id. The ids are fetched first, so
+    /// that a topic recreated in between causes repeated records rather than skipped ones.
     async fn locate(&self, request: &OffsetFetchRequest) -> Result<OffsetFetchResponse, String> {
         let topics = request.topics.iter().flatten();
         let topics = topics.map(|topic| topic.name.clone()).collect();
@@ -140,7 +142,8 @@ impl Shared {
         Ok(response)
     }
 
-    /// Commits by topic id where the coordinator can, so that it refuses offsets of a deleted topic.
+    /// Commits by topic id if the coordinator supports it, so that offsets of a deleted topic are
+    /// rejected.
     async fn commit(&self, request: &OffsetCommitRequest) -> Result<OffsetCommitResponse, String> {
         let answer = match request.topics.iter().any(|topic| topic.topic_id.is_nil()) {
             true => self.send(request).await,
@@ -163,14 +166,14 @@ impl Shared {
         let link = self.cluster.link(broker, deadline).await?;
         let answer = link.call_up_to(newest, request, deadline).await;
         if answer.is_err() {
-            // It may be stopped: the next call begins anew.
+            // The broker may be hung, so make the next call reconnect.
             link.close();
         }
         answer
     }
 
-    /// Asks the coordinator something that may wait for other members, on a connection of its own.
-    /// Who coordinates is looked after meanwhile: one that is frozen would be waited for in vain.
+    /// Sends a request that may wait for other members, on a dedicated connection. The request
+    /// fails early if the coordinator moves, because a hung coordinator would never respond.
     async fn wait_for<Q: RequestMessage>(
         &self,
         request: &Q,
@@ -192,7 +195,7 @@ impl Shared {
         self.learn(answer.await, code)
     }
 
-    /// Returns when another broker is named as the coordinator.
+    /// Completes when FindCoordinator returns a broker other than `broker`.
     async fn is_replaced(&self, broker: i32) {
         loop {
             self.cluster.clock().sleep(self.look_every).await;
@@ -206,7 +209,7 @@ impl Shared {
         }
     }
 
-    /// The coordinator, asked for if it is not known.
+    /// Returns the coordinator, looking it up if it is not cached.
     async fn find(&self, deadline: Instant) -> Result<i32, ClientError> {
         let known = *self.coordinator.lock();
         let broker = match known {
@@ -221,7 +224,7 @@ impl Shared {
         Ok(broker)
     }
 
-    /// Forgets the coordinator if it did not answer, or says that it is none.
+    /// Clears the cached coordinator if the request failed or the broker is not the coordinator.
     fn learn<R>(
         &self,
         answer: Result<R, ClientError>,
@@ -240,7 +243,7 @@ impl Shared {
         answer.map_err(|error| error.to_string())
     }
 
-    /// Fresh metadata of these topics.
+    /// Refreshes the metadata, including these topics.
     async fn metadata(&self, topics: &BTreeSet<String>) -> Result<Arc<View>, String> {
         for topic in topics {
             self.cluster.want(topic);
@@ -259,7 +262,7 @@ impl Shared {
             .collect())
     }
 
-    /// How many partitions the topics have, as somebody says who is asked now.
+    /// Returns the topics' partition counts from fresh metadata.
     async fn count(&self, topics: &BTreeSet<String>) -> Result<Counts, String> {
         let view = self.metadata(topics).await?;
         let counts = topics.iter().map(|name| {

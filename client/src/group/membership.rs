@@ -1,10 +1,13 @@
-//! A member of a group as a state machine, whichever protocol it speaks.
-//! Law: pure; time, chance and answers are handed in.
+//! The interface of a group member's state machine, common to both protocols. Implementations do no
+//! I/O: the caller passes in the time, randomness and responses.
 //!
-//! - A partition is given back only when the application polls: until then it may still work on
-//!   records of it.
-//! - What is read of a partition is committed before its next owner can learn where to begin.
-//! - A member whose session may have ended hands out nothing: others may have its partitions.
+//! Invariants:
+//!
+//! - A partition is released only when the application polls, because until then it may still be
+//!   processing that partition's records.
+//! - A partition's offset is committed before its next owner can fetch the starting offset.
+//! - A member whose session may have expired returns no records, because others may own its
+//!   partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -29,16 +32,16 @@ use super::holdings::{Holdings, News};
 use crate::config::AssignmentStrategy;
 use crate::consumer::TopicPartition;
 
-/// What a member needs of the consumer's configuration.
+/// The consumer settings that the state machines use.
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
     pub(super) group: String,
-    /// The name of a static member.
+    /// The `group.instance.id` of a static member.
     pub(super) instance: Option<String>,
     pub(super) session_timeout: Duration,
     pub(super) heartbeat_interval: Duration,
     pub(super) max_poll_interval: Duration,
-    /// Best first, and at least one.
+    /// The assignment strategies in order of preference. Never empty.
     pub(super) strategies: Vec<AssignmentStrategy>,
     pub(super) metadata_max_age: Duration,
     pub(super) retry_backoff: Duration,
@@ -47,25 +50,25 @@ pub(super) struct Settings {
 
 pub(super) type TopicNames = BTreeMap<TopicId, Arc<str>>;
 
-/// Something to ask, of the coordinator except for `Count` and `Names`.
+/// A request to send. All except `Count` and `Names` go to the coordinator.
 #[derive(Debug)]
 pub(super) enum Question {
     Join(JoinGroupRequest),
-    /// Of anybody: how many partitions these topics have now.
+    /// A metadata request for the current partition counts of these topics.
     Count(BTreeSet<String>),
     Sync(SyncGroupRequest),
     Describe(DescribeGroupsRequest),
     Locate(OffsetFetchRequest),
     Heartbeat(HeartbeatRequest),
     Commit(OffsetCommitRequest),
-    /// Nobody waits for the answer if the member only goes for a while.
+    /// The response is ignored if the member is leaving only until the next poll.
     Leave(LeaveGroupRequest),
     ConsumerHeartbeat(ConsumerGroupHeartbeatRequest),
-    /// Of anybody: which ids these topics have now.
+    /// A metadata request for the current ids of these topics.
     Names(BTreeSet<String>),
 }
 
-/// What came of a question. One that nobody answered says why.
+/// The response to a `Question`, or the reason why the request failed.
 #[derive(Debug)]
 pub(super) enum Answer {
     Join(Result<JoinGroupResponse, String>),
@@ -80,22 +83,22 @@ pub(super) enum Answer {
     Names(Result<TopicNames, String>),
 }
 
-/// Belongs to a question and comes back with its answer.
+/// Context that accompanies a request and is passed back with its response.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ticket {
-    /// The answer counts only as long as the member stands where it stood.
+    /// The state machine's turn counter at send time, used to detect stale responses.
     pub(super) turn: u64,
     pub(super) asked_at: Monotonic,
     pub(super) commit: Number,
 }
 
-/// What is to be done now.
+/// The requests to send now, and when to step again.
 #[derive(Debug)]
 pub(super) struct Step {
     pub(super) questions: Vec<(Ticket, Question)>,
-    /// When to look again, if nothing happens before.
+    /// When to step again if no event occurs earlier.
     pub(super) wake_at: Monotonic,
-    /// Nothing will ever be to do again.
+    /// Whether the member has left for good, so that the task can exit.
     pub(super) is_over: bool,
 }
 
@@ -104,78 +107,81 @@ pub(super) trait Membership: Debug + Send {
 
     fn holdings_mut(&mut self) -> &mut Holdings;
 
-    /// What is to be done now.
+    /// Advances the state machine and returns the requests that are due.
     fn step(&mut self, now: Monotonic) -> Step;
 
-    /// Takes an answer, or the reason why there is none. `random` spreads retries.
+    /// Handles a response or a request failure. `random` adds jitter to the retry backoff.
     fn answered(&mut self, now: Monotonic, random: u64, ticket: Ticket, answer: Answer);
 
-    /// What the application wants to read from now on. A member that was refused tries again.
+    /// Replaces the subscription. A member that was rejected tries to join again.
     fn subscribe(&mut self, topics: BTreeSet<String>);
 
-    /// The application is there and waits for records. `true` if that gives something to do.
+    /// Resets the `max.poll.interval.ms` timer. Returns `true` if the member starts joining.
     fn polled(&mut self, now: Monotonic) -> bool;
 
-    /// The application has given back what it was told to.
+    /// Records that the application has released the revoked partitions.
     fn released(&mut self, now: Monotonic);
 
-    /// Whether records may be handed out: nobody else can have the partitions yet.
+    /// Returns whether records may be delivered, because no other member can own the partitions
+    /// yet.
     fn may_read(&self, now: Monotonic) -> bool;
 
-    /// Why the coordinator will not have this member.
+    /// Returns the non-retriable error with which the coordinator rejected this member.
     fn refusal(&self) -> Option<ErrorCode>;
 
-    /// What keeps it from being a member, or from being heard.
+    /// Returns the latest error that keeps the member from joining or reaching the coordinator.
     fn trouble(&self) -> Option<&str>;
 
-    /// The generation or member epoch, while it is a member.
+    /// Returns the generation or member epoch, or `None` while not a member.
     fn generation(&self) -> Option<i32>;
 
-    /// Whether it has yet to hear which partitions are its own, for the first time or anew.
+    /// Returns whether the member is waiting for its assignment, either initially or in a
+    /// rebalance.
     fn is_rebalancing(&self) -> bool;
 
     fn member_id(&self) -> &str;
 
-    /// Commits what is pending and leaves for good, all within `patience`. The last quarter of it
-    /// is kept for the goodbye.
+    /// Finishes pending commits and leaves for good, all within `patience`. The last quarter of
+    /// that time is reserved for the leave request.
     fn leave(&mut self, now: Monotonic, patience: Duration);
 
-    /// The topic that a partition was assigned of, where the protocol says so.
+    /// Returns the topic id under which a partition was assigned, if the protocol provides one.
     fn assigned_topic_id(&self, _partition: &TopicPartition) -> Option<TopicId> {
         None
     }
 
-    /// The generation for a transaction's offsets. A member may have joined again since the last
-    /// poll; the new generation must not vouch for what was read from partitions lost meanwhile.
+    /// Returns the generation to send with a transaction's offsets, or `None` while a loss of
+    /// partitions is unreported. The member may have rejoined since the last poll, and the new
+    /// generation must not validate offsets of the lost partitions.
     fn generation_for_offsets(&self) -> Option<i32> {
         self.generation()
             .filter(|_| !self.holdings().has_untold_loss())
     }
 
-    /// What the application does not know yet.
+    /// Takes the next assignment change to report to the application.
     fn news(&mut self) -> Option<News> {
         self.holdings_mut().news()
     }
 
-    /// Commits of these what the member still holds.
+    /// Queues a commit of those positions whose partitions the member still holds.
     fn commit_held(&mut self, mut positions: Positions) -> Number {
         positions.retain(|partition, _| self.holdings().held.contains(partition));
         self.holdings_mut().commits.want(positions)
     }
 
-    /// Commits these. The number is for [`outcome`](Self::outcome).
+    /// Queues a commit and returns the number to pass to [`outcome`](Self::outcome).
     fn commit(&mut self, positions: Positions) -> Result<Number, ErrorCode> {
         match positions
             .keys()
             .all(|partition| self.holdings().held.contains(partition))
         {
             true => Ok(self.holdings_mut().commits.want(positions)),
-            // Somebody else may have read on.
+            // Another member may already have consumed further.
             false => Err(ErrorCode::UnknownMemberId),
         }
     }
 
-    /// What became of a commit; `None` as long as nobody knows.
+    /// Returns the result of a commit, or `None` while it is pending.
     fn outcome(&self, number: Number) -> Option<Result<(), ErrorCode>> {
         self.holdings().commits.outcome(number)
     }

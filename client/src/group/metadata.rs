@@ -1,11 +1,11 @@
-//! Who commits a group's offsets.
+//! The group identity used for transactional offset commits.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kuorum_protocol::TopicId;
 
-/// Says for which group, and as which member of it, offsets are committed in a transaction: see
+/// Identifies the group and the member for which a transaction commits offsets. See
 /// [`Transaction::send_offsets`](crate::Transaction::send_offsets).
 ///
 /// ```
@@ -20,25 +20,25 @@ pub struct GroupMetadata {
     group: String,
     instance: Option<String>,
     standing: Standing,
-    /// The topics that the member's positions are in.
+    /// The ids of the topics that the member's positions belong to.
     pub(crate) topic_ids: BTreeMap<Arc<str>, TopicId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Standing {
-    /// Nobody's partitions are shared out: the application chooses them itself.
+    /// Not a group member: the application assigns partitions manually.
     Outside,
     Member {
         generation: i32,
         id: String,
     },
-    /// A member that the group does not count at the moment.
+    /// A group consumer that currently has no valid generation.
     Missing,
 }
 
 impl GroupMetadata {
-    /// For an application that is no member and chooses its partitions itself. Nothing keeps two of
-    /// them apart.
+    /// Creates metadata for an application that assigns partitions manually instead of joining the
+    /// group. The group does not fence two such applications from each other.
     pub fn new(group_id: impl Into<String>) -> Self {
         Self {
             group: group_id.into(),
@@ -48,7 +48,8 @@ impl GroupMetadata {
         }
     }
 
-    /// `generation`: none if the group does not count the member.
+    /// Creates metadata for a group consumer. `generation` is `None` if it is not currently a
+    /// member.
     pub(crate) fn of_member(
         group: &str,
         instance: Option<&str>,
@@ -70,12 +71,12 @@ impl GroupMetadata {
         }
     }
 
-    /// The group.
+    /// Returns the group id.
     pub fn group_id(&self) -> &str {
         &self.group
     }
 
-    /// Whether others may have the partitions of this member.
+    /// Returns whether the consumer has no valid generation, so that others may own its partitions.
     pub(crate) fn is_missing(&self) -> bool {
         self.standing == Standing::Missing
     }
@@ -84,7 +85,7 @@ impl GroupMetadata {
         self.instance.as_deref()
     }
 
-    /// Generation and member id, as requests have them.
+    /// Returns the generation and member id to put in a request.
     pub(crate) fn member(&self) -> (i32, &str) {
         match &self.standing {
             Standing::Member { generation, id } => (*generation, id),

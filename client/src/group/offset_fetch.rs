@@ -1,4 +1,4 @@
-//! Asks for a group's committed offsets, in the old and the new form of OffsetFetch.
+//! OffsetFetch requests and responses, in both the single-group and the batched form.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ pub(super) fn request(group: &str, asked: &BTreeSet<TopicPartition>) -> OffsetFe
             (of_topic[0].topic.to_string(), partitions.collect())
         })
         .collect();
-    // The first is for versions that know one group, the second for those that know several.
+    // Fill in both forms: `one` for single-group versions and `several` for batched versions.
     let one = by_topic
         .iter()
         .cloned()
@@ -47,19 +47,19 @@ pub(super) fn request(group: &str, asked: &BTreeSet<TopicPartition>) -> OffsetFe
             topics: Some(several.collect()),
             ..OffsetFetchRequestGroup::default()
         }],
-        // Else a member would begin before what a transaction has just committed.
+        // Otherwise a member could start before the offsets that a transaction is just committing.
         require_stable: true,
     }
 }
 
-/// The committed position of each partition that was asked for.
+/// Returns the committed position of each requested partition.
 pub(super) fn starts(
     response: &OffsetFetchResponse,
     asked: &BTreeSet<TopicPartition>,
 ) -> Result<Starts, ErrorCode> {
     let (code, found) = committed_in(response);
     let codes = found.values().map(|(_, code)| *code).chain([code]);
-    // A topic that was deleted just now is no reason to read no other.
+    // A topic that was just deleted must not block the other topics.
     let codes = codes.filter(|code| *code != ErrorCode::UnknownTopicOrPartition);
     let starts = asked.iter().map(|at| {
         let found = found.get(&(&*at.topic, at.partition));
@@ -71,10 +71,10 @@ pub(super) fn starts(
     }
 }
 
-/// What is committed, by topic and partition, each with its own code.
+/// The committed position and error code by topic and partition.
 type Found<'a> = BTreeMap<(&'a str, i32), (Option<Position>, ErrorCode)>;
 
-/// Reads the form for one group, or that for several.
+/// Reads a response in either the single-group or the batched form.
 fn committed_in(response: &OffsetFetchResponse) -> (ErrorCode, Found<'_>) {
     let mut found = Found::new();
     let mut take = |(topic, topic_id), partition, offset, epoch, code: i16| {

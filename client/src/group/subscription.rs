@@ -1,7 +1,7 @@
-//! What members of a group tell each other through the coordinator: what they subscribe to and
-//! hold, and what they get.
-//! Law: Kafka's formats. A newer version is read as far as this one is known; its fields only
-//! follow the older ones.
+//! Kafka's encoding of the subscriptions and assignments that classic group members exchange
+//! through the coordinator.
+//!
+//! Newer versions only append fields, so they are decoded as far as the known fields go.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,26 +11,27 @@ use kuorum_protocol::{Decoder, Encoder, WireError};
 
 use crate::consumer::TopicPartition;
 
-/// The version written: with the partitions held (1), their generation (2) and the rack (3).
+/// The subscription version written. Version 1 added owned partitions, 2 the generation, 3 the
+/// rack.
 const SUBSCRIPTION: i16 = 3;
-/// The assignment has had the same fields in every version.
+/// The assignment version written. All versions have the same fields.
 const ASSIGNMENT: i16 = 0;
 
-/// Nobody's generation.
+/// The generation of a consumer that is not a member.
 pub(super) const NO_GENERATION: i32 = -1;
 
-/// What a member says of itself when it joins.
+/// The metadata that a member sends in JoinGroup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Subscription {
     pub(super) topics: BTreeSet<String>,
-    /// What it reads at the moment and would keep.
+    /// The partitions that the member currently owns.
     pub(super) held: BTreeSet<TopicPartition>,
-    /// The generation in which it got that, or −1.
+    /// The generation in which `held` was assigned, or −1.
     pub(super) generation: i32,
 }
 
 impl Subscription {
-    /// The bytes for a strategy that has notes of its own, or none.
+    /// Encodes the subscription, with `notes` as the strategy's user data.
     pub(super) fn encode(&self, notes: &[u8]) -> Result<Bytes, WireError> {
         let mut out = Encoder::new();
         out.put_i16(SUBSCRIPTION);
@@ -45,8 +46,8 @@ impl Subscription {
         Ok(out.finish())
     }
 
-    /// Reads any member's. One of version 0 or 1 tells its generation, if at all, in the notes of
-    /// its strategy.
+    /// Decodes a subscription of any version. In versions 0 and 1, the generation is in the user
+    /// data, if anywhere.
     pub(super) fn decode(bytes: &Bytes) -> Result<Self, WireError> {
         let mut input = Decoder::new(bytes.clone());
         let version = version(&mut input)?;
@@ -73,12 +74,12 @@ impl Subscription {
     }
 }
 
-/// The notes of `cooperative-sticky` begin with the generation.
+/// Reads the generation from the start of the `cooperative-sticky` user data.
 fn generation_in(notes: Option<Bytes>) -> Option<i32> {
     Decoder::new(notes?).get_i32().ok()
 }
 
-/// What one member gets.
+/// Encodes one member's assignment.
 pub(super) fn encode_assignment(partitions: &BTreeSet<TopicPartition>) -> Result<Bytes, WireError> {
     let mut out = Encoder::new();
     out.put_i16(ASSIGNMENT);
@@ -87,7 +88,8 @@ pub(super) fn encode_assignment(partitions: &BTreeSet<TopicPartition>) -> Result
     Ok(out.finish())
 }
 
-/// What this member got. No bytes at all are no partitions: the leader did not know of this member.
+/// Decodes this member's assignment. Empty bytes mean no partitions, because the leader did not
+/// know this member.
 pub(super) fn decode_assignment(bytes: &Bytes) -> Result<BTreeSet<TopicPartition>, WireError> {
     if bytes.is_empty() {
         return Ok(BTreeSet::new());

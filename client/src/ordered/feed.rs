@@ -1,6 +1,7 @@
-//! Brings records from the group to the workers, and commits what is done.
-//! Law: the consumer is polled whatever the workers do. Only while partitions are given back it
-//! waits for them, and not for long.
+//! Feeds records from the group consumer to the workers, and commits processed offsets.
+//!
+//! Invariant: the consumer is polled regardless of the workers' progress. The feed waits for them
+//! only while releasing partitions, and only for a bounded time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,41 +21,44 @@ use crate::consumer::{ConsumerRecord, StartAt, TopicPartition};
 use crate::error::ConsumeError;
 use crate::group::{GroupConsumer, PartitionChange};
 
-/// How long it waits for records before it looks after other things.
+/// The longest that one poll waits before the feed does its other work.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// How long committing may take at least, however late it is, and saying goodbye.
+/// The minimum timeout for the commit of released partitions, and the timeout for closing the
+/// consumer.
 const LAST_WORDS: Duration = Duration::from_secs(5);
 
-/// How often it is asked which dead letters were replayed.
+/// How often to check which dead letters have been replayed.
 const ASK_REPLAYED: Duration = Duration::from_secs(2);
 
-/// What was asked while records went on.
+/// The result of a lookup that ran concurrently with polling.
 enum Heard {
-    /// What is known of a partition from before. The number tells which assignment it was asked
+    /// A partition's saved failure state. The number identifies the assignment that it was loaded
     /// for.
     Known(TopicPartition, u64, Known, Kept),
-    /// How far the dead letters of partitions were replayed.
+    /// The replay group's committed dead-letter offset for each source partition.
     Replayed(Vec<(TopicPartition, i64)>),
 }
 
 pub(super) struct Feed {
-    /// Stand first, because they have to end before the consumer gives their partitions away.
+    /// Declared first, so that the workers are dropped before the consumer releases their
+    /// partitions.
     _workers: JoinSet<()>,
     shared: Arc<Shared>,
     consumer: GroupConsumer,
-    /// The commit under way.
+    /// The number and the offsets of the in-flight commit.
     commit: Option<(u64, BTreeMap<TopicPartition, i64>)>,
     next_commit: Instant,
     questions: FuturesUnordered<BoxFuture<'static, Heard>>,
-    /// Partitions that are not read before it is known how they stood.
+    /// Partitions that are held back until their saved failure state is loaded.
     opening: BTreeMap<TopicPartition, u64>,
     opened: u64,
-    /// Until the log comes to their places: it may have deleted them.
+    /// Failed records from the retry store, kept until the consumer reaches their offsets in case
+    /// the log has deleted them.
     kept: BTreeMap<TopicPartition, Kept>,
-    /// Records that are under way for too long, and were named.
+    /// Records that have exceeded the handler timeout and were already logged.
     hanging: BTreeMap<TopicPartition, i64>,
-    /// When to ask again how far dead letters were replayed; `None` while that is being asked.
+    /// When to check the replay progress next, or `None` while a check is in flight.
     ask_replayed: Option<Instant>,
 }
 
@@ -88,7 +92,7 @@ impl Feed {
         let all = self.consumer.assignment().cloned().collect();
         let committed = self.give_back(all).await;
         let closed = self.consumer.close(LAST_WORDS).await;
-        // What else was given up meanwhile is tried again by whoever comes next.
+        // Discard any failure raised during shutdown. The next owner retries that record.
         self.shared.take_ending();
         outcome?;
         committed?;
@@ -122,7 +126,8 @@ impl Feed {
         }
     }
 
-    /// Runs right after each poll: nothing of a deleted topic may count in its successor.
+    /// Applies position resets. This runs right after each poll, so that no state of a deleted
+    /// topic carries over to the recreated one.
     fn note_resets(&mut self) {
         let new = self.consumer.take_resets();
         for (at, _) in new.iter().filter(|(_, reset)| reset.recreated) {
@@ -137,7 +142,7 @@ impl Feed {
         resets.retain(|at, _| self.consumer.position(at).is_ok());
     }
 
-    /// Holds back the partitions that are full, and lets the others go on.
+    /// Pauses the partitions whose queues are full, and resumes the others.
     fn look_after_partitions(&mut self) {
         let assigned: Vec<TopicPartition> = self.consumer.assignment().cloned().collect();
         let mut plan = self.shared.plan.lock();
@@ -146,7 +151,8 @@ impl Feed {
                 recall(&mut self.kept, &mut plan, at, position);
                 plan.read_to(at, position);
             }
-            // One whose place is not found yet is not held back: "the end" is where it is now.
+            // Do not pause before the position is resolved, or `latest` would resolve to a later
+            // offset.
             let is_found = matches!(self.consumer.position(at), Ok(Some(_)));
             self.consumer.pause(at, is_found && !plan.takes(at)).ok();
         }
@@ -167,7 +173,7 @@ impl Feed {
                     continue;
                 }
                 if plan.is_new(&at) {
-                    // It is read again when it is known how the partition stood.
+                    // Fetch the record again once the partition's saved state is loaded.
                     back.insert(at, offset);
                     continue;
                 }
@@ -194,7 +200,7 @@ impl Feed {
         Ok(())
     }
 
-    /// Hears of the last commit, and begins the next one when it is time.
+    /// Collects the result of the in-flight commit, and starts the next one when it is due.
     fn commit(&mut self) {
         if let Some((number, _)) = &self.commit {
             let Some(outcome) = self.consumer.commit_outcome(*number) else {
@@ -220,7 +226,8 @@ impl Feed {
         }
     }
 
-    /// A handler that never waits cannot be dropped when its time is up.
+    /// Logs handlers that have exceeded their timeout. A handler that never yields cannot be
+    /// cancelled.
     fn name_those_that_hang(&mut self) {
         let Some(limit) = self.shared.times.handler else {
             return;
@@ -281,7 +288,7 @@ impl Feed {
         }
     }
 
-    /// Takes over what the group has changed.
+    /// Applies the group's assignment changes.
     async fn follow(&mut self) {
         let mut going = Vec::new();
         for (at, change) in self.consumer.take_changes() {
@@ -320,7 +327,7 @@ impl Feed {
         }));
     }
 
-    /// Others have it, or will. Who still handles a record of it is stopped.
+    /// Drops a partition's state and cancels its running handlers.
     fn forget(&mut self, at: &TopicPartition) {
         self.opening.remove(at);
         self.kept.remove(at);
@@ -328,7 +335,7 @@ impl Feed {
         self.shared.wake_workers();
     }
 
-    /// Waits for what is under way in these partitions, and commits it.
+    /// Waits for these partitions to drain, commits their offsets, and drops their state.
     async fn give_back(&mut self, going: Vec<TopicPartition>) -> Result<(), ConsumeError> {
         let patience = self.shared.times.drain;
         let patience = patience.min(self.consumer.max_poll_interval() / 2);
@@ -373,7 +380,7 @@ impl Feed {
     }
 }
 
-/// Hands in records that nobody has to fetch, and waits until all are done.
+/// Feeds the given records to the workers without a consumer, and waits until all are processed.
 pub(super) async fn hand_in(
     shared: &Shared,
     records: impl IntoIterator<Item = ConsumerRecord>,

@@ -1,6 +1,7 @@
-//! Records that could not be handled, in a topic of their own.
-//! Law: a record is set aside when the broker has acknowledged it there. Which keys are set aside
-//! is read from there too, so that it outlives whoever wrote it.
+//! The dead-letter topic for records that could not be processed.
+//!
+//! Invariant: a record counts as dead-lettered only once the broker has acknowledged it. The set of
+//! diverted keys is rebuilt from that topic, so it survives restarts and rebalances.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -16,15 +17,16 @@ use crate::consumer::{Consumer, ConsumerRecord, StartAt, TopicPartition};
 use crate::error::{ClientError, ConsumeError};
 use crate::producer::{Producer, ProducerRecord};
 
-/// How long the cluster may take to answer a question.
+/// Timeout for metadata and coordinator requests.
 const PATIENCE: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(100);
 
-/// A topic for records that could not be handled, each with headers that say where it comes from
-/// and why it is there (`__kuorum.errors.topic`, `.topic.id`, `.partition`, `.epoch`, `.offset`,
-/// `.timestamp`, `.message`, `.tries`, `.since`). A letter's own timestamp is the time of its
-/// writing. The topic should have as many partitions as the one that is read: the records of a
-/// partition go to the one of the same number.
+/// A dead-letter topic for records that could not be processed.
+///
+/// Each dead letter has headers for its origin and its failure (`__kuorum.errors.topic`,
+/// `.topic.id`, `.partition`, `.epoch`, `.offset`, `.timestamp`, `.message`, `.tries`, `.since`).
+/// Its own timestamp is the time at which it was dead-lettered. The topic should have as many
+/// partitions as the source topic, because records keep their partition number.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -41,8 +43,8 @@ pub struct DeadLetters {
 }
 
 impl DeadLetters {
-    /// Sends with this producer, which needs `acks=all`, the default. The later records of a key
-    /// are handled as if nothing had happened.
+    /// Sends dead letters to `topic` with this producer, which must use `acks=all` (the default).
+    /// Later records with the same key are processed normally.
     pub fn new(producer: Arc<Producer>, topic: impl Into<Arc<str>>) -> Self {
         Self {
             producer,
@@ -51,11 +53,11 @@ impl DeadLetters {
         }
     }
 
-    /// Sends the later records of a key after the one that failed, so that whoever replays it
-    /// overtakes nobody. `group` is the consumer group that replays: when it has committed all of a
-    /// key, that key is handled as usual again.
+    /// Diverts a failed key's later records to the dead-letter topic too, so that replaying them
+    /// preserves the key's order. `group` is the consumer group that replays the topic. Once it has
+    /// committed all dead letters of a key, that key is processed normally again.
     ///
-    /// A key that gets records more often than `group` commits stays with `group`.
+    /// A key that receives records more often than `group` commits stays diverted.
     #[must_use]
     pub fn in_order(self, group: impl Into<Arc<str>>) -> Self {
         Self {
@@ -68,7 +70,7 @@ impl DeadLetters {
         self.replayed_by.is_some()
     }
 
-    /// Where the letters of a partition are.
+    /// Returns the dead-letter partition for a source partition.
     async fn place_of(&self, source: i32) -> Result<TopicPartition, ClientError> {
         let cluster = self.producer.cluster();
         let deadline = cluster.deadline(PATIENCE);
@@ -77,7 +79,7 @@ impl DeadLetters {
         Ok(TopicPartition::new(Arc::clone(&self.topic), source % count))
     }
 
-    /// Returns the letter's offset when the broker has it.
+    /// Sends a dead letter, and returns its offset once it is acknowledged.
     pub(super) async fn send(
         &self,
         record: ConsumerRecord,
@@ -91,7 +93,7 @@ impl DeadLetters {
             headers: notes::annotated(&record, failure),
             key: record.key,
             value: record.value,
-            // With the source's time, retention could delete the letter at once.
+            // With the source record's timestamp, retention could delete the dead letter at once.
             timestamp: None,
         };
         let sent = async { self.producer.send(letter).await?.await };
@@ -102,7 +104,7 @@ impl DeadLetters {
         }
     }
 
-    /// How far the letters of these partitions were replayed.
+    /// Returns the replay group's committed dead-letter offset for each of these source partitions.
     pub(super) async fn replayed(
         &self,
         sources: Vec<TopicPartition>,
@@ -118,7 +120,7 @@ impl DeadLetters {
         Ok(replayed)
     }
 
-    /// What the replaying group has committed, by partition.
+    /// Fetches the replay group's committed offsets by partition.
     async fn committed(&self) -> Result<BTreeMap<i32, i64>, ClientError> {
         let Some(group) = &self.replayed_by else {
             return Ok(BTreeMap::new());
@@ -152,7 +154,8 @@ impl DeadLetters {
         Ok(committed.filter(|(_, offset)| *offset >= 0).collect())
     }
 
-    /// The keys of a partition with letters that were not replayed.
+    /// Returns the keys of a source partition that have unreplayed dead letters, each with its last
+    /// one.
     pub(super) async fn outstanding(
         &self,
         source: &TopicPartition,
@@ -186,8 +189,8 @@ impl DeadLetters {
                 if notes.is_from(&source.topic, source.partition)
                     && let Some(offset) = notes.number(notes::OFFSET)
                 {
-                    // A letter of a deleted topic keeps its key aside, but stands for no record
-                    // of the new one.
+                    // A dead letter from a deleted topic keeps its key diverted, but matches no
+                    // record of the new topic.
                     let (epoch, offset) = match notes::is_other_topic(notes.topic_id(), topic_id) {
                         true => (-1, -1),
                         false => (notes.number(notes::EPOCH).unwrap_or(-1), offset),

@@ -1,7 +1,7 @@
-//! What is known of a partition from before it was assigned: which records failed, and which keys
-//! are set aside.
-//! Law: a partition is not read before this is known. A record that a store has is handled also if
-//! the log has deleted it.
+//! Loads a partition's saved state on assignment: its failed records and its diverted keys.
+//!
+//! Invariant: a partition is not processed until this state is loaded. A record in the retry store
+//! is processed even if the log has deleted it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use crate::consumer::{ConsumerRecord, TopicPartition};
 /// Records that failed in an earlier assignment, by offset.
 pub(super) type Kept = BTreeMap<i64, ConsumerRecord>;
 
-/// Hands in the kept records that stand before an offset to which the log has come: it has deleted
-/// them.
+/// Queues the stored records below `offset`. The consumer has passed them without receiving them,
+/// so the log has deleted them.
 pub(super) fn recall(
     kept: &mut BTreeMap<TopicPartition, Kept>,
     plan: &mut Plan<ConsumerRecord>,
@@ -40,7 +40,7 @@ pub(super) fn recall(
     }
 }
 
-/// What is known of a partition from before, asked for until somebody answers.
+/// Loads a partition's saved state, retrying until it succeeds.
 pub(super) async fn remember(
     shared: &Shared,
     at: &TopicPartition,
@@ -77,7 +77,8 @@ pub(super) async fn remember(
     }
 }
 
-/// The records of a partition that a store has. Those before `start` were done by somebody else.
+/// Loads a partition's failed records from the store. Those before `start` were processed by
+/// another member and are removed.
 fn failures(
     store: &dyn RetryStore,
     at: &TopicPartition,
@@ -115,8 +116,8 @@ mod tests {
     use super::super::{MemoryRetries, OrderedProcessor};
     use super::*;
 
-    /// The process before this one has failed at 3, 7 and 9. Since then somebody has done 3, and
-    /// the log has deleted 7.
+    /// The previous process failed at offsets 3, 7 and 9. Since then, another member has processed
+    /// 3 and the log has deleted 7.
     #[test]
     fn a_record_that_failed_outlives_the_process_and_the_log() {
         let at = TopicPartition::new("payments", 0);

@@ -1,7 +1,8 @@
-//! Records of a group handled by many workers at once, each key in the order of the log, also when
-//! records fail and partitions move.
-//! Law: an offset is committed when its record and all before it are done or set aside. Whoever
-//! takes over repeats records and skips none.
+//! Concurrent processing of a consumer group's records that preserves the order of each key, across
+//! failures and rebalances.
+//!
+//! Invariant: an offset is committed only when all records before it are processed or
+//! dead-lettered, so the next owner may repeat records but never skips any.
 
 mod feed;
 mod letters;
@@ -36,7 +37,7 @@ pub use self::retries::SledRetries;
 pub use self::retries::{MemoryRetries, RetryStore};
 pub use self::status::{FailingRecord, PartitionStatus};
 
-/// Whatever a handler or a store says that went wrong.
+/// Any error returned by a handler or a store.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -46,11 +47,11 @@ pub use self::status::{FailingRecord, PartitionStatus};
 /// ```
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
-/// How often a record is tried before it becomes a dead letter, if nothing else is said.
+/// The default number of attempts before a record is dead-lettered.
 const TRIES: u32 = 5;
 
-/// What happens when a record cannot be handled. It is tried again in any case, after a wait that
-/// grows.
+/// What happens when the handler fails for a record. Every policy retries the record with
+/// exponential backoff.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -59,20 +60,20 @@ const TRIES: u32 = 5;
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub enum FailurePolicy {
-    /// The later records of its partition wait until it is done.
+    /// Later records of the partition wait until the record succeeds.
     StopAndRetry,
-    /// The same, and the record is kept in a store with the number of its tries: a process that is
-    /// started again goes on counting, and the record is still there when the log has deleted it.
+    /// Like `StopAndRetry`, but also saves the record and its attempt count in a store. The count
+    /// survives restarts, and the record survives its deletion from the log.
     PausePartition(Arc<dyn RetryStore>),
-    /// The later records of its key wait until it is done. All others go on.
+    /// Later records with the same key wait until the record succeeds. Other keys continue.
     #[default]
     PauseKey,
-    /// After [`max_tries`](OrderedProcessorBuilder::max_tries) it goes to another topic. Until then
-    /// the later records of its key wait.
+    /// After [`max_tries`](OrderedProcessorBuilder::max_tries) attempts, the record goes to a
+    /// dead-letter topic. Until then, later records with the same key wait.
     DeadLetter(DeadLetters),
 }
 
-/// Why a processor has ended by itself.
+/// An error that stopped a processor.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -86,22 +87,23 @@ pub enum FailurePolicy {
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ProcessError {
-    /// The consumer cannot go on.
+    /// The consumer failed.
     #[error(transparent)]
     Consume(#[from] ConsumeError),
-    /// A record has failed as often as it may. Nothing from it on is committed.
+    /// A record has failed `max_tries` times. Neither it nor any later record of its partition is
+    /// committed.
     #[error(
         "offset {offset} of {at} has failed {tries} times: {error}; mend the cause and run again, \
          or set such records aside with FailurePolicy::DeadLetter"
     )]
     GaveUp {
-        /// Its partition.
+        /// The record's partition.
         at: TopicPartition,
-        /// Its offset.
+        /// The record's offset.
         offset: i64,
-        /// How often it was tried.
+        /// The number of attempts.
         tries: u32,
-        /// How it failed last.
+        /// The error of the last attempt.
         error: String,
     },
 }
@@ -156,85 +158,87 @@ impl Default for OrderedProcessorBuilder {
 }
 
 impl OrderedProcessorBuilder {
-    /// How many records are handled at once; 16 if nothing is said. A key has one worker, so what
-    /// keys wait for is their worker.
+    /// Sets how many records are processed concurrently. The default is 16. Each key maps to one
+    /// worker, so keys that share a worker wait for each other.
     #[must_use]
     pub fn workers(mut self, workers: u16) -> Self {
         self.rules.workers = workers;
         self
     }
 
-    /// How many records of a partition may wait or be under way (1,000). One that has more is not
-    /// read on until they are fewer; the others are.
+    /// Sets how many records per partition may be queued or in progress. The default is 1,000. A
+    /// partition at the limit is paused while the others continue.
     #[must_use]
     pub fn queue(mut self, records: usize) -> Self {
         self.rules.queue = records;
         self
     }
 
-    /// How many offsets a partition may come ahead of a record that is not done (10,000). So many
-    /// are handled again at most when the process dies.
+    /// Sets how many offsets a partition may be read ahead of its oldest unfinished record. The
+    /// default is 10,000. This limits reprocessing after a crash.
     #[must_use]
     pub fn run_ahead(mut self, offsets: u32) -> Self {
         self.rules.ahead = i64::from(offsets);
         self
     }
 
-    /// What happens when a record cannot be handled: by default its key waits.
+    /// Sets the failure policy. The default is `FailurePolicy::PauseKey`.
     #[must_use]
     pub fn on_failure(mut self, policy: FailurePolicy) -> Self {
         self.policy = policy;
         self
     }
 
-    /// How long a record that failed waits: `first`, twice as long each further time, never longer
-    /// than `longest` (100 ms and 30 s).
+    /// Sets the retry backoff, which starts at `first` and doubles up to `longest`. The defaults
+    /// are 100 ms and 30 s.
     #[must_use]
     pub fn retry_backoff(mut self, first: Duration, longest: Duration) -> Self {
         (self.rules.first_wait, self.rules.longest_wait) = (first, longest);
         self
     }
 
-    /// How often a record is tried. Then it becomes a dead letter if the policy says so (after 5
-    /// tries, if nothing is said); with the others the processor ends with [`ProcessError::GaveUp`]
-    /// (never, if nothing is said).
+    /// Sets the maximum number of attempts per record. With `FailurePolicy::DeadLetter`, the record
+    /// is then dead-lettered, and the default is 5. With other policies, the processor then stops
+    /// with [`ProcessError::GaveUp`], and the default is unlimited.
     #[must_use]
     pub fn max_tries(mut self, tries: u32) -> Self {
         self.rules.tries = Some(tries);
         self
     }
 
-    /// How long a handler may take (for ever). One that takes longer is dropped at the point where
-    /// it waits, and its record has failed. What it has sent somewhere may still arrive there.
+    /// Sets a timeout for each handler call. By default there is none. On timeout, the handler is
+    /// cancelled at its current await point and the attempt fails. Requests that it has already
+    /// sent may still take effect.
     #[must_use]
     pub fn handler_timeout(mut self, timeout: Duration) -> Self {
         self.times.handler = Some(timeout);
         self
     }
 
-    /// How long records under way may take when their partition goes or the processor stops (30 s,
-    /// and never more than half of `max.poll.interval.ms`). What is not done then is stopped and
-    /// not committed.
+    /// Sets how long in-progress records may take when their partition is revoked or the processor
+    /// stops. The default is 30 s, and half of `max.poll.interval.ms` is the cap. Records still
+    /// unfinished then are cancelled and not committed.
     #[must_use]
     pub fn drain_timeout(mut self, timeout: Duration) -> Self {
         self.times.drain = timeout;
         self
     }
 
-    /// How often is committed what is done (5 s). It is also when partitions go and when the
-    /// processor stops.
+    /// Sets how often processed offsets are committed. The default is 5 s. They are also committed
+    /// when partitions are revoked and when the processor stops.
     #[must_use]
     pub fn commit_interval(mut self, interval: Duration) -> Self {
         self.times.commit = interval;
         self
     }
 
-    /// A processor with this handler, which is called for each record and may be called again for
-    /// the same one: after a failure, and when a process has died before it could commit. A handler
-    /// that panics has failed.
+    /// Builds a processor that calls `handler` for each record.
+    ///
+    /// The handler may see a record again after a failure, or after a crash before the commit. A
+    /// panic in the handler counts as a failure.
     ///
     /// # Errors
-    /// If a setting makes no sense.
+    /// If a setting is out of range.
     ///
     /// # Panics
     /// Outside a tokio runtime.
@@ -276,7 +280,8 @@ impl OrderedProcessorBuilder {
     }
 }
 
-/// Handles the records of a [`GroupConsumer`] with many workers, and keeps the order of each key.
+/// Processes the records of a [`GroupConsumer`] with concurrent workers, preserving the order of
+/// each key.
 ///
 /// ```no_run
 /// # async fn transfer(_: &[u8]) -> Result<(), std::io::Error> { Ok(()) }
@@ -303,8 +308,8 @@ impl OrderedProcessorBuilder {
 /// # }
 /// ```
 ///
-/// Records with the same key are handled one at a time, in the order of their partition; records
-/// without one in the order of their partition too. Each record is handled at least once.
+/// Records with the same key are processed one at a time, in partition order. A partition's records
+/// without a key are treated as one key. Each record is processed at least once.
 pub struct OrderedProcessor {
     shared: Arc<Shared>,
 }
@@ -316,33 +321,37 @@ impl fmt::Debug for OrderedProcessor {
 }
 
 impl OrderedProcessor {
-    /// Begins with the settings that fit most.
+    /// Returns a builder with the default settings.
     pub fn builder() -> OrderedProcessorBuilder {
         OrderedProcessorBuilder::default()
     }
 
-    /// For stopping it, and asking how it stands.
+    /// Returns a handle for stopping the processor and reading its status.
     pub fn handle(&self) -> ProcessorHandle {
         ProcessorHandle {
             shared: Arc::clone(&self.shared),
         }
     }
 
-    /// Handles what the consumer's group gives it until [`stop`](ProcessorHandle::stop) is called,
-    /// and leaves the group. Offsets are committed here, whatever `enable.auto.commit` says. If
-    /// this is dropped half-way, nothing more is committed.
+    /// Processes the consumer's records until [`stop`](ProcessorHandle::stop) is called, and then
+    /// leaves the group.
+    ///
+    /// The processor commits offsets itself, regardless of `enable.auto.commit`. If this future is
+    /// dropped, no further offsets are committed.
     ///
     /// # Errors
-    /// If the consumer cannot go on or a record is given up. What is done is committed first.
+    /// If the consumer fails or a record runs out of attempts. Processed offsets are committed
+    /// first.
     pub async fn run(&mut self, consumer: GroupConsumer) -> Result<(), ProcessError> {
         Box::pin(Feed::new(Arc::clone(&self.shared), consumer).run()).await
     }
 
-    /// Handles these records and returns when all are done, or when it is stopped. Needs no broker:
-    /// this is for trying out handlers and policies. Records of a partition must be in order.
+    /// Processes these records, and returns when all are finished or the processor is stopped. This
+    /// needs no broker and is meant for testing handlers and policies. The records of each
+    /// partition must be in offset order.
     ///
     /// # Errors
-    /// If a record is given up.
+    /// If a record runs out of attempts.
     pub async fn handle_all(
         &mut self,
         records: impl IntoIterator<Item = ConsumerRecord>,
@@ -352,7 +361,8 @@ impl OrderedProcessor {
     }
 }
 
-/// For stopping an [`OrderedProcessor`], and asking how it stands. Clones are the same.
+/// A handle for stopping an [`OrderedProcessor`] and reading its status. Clones refer to the same
+/// processor.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -373,12 +383,12 @@ impl fmt::Debug for ProcessorHandle {
 }
 
 impl ProcessorHandle {
-    /// Has it finish what is under way, commit and end.
+    /// Signals the processor to finish its in-progress records, commit and stop.
     pub fn stop(&self) {
         self.shared.end(Ok(()));
     }
 
-    /// How each partition stands that is being processed.
+    /// Returns the status of each partition being processed.
     pub fn status(&self) -> BTreeMap<TopicPartition, PartitionStatus> {
         status::of(&self.shared)
     }

@@ -1,5 +1,6 @@
-//! What is written beside a record that failed: where it comes from, and how it failed.
-//! Law: the record's own headers stay as they are, and come first.
+//! The `__kuorum.errors.*` headers, which record a failed record's origin and error.
+//!
+//! Invariant: the record's own headers stay unchanged and come first.
 
 use kuorum_protocol::TopicId;
 use kuorum_protocol::record::Header;
@@ -17,8 +18,8 @@ pub(super) const MESSAGE: &str = "__kuorum.errors.message";
 pub(super) const TRIES: &str = "__kuorum.errors.tries";
 pub(super) const SINCE: &str = "__kuorum.errors.since";
 
-/// The headers of a record with notes behind them. One that is set aside because of an earlier one
-/// has no failure.
+/// Returns the record's headers followed by the error headers. `failure` is `None` for a record
+/// that is diverted only because an earlier record of its key failed.
 pub(super) fn annotated(record: &ConsumerRecord, failure: Option<&Failure>) -> Vec<Header> {
     let mut headers = record.headers.clone();
     let mut note = |name: &str, value: String| headers.push((name.to_owned(), Some(value.into())));
@@ -36,17 +37,17 @@ pub(super) fn annotated(record: &ConsumerRecord, failure: Option<&Failure>) -> V
     headers
 }
 
-/// Whether two ids are both known and differ: the topic was created again.
+/// Returns whether both ids are known and differ, which means that the topic was recreated.
 pub(super) fn is_other_topic(one: TopicId, two: TopicId) -> bool {
     one != two && !one.is_zero() && !two.is_zero()
 }
 
-/// Notes that were read back.
+/// The error headers read from a dead letter or a stored record.
 #[derive(Debug)]
 pub(super) struct Notes(Vec<Header>);
 
 impl Notes {
-    /// Takes the last notes off a record's headers.
+    /// Removes the last set of error headers from `headers` and returns it.
     pub(super) fn take(headers: &mut Vec<Header>) -> Self {
         let begin = headers.iter().rposition(|(name, _)| name == TOPIC);
         Self(headers.split_off(begin.unwrap_or(headers.len())))
@@ -61,13 +62,13 @@ impl Notes {
         self.text(name)?.parse().ok()
     }
 
-    /// Zero in the notes of older releases.
+    /// Returns the source topic's id, or zero if an older release wrote the headers.
     pub(super) fn topic_id(&self) -> TopicId {
         let id = self.text(TOPIC_ID).and_then(|id| id.parse().ok());
         id.map_or(TopicId::ZERO, TopicId)
     }
 
-    /// Whether the record comes from this partition.
+    /// Returns whether the record originated in this partition.
     pub(super) fn is_from(&self, topic: &str, partition: i32) -> bool {
         self.text(TOPIC) == Some(topic) && self.number(PARTITION) == Some(partition.into())
     }

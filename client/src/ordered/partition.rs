@@ -1,46 +1,45 @@
-//! The records of one partition that are not done: which may begin, which wait, and how far
-//! everything is done.
-//! Law: of a key one record at a time, in the order of the log. The frontier never passes a record
-//! that is neither done nor set aside.
+//! The unfinished records of one partition: their per-key queues and the commit frontier.
+//!
+//! Invariant: each key has at most one record in progress, in log order. The frontier never passes
+//! a record that is neither processed nor dead-lettered.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use bytes::Bytes;
 use kuorum_protocol::{LeaderEpoch, Monotonic, Timestamp};
 
-/// What is kept in order: the records that have this key. Those of a partition that have none count
-/// as one key.
+/// The unit of ordering. A partition's records without a key count as one key.
 pub(super) type Key = Option<Bytes>;
 
-/// What is known of a record that failed.
+/// The retry state of a failed record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Failure {
     pub(super) tries: u32,
-    /// When it failed first.
+    /// The time of the first failure.
     pub(super) since: Timestamp,
-    /// When it is tried again.
+    /// The time of the next retry.
     pub(super) until: Monotonic,
-    /// Why it failed last.
+    /// The error of the last attempt.
     pub(super) error: String,
 }
 
-/// The last record of a key that was set aside.
+/// The last dead-lettered record of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Letter {
-    /// The epoch that wrote it into the partition. One that comes after it has a higher one where
-    /// the log was cut.
+    /// The record's leader epoch. After a truncation, new records may reuse its offset but have a
+    /// higher epoch.
     pub(super) epoch: LeaderEpoch,
-    /// Its offset in the partition.
+    /// The record's offset in the source partition.
     pub(super) offset: i64,
-    /// Its offset among the dead letters.
+    /// The record's offset in the dead-letter topic.
     pub(super) place: i64,
 }
 
-/// What is known of a partition from before it was assigned.
+/// A partition's saved state from earlier assignments.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Known {
     pub(super) failures: BTreeMap<i64, Failure>,
-    /// The keys whose records are set aside.
+    /// The keys that are diverted to the dead-letter topic.
     pub(super) aside: HashMap<Key, Letter>,
 }
 
@@ -52,33 +51,33 @@ struct Record<T> {
     content: T,
 }
 
-/// Records that are the first of their key, for one worker.
+/// One worker's runnable records: those at the head of their key's queue.
 #[derive(Clone, Debug, Default)]
 struct Queue {
     ready: BTreeSet<i64>,
-    /// Those that failed, by when they are tried again.
+    /// Failed records, ordered by retry time.
     later: BTreeSet<(Monotonic, i64)>,
 }
 
 #[derive(Debug)]
 pub(super) struct Partition<T> {
-    /// Tells this assignment from earlier ones.
+    /// Distinguishes this assignment of the partition from earlier ones.
     pub(super) generation: u64,
-    /// What the group has, as far as this member knows.
+    /// The last offset that this processor is known to have committed.
     pub(super) committed: Option<i64>,
-    /// The keys whose records are set aside.
+    /// The keys that are diverted to the dead-letter topic.
     pub(super) aside: HashMap<Key, Letter>,
-    /// Whether all later records wait for one that failed, or only those of its key.
+    /// Whether a failed record blocks the whole partition rather than only its key.
     stops: bool,
     records: BTreeMap<i64, Record<T>>,
     keys: HashMap<Key, VecDeque<i64>>,
     queues: Vec<Queue>,
-    /// Since when they are being handled.
+    /// The start time of each in-progress record, by offset.
     working: BTreeMap<i64, Monotonic>,
     failing: BTreeMap<i64, Failure>,
-    /// Failures from before, of records that have not come yet.
+    /// Saved failures of records that have not been fetched yet.
     remembered: BTreeMap<i64, Failure>,
-    /// Everything before it was handed in.
+    /// All records before this offset have been received.
     next: Option<i64>,
     begun: Option<i64>,
 }
@@ -101,7 +100,8 @@ impl<T> Partition<T> {
         }
     }
 
-    /// The next record of the log. `false` if it was handed in before: the log has gone back.
+    /// Queues the next record from the log. Returns `false` if its offset was already passed, which
+    /// means that the position has moved backwards.
     pub(super) fn arrive(
         &mut self,
         offset: i64,
@@ -116,7 +116,7 @@ impl<T> Partition<T> {
         self.next = Some(offset + 1);
         let letter = self.aside.get(&key);
         if letter.is_some_and(|letter| (epoch, offset) <= (letter.epoch, letter.offset)) {
-            // It was set aside before the partition changed hands.
+            // The record was already dead-lettered in an earlier assignment.
             return true;
         }
         self.remembered = self.remembered.split_off(&offset);
@@ -139,12 +139,13 @@ impl<T> Partition<T> {
         true
     }
 
-    /// Nothing before this offset will come any more, whatever of it the log has hidden.
+    /// Advances past offsets that yield no records, such as transaction markers or compacted
+    /// records.
     pub(super) fn read_to(&mut self, offset: i64) {
         self.next = self.next.max(Some(offset));
     }
 
-    /// A record has become the first of its key.
+    /// Makes a record runnable once it is at the head of its key's queue.
     fn line_up(&mut self, offset: i64) {
         let queue = &mut self.queues[self.records[&offset].worker];
         match self.failing.get(&offset) {
@@ -153,21 +154,21 @@ impl<T> Partition<T> {
         };
     }
 
-    /// The record that a worker may begin now. One that is due again goes first.
+    /// Returns the offset that a worker may start now. Due retries come first.
     pub(super) fn ready(&self, worker: usize, now: Monotonic) -> Option<i64> {
         let queue = &self.queues[worker];
         let due = queue.later.first().filter(|(until, _)| *until <= now);
         due.map(|(_, offset)| *offset).or_else(|| self.fresh(queue))
     }
 
-    /// The next record that has not failed, unless it waits for one that has.
+    /// Returns the first record that has not been tried yet, unless a failed record blocks it.
     fn fresh(&self, queue: &Queue) -> Option<i64> {
         let stopped_at = self.failing.keys().next().filter(|_| self.stops);
         let first = queue.ready.first().copied();
         first.filter(|offset| stopped_at.is_none_or(|stop| offset < stop))
     }
 
-    /// When a worker's next record is due again.
+    /// Returns when a worker's next retry is due.
     pub(super) fn due(&self, worker: usize) -> Option<Monotonic> {
         self.queues[worker].later.first().map(|(until, _)| *until)
     }
@@ -183,7 +184,7 @@ impl<T> Partition<T> {
         (&record.key, &record.content)
     }
 
-    /// It is done or set aside: the next one of its key may begin.
+    /// Removes a processed or dead-lettered record, and makes its key's next record runnable.
     pub(super) fn finish(&mut self, offset: i64) -> Option<(Key, LeaderEpoch)> {
         self.working.remove(&offset);
         self.failing.remove(&offset);
@@ -204,8 +205,8 @@ impl<T> Partition<T> {
         self.line_up(offset);
     }
 
-    /// Begins nothing beyond what has begun: whoever gets the partition next does that. What lies
-    /// before is still done, so that little is done twice.
+    /// Drops the records after the highest started offset, leaving them to the next owner. Earlier
+    /// records are still processed, to minimize reprocessing.
     pub(super) fn close(&mut self) {
         let end = self.begun.map_or(i64::MIN, |begun| begun + 1);
         let left = self.records.split_off(&end);
@@ -223,13 +224,14 @@ impl<T> Partition<T> {
         }
     }
 
-    /// Everything before it is done; `None` while nobody knows where the partition begins.
+    /// Returns the offset below which all records are finished, or `None` until the position is
+    /// known.
     pub(super) fn frontier(&self) -> Option<i64> {
         let first = self.records.first_key_value();
         first.map(|(offset, _)| *offset).or(self.next)
     }
 
-    /// How many offsets lie between the frontier and what has been handed in.
+    /// Returns how many offsets have been read beyond the frontier.
     pub(super) fn ahead(&self) -> i64 {
         match (self.frontier(), self.next) {
             (Some(frontier), Some(next)) => next - frontier,
@@ -237,12 +239,12 @@ impl<T> Partition<T> {
         }
     }
 
-    /// How many records are not done.
+    /// Returns the number of unfinished records.
     pub(super) fn len(&self) -> usize {
         self.records.len()
     }
 
-    /// Whether nothing is being handled, and nothing can be now. What failed is not waited for.
+    /// Returns whether no record is in progress or ready to start. Pending retries are ignored.
     pub(super) fn is_quiet(&self) -> bool {
         self.working.is_empty() && self.queues.iter().all(|queue| self.fresh(queue).is_none())
     }
@@ -251,13 +253,13 @@ impl<T> Partition<T> {
         self.failing.get(&offset)
     }
 
-    /// The first record that fails.
+    /// Returns the failing record with the lowest offset.
     pub(super) fn first_failure(&self) -> Option<(i64, &Failure)> {
         let first = self.failing.first_key_value();
         first.map(|(offset, failure)| (*offset, failure))
     }
 
-    /// The record that has been handled for longest, and since when.
+    /// Returns the offset and start time of the longest-running record.
     pub(super) fn longest(&self) -> Option<(i64, Monotonic)> {
         let working = self.working.iter();
         working

@@ -1,6 +1,7 @@
-//! Which record is handled next, by which worker, and what becomes of one that fails.
-//! Law: pure; time, chance and outcomes are handed in. A key has one worker, and a worker does one
-//! thing at a time.
+//! The scheduler, which assigns records to workers and decides what happens after a failure. Does
+//! no I/O: the caller passes in the time, randomness and results.
+//!
+//! Invariant: each key maps to one worker, and a worker runs one job at a time.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,37 +14,37 @@ use super::partition::{Failure, Key, Known, Letter, Partition};
 use crate::consumer::TopicPartition;
 use crate::partitioner::{murmur2, place};
 
-/// The keys of a partition that may be set aside with all that comes after. When more fail it is
-/// not the records' fault: the others wait.
+/// The maximum number of diverted keys per partition. More failures suggest that the records are
+/// not at fault, so further keys keep retrying instead.
 const MOST_KEYS_ASIDE: usize = 10_000;
 
-/// What becomes of a record that has failed as often as it may.
+/// What happens to a record that has run out of attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LastResort {
-    /// The processor ends, and says which record it was.
+    /// The processor stops with an error that identifies the record.
     GiveUp,
     SetAside,
-    /// And so are the later ones of its key, until all of them were replayed.
+    /// The record is dead-lettered, as are its key's later records until all have been replayed.
     SetAsideWithKey,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
     pub(super) workers: u16,
-    /// A partition that has so many records not done gets no more.
+    /// A partition with this many unfinished records is paused.
     pub(super) queue: usize,
-    /// Nor does one that has come so many offsets ahead of its frontier.
+    /// A partition that is read this many offsets ahead of its frontier is paused.
     pub(super) ahead: i64,
     /// Whether the whole partition waits for a record that failed, or only its key.
     pub(super) stops_partition: bool,
     pub(super) first_wait: Duration,
     pub(super) longest_wait: Duration,
-    /// `None`: for ever.
+    /// The maximum number of attempts, or `None` for no limit.
     pub(super) tries: Option<u32>,
     pub(super) last_resort: LastResort,
 }
 
-/// Belongs to a record that has begun, and comes back with its outcome.
+/// Identifies a started job, and is passed back with its outcome.
 #[derive(Clone, Debug)]
 pub(super) struct Ticket {
     pub(super) at: TopicPartition,
@@ -61,7 +62,7 @@ pub(super) enum Task {
 pub(super) struct Job<T> {
     pub(super) ticket: Ticket,
     pub(super) task: Task,
-    /// If it has failed before.
+    /// The record's retry state, if it has failed before.
     pub(super) failure: Option<Failure>,
     pub(super) record: T,
 }
@@ -69,7 +70,7 @@ pub(super) struct Job<T> {
 #[derive(Clone, Debug)]
 pub(super) enum Outcome {
     Done,
-    /// It is among the dead letters, at this offset.
+    /// The record was written to the dead-letter topic at this offset.
     SetAside(i64),
     Failed(String),
 }
@@ -78,9 +79,9 @@ pub(super) enum Outcome {
 pub(super) enum Verdict {
     Done,
     TryAgain(Failure),
-    /// The same, but it has failed as often as it may.
+    /// The record failed and has run out of attempts.
     GiveUp(Failure),
-    /// The partition is not this member's any more.
+    /// The partition was removed or reassigned after the job started.
     Gone,
 }
 
@@ -88,7 +89,7 @@ pub(super) enum Verdict {
 pub(super) struct Plan<T> {
     rules: Rules,
     partitions: BTreeMap<TopicPartition, Partition<T>>,
-    /// Of which partition each worker has begun a record last.
+    /// The partition of each worker's last job, for round-robin scheduling.
     turns: Vec<Option<TopicPartition>>,
     generation: u64,
     frozen: bool,
@@ -110,7 +111,7 @@ impl<T: Clone> Plan<T> {
         self.partitions.clear();
     }
 
-    /// Takes a partition over, or begins anew with it.
+    /// Adds a partition, replacing any previous state for it.
     pub(super) fn assign(&mut self, at: TopicPartition, known: Known) {
         self.generation += 1;
         let workers = usize::from(self.rules.workers);
@@ -119,19 +120,20 @@ impl<T: Clone> Plan<T> {
         self.partitions.insert(at, partition);
     }
 
-    /// Where to begin anew with a partition of which an offset has come again: what is not done is
-    /// read again, as it is now.
+    /// Returns the offset to restart from after the position has moved back to `offset`. Unfinished
+    /// records are fetched again, because the log may have changed.
     pub(super) fn back_to(&self, at: &TopicPartition, offset: i64) -> i64 {
         let frontier = self.partitions.get(at).and_then(Partition::frontier);
         frontier.map_or(offset, |frontier| frontier.min(offset))
     }
 
-    /// It belongs to somebody else. What is under way of it counts no more.
+    /// Removes a partition. The outcomes of its in-progress jobs are ignored.
     pub(super) fn remove(&mut self, at: &TopicPartition) {
         self.partitions.remove(at);
     }
 
-    /// The next record of a partition. `false` if the log has [gone back](Self::back_to).
+    /// Queues a partition's next record. Returns `false` if the position has [gone
+    /// back](Self::back_to).
     pub(super) fn arrive(
         &mut self,
         at: &TopicPartition,
@@ -144,25 +146,25 @@ impl<T: Clone> Plan<T> {
         partition.is_none_or(|partition| partition.arrive(offset, epoch, key, worker, content))
     }
 
-    /// Nothing before this offset will come any more.
+    /// Notes that a partition will yield no more records before `offset`.
     pub(super) fn read_to(&mut self, at: &TopicPartition, offset: i64) {
         if let Some(partition) = self.partitions.get_mut(at) {
             partition.read_to(offset);
         }
     }
 
-    /// Whether nothing is known of a partition.
+    /// Returns whether the plan has no state for a partition.
     pub(super) fn is_new(&self, at: &TopicPartition) -> bool {
         !self.partitions.contains_key(at)
     }
 
-    /// Whether all records are done.
+    /// Returns whether all records are finished.
     pub(super) fn is_done(&self) -> bool {
         let mut partitions = self.partitions.values();
         partitions.all(|partition| partition.len() == 0)
     }
 
-    /// Whether more records of a partition may come.
+    /// Returns whether a partition has room for more records.
     pub(super) fn takes(&self, at: &TopicPartition) -> bool {
         let partition = self.partitions.get(at);
         partition.is_some_and(|partition| !self.is_full(partition))
@@ -172,12 +174,13 @@ impl<T: Clone> Plan<T> {
         partition.len() >= self.rules.queue || partition.ahead() >= self.rules.ahead
     }
 
-    /// Nothing begins while others may have the partitions. `true` if that is news.
+    /// Stops or resumes starting jobs, for while other members may own the partitions. Returns
+    /// `true` if the state changed.
     pub(super) fn freeze(&mut self, frozen: bool) -> bool {
         std::mem::replace(&mut self.frozen, frozen) != frozen
     }
 
-    /// What an idle worker does now. Partitions have their turns.
+    /// Starts the next job for an idle worker, taking partitions in round-robin order.
     pub(super) fn next(&mut self, worker: usize, now: Monotonic) -> Option<Job<T>> {
         if self.frozen {
             return None;
@@ -218,7 +221,7 @@ impl<T: Clone> Plan<T> {
         })
     }
 
-    /// When a worker that has nothing to do is to ask again, if nothing happens before.
+    /// Returns when a worker's next retry is due.
     pub(super) fn due(&self, worker: usize) -> Option<Monotonic> {
         let partitions = self.partitions.values();
         partitions
@@ -226,14 +229,14 @@ impl<T: Clone> Plan<T> {
             .min()
     }
 
-    /// Whether a record that has begun still counts.
+    /// Returns whether a job belongs to the partition's current assignment.
     pub(super) fn is_current(&self, ticket: &Ticket) -> bool {
         let partition = self.partitions.get(&ticket.at);
         partition.is_some_and(|partition| partition.generation == ticket.generation)
     }
 
-    /// Takes an outcome. Returns also whether others may have waited for it: workers for records
-    /// that may begin now, and whoever feeds the partition or gives it back.
+    /// Applies a job's outcome. The returned flag says whether the partition's state changed, so
+    /// that the workers and the feed must be woken.
     pub(super) fn finished(
         &mut self,
         now: Now,
@@ -282,8 +285,8 @@ impl<T: Clone> Plan<T> {
         (verdict, self.stands(&ticket.at) != before)
     }
 
-    /// What others may wait for: that it takes more records, that it is done or quiet, that nothing
-    /// fails.
+    /// Returns the conditions that waiters depend on: whether the partition is full, empty, quiet
+    /// or failing.
     fn stands(&self, at: &TopicPartition) -> Option<[bool; 4]> {
         let partition = self.partitions.get(at)?;
         Some([
@@ -294,15 +297,15 @@ impl<T: Clone> Plan<T> {
         ])
     }
 
-    /// The dead letters of a partition before this place were replayed: keys that have no others go
-    /// on as usual.
+    /// Records that the dead letters before offset `place` were replayed. Keys with no later dead
+    /// letters are processed normally again.
     pub(super) fn replayed(&mut self, at: &TopicPartition, place: i64) {
         if let Some(partition) = self.partitions.get_mut(at) {
             partition.aside.retain(|_, letter| letter.place >= place);
         }
     }
 
-    /// The partitions that have keys set aside.
+    /// Returns the partitions that have diverted keys.
     pub(super) fn with_keys_aside(&self) -> impl Iterator<Item = &TopicPartition> {
         let partitions = self.partitions.iter();
         partitions
@@ -310,20 +313,21 @@ impl<T: Clone> Plan<T> {
             .map(|(at, _)| at)
     }
 
-    /// The partition goes to somebody else soon: what has begun is done, and what lies before it.
+    /// Starts draining a revoked partition: only records up to the highest started offset are
+    /// processed.
     pub(super) fn close(&mut self, at: &TopicPartition) {
         if let Some(partition) = self.partitions.get_mut(at) {
             partition.close();
         }
     }
 
-    /// Whether nothing of a partition is being handled or can be now.
+    /// Returns whether no record of a partition is in progress or ready to start.
     pub(super) fn is_quiet(&self, at: &TopicPartition) -> bool {
         let partition = self.partitions.get(at);
         partition.is_none_or(Partition::is_quiet)
     }
 
-    /// How far partitions are done beyond what is committed.
+    /// Returns the frontier of each partition where it differs from the committed offset.
     pub(super) fn to_commit(&self) -> BTreeMap<TopicPartition, i64> {
         let partitions = self.partitions.iter();
         partitions
@@ -333,7 +337,7 @@ impl<T: Clone> Plan<T> {
             .collect()
     }
 
-    /// The group has these.
+    /// Records that these offsets were committed.
     pub(super) fn committed(&mut self, offsets: BTreeMap<TopicPartition, i64>) {
         for (at, offset) in offsets {
             if let Some(partition) = self.partitions.get_mut(&at) {
@@ -365,7 +369,7 @@ impl Rules {
     }
 }
 
-/// The worker of a key. Records without one have that of their partition.
+/// Returns the worker for a key. Records without a key are mapped by partition number.
 fn worker_of(at: &TopicPartition, key: &Key, workers: u16) -> usize {
     let hash = key.as_ref().map_or(at.partition, |key| murmur2(key));
     place(hash, i32::from(workers)) as usize

@@ -1,6 +1,6 @@
-//! Records that failed, kept until they are done.
-//! Law: what is kept outlives the assignment of its partition and, if the store is on a disk, the
-//! process.
+//! Stores that keep failed records until they are processed.
+//!
+//! Invariant: a stored record survives rebalances and, if the store is on disk, restarts.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,9 +18,9 @@ use crate::consumer::{ConsumerRecord, TopicPartition};
 
 const UNTIL: &str = "__kuorum.errors.until";
 
-/// Keeps records that failed, for
-/// [`FailurePolicy::PausePartition`](super::FailurePolicy::PausePartition). What it keeps is bytes
-/// to it. Its functions may wait for a disk. One store serves one consumer group.
+/// Stores failed records as opaque bytes, for
+/// [`FailurePolicy::PausePartition`](super::FailurePolicy::PausePartition). Its methods may block
+/// on I/O. Each consumer group needs its own store.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -30,26 +30,26 @@ const UNTIL: &str = "__kuorum.errors.until";
 /// # Ok(()) }
 /// ```
 pub trait RetryStore: fmt::Debug + Send + Sync {
-    /// Keeps a record, in place of what it kept at this offset before.
+    /// Stores a record, replacing any previous one at this offset.
     ///
     /// # Errors
-    /// If it cannot. The record is tried again all the same.
+    /// If the write fails. The record is retried anyway.
     fn put(&self, at: &TopicPartition, offset: i64, record: &[u8]) -> Result<(), BoxError>;
 
-    /// Keeps it no longer. It may not be there.
+    /// Removes a record, if it is present.
     ///
     /// # Errors
-    /// If it cannot.
+    /// If the write fails.
     fn remove(&self, at: &TopicPartition, offset: i64) -> Result<(), BoxError>;
 
-    /// All that it keeps of a partition.
+    /// Returns all stored records of a partition.
     ///
     /// # Errors
-    /// If it cannot tell. The partition waits until it can.
+    /// If the read fails. The partition is not processed until loading succeeds.
     fn load(&self, at: &TopicPartition) -> Result<Vec<Bytes>, BoxError>;
 }
 
-/// A store that lasts as long as the process.
+/// An in-memory retry store, which is lost when the process exits.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -78,7 +78,7 @@ impl RetryStore for MemoryRetries {
     }
 }
 
-/// A store on the disk, in a folder of its own. What it has accepted survives a power cut.
+/// An on-disk retry store in its own directory. Successful writes survive a power failure.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -93,11 +93,12 @@ pub struct SledRetries(kuorum_sled::Database);
 
 #[cfg(feature = "sled")]
 impl SledRetries {
-    /// No record has this key: a topic's name is never empty.
+    /// The key of the format version. It cannot collide with a record, because topic names are
+    /// never empty.
     const FORMAT_KEY: &[u8] = b"\0format";
     const FORMAT: i64 = 1;
 
-    /// Opens the store, or makes it.
+    /// Opens the store, creating it if needed.
     ///
     /// # Errors
     /// If the folder cannot be used, or another process has it open.
@@ -121,7 +122,7 @@ impl SledRetries {
         Ok(Self(db))
     }
 
-    /// Begins with the partition, so that its records stand together.
+    /// Builds a key that starts with the partition, so that a prefix scan finds its records.
     fn key(at: &TopicPartition, offset: Option<i64>) -> Vec<u8> {
         let mut key = [at.topic.as_bytes(), &[0], &at.partition.to_be_bytes()].concat();
         key.extend(offset.iter().flat_map(|offset| offset.to_be_bytes()));
@@ -149,7 +150,7 @@ impl RetryStore for SledRetries {
     }
 }
 
-/// A record that failed, as the store has it: a batch with notes.
+/// Encodes a failed record for the store, as a single-record batch with error headers.
 pub(super) fn encode(record: &ConsumerRecord, failure: &Failure, now: Now) -> Bytes {
     let until = now + failure.until.since(now.monotonic);
     let mut headers = notes::annotated(record, Some(failure));
@@ -160,7 +161,7 @@ pub(super) fn encode(record: &ConsumerRecord, failure: &Failure, now: Now) -> By
     batch.build()
 }
 
-/// Reads it back; `None` if it is none.
+/// Decodes a stored record, or returns `None` if the bytes are invalid.
 pub(super) fn decode(
     at: &TopicPartition,
     bytes: &Bytes,

@@ -1,4 +1,4 @@
-//! How a processor stands, for people and dashboards.
+//! The status of an ordered processor, for monitoring.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::workers::Shared;
 use crate::consumer::{PositionReset, TopicPartition};
 
-/// How a partition stands.
+/// The processing status of one partition.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -19,27 +19,27 @@ use crate::consumer::{PositionReset, TopicPartition};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PartitionStatus {
-    /// What this processor has committed.
+    /// The last offset that this processor has committed.
     pub committed: Option<i64>,
-    /// All records before this offset are done.
+    /// All records before this offset are processed or dead-lettered.
     pub frontier: Option<i64>,
-    /// How many records wait or are under way.
+    /// The number of queued and in-progress records.
     pub waiting: usize,
-    /// How many keys have [dead letters](crate::DeadLetters::in_order) that were not replayed yet,
-    /// and are set aside.
+    /// The number of keys that are diverted because they have unreplayed [dead
+    /// letters](crate::DeadLetters::in_order).
     pub keys_aside: usize,
-    /// The first record that fails, if one does.
+    /// The failing record with the lowest offset, if any.
     pub failing: Option<FailingRecord>,
-    /// The record that has been under way for longest, and for how long. A handler that hangs is
-    /// seen here.
+    /// The offset and elapsed time of the longest-running record. Use this to detect a hung
+    /// handler.
     pub longest: Option<(i64, Duration)>,
-    /// The last time that `auto.offset.reset` moved the position: handled records were truncated,
-    /// unread ones deleted, or the topic created again. With `none`, the processor ends with an
+    /// The latest position reset by `auto.offset.reset`: processed records were truncated, unread
+    /// ones were deleted, or the topic was recreated. With `none`, the processor stops with an
     /// error instead.
     pub reset: Option<PositionReset>,
 }
 
-/// A record that is tried again and again.
+/// A record that has failed and is being retried.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -52,13 +52,13 @@ pub struct PartitionStatus {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FailingRecord {
-    /// Its offset.
+    /// The record's offset.
     pub offset: i64,
-    /// How often it has failed.
+    /// The number of failed attempts.
     pub tries: u32,
-    /// When it failed first, in milliseconds since 1970.
+    /// The time of the first failure, in milliseconds since the Unix epoch.
     pub since: i64,
-    /// How it failed last.
+    /// The error of the last attempt.
     pub last_error: String,
 }
 

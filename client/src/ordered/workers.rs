@@ -1,6 +1,7 @@
-//! The tasks that call the handler.
-//! Law: a worker has one record at a time. What a handler does to itself, an error, a panic, a wait
-//! without end, is that record's failure and nobody else's.
+//! The worker tasks that call the handler.
+//!
+//! Invariant: a worker runs one record at a time. A handler's error, panic or timeout fails only
+//! that record.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -22,7 +23,7 @@ use crate::consumer::{ConsumerRecord, PositionReset, TopicPartition};
 pub(super) type Handled = BoxFuture<'static, Result<(), BoxError>>;
 pub(super) type Handler = Box<dyn Fn(ConsumerRecord) -> Handled + Send + Sync>;
 
-/// What the workers, the feed and the handles share.
+/// State shared by the workers, the feed and the handles.
 pub(super) struct Shared {
     pub(super) plan: Mutex<Plan<ConsumerRecord>>,
     /// The last reset of each assigned partition that had one.
@@ -31,12 +32,11 @@ pub(super) struct Shared {
     pub(super) times: Times,
     pub(super) clock: Clock,
     handler: Handler,
-    /// Tells each worker that there may be something to do, or that its record is not wanted any
-    /// more.
+    /// Wakes a worker when there may be a new job, or its current job may be cancelled.
     wakes: Vec<Notify>,
-    /// Tells the feed that something has changed that it may wait for.
+    /// Wakes the feed when a partition's state changes or the processor must stop.
     pub(super) news: Notify,
-    /// How it is to end, once it is.
+    /// The result to stop with, once a stop is requested.
     ending: Mutex<Option<Result<(), ProcessError>>>,
 }
 
@@ -63,13 +63,13 @@ impl Shared {
             .collect()
     }
 
-    /// Has the processor end. The first reason counts.
+    /// Requests that the processor stop with `outcome`. The first request wins.
     pub(super) fn end(&self, outcome: Result<(), ProcessError>) {
         self.ending.lock().get_or_insert(outcome);
         self.news.notify_one();
     }
 
-    /// How it is to end, if it is. Asked once.
+    /// Takes the pending stop request, if any.
     pub(super) fn take_ending(&self) -> Option<Result<(), ProcessError>> {
         self.ending.lock().take()
     }
@@ -80,7 +80,7 @@ impl Shared {
 
     async fn work(self: Arc<Self>, worker: usize) {
         loop {
-            // Handlers that never wait must not keep others from running.
+            // Handlers that never yield must not starve other tasks.
             tokio::task::consume_budget().await;
             let now = self.clock.now().monotonic;
             let (job, due) = {
@@ -107,7 +107,7 @@ impl Shared {
         }
     }
 
-    /// Returns when the partition belongs to somebody else.
+    /// Completes when the job's partition is removed or reassigned.
     async fn is_gone(&self, worker: usize, ticket: &Ticket) {
         while self.plan.lock().is_current(ticket) {
             self.wakes[worker].notified().await;
@@ -123,7 +123,8 @@ impl Shared {
                     Ok(place) => Outcome::SetAside(place),
                     Err(error) => {
                         tracing::warn!(%at, offset, error, "not among the dead letters yet");
-                        // What is to be read there is how the handler failed.
+                        // Keep the handler's error, since that is what the dead letter should
+                        // report.
                         let first = job.failure.as_ref().map(|failure| failure.error.clone());
                         Outcome::Failed(first.unwrap_or(error))
                     }
@@ -137,7 +138,7 @@ impl Shared {
     }
 
     async fn handle(&self, record: ConsumerRecord) -> Result<(), String> {
-        // The handler may panic before it has made its future.
+        // Call the handler inside the future, so that a panic in the call itself is caught too.
         let handled = async { (self.handler)(record).await };
         let handled = AssertUnwindSafe(handled).catch_unwind();
         let handled = match self.times.handler {
@@ -182,7 +183,7 @@ impl Shared {
         }
     }
 
-    /// Keeps a record that failed, and forgets one that is done.
+    /// Saves a failed record in the retry store, or removes it once it has succeeded.
     async fn keep(
         &self,
         store: &Arc<dyn RetryStore>,
@@ -203,14 +204,14 @@ impl Shared {
         });
         match outcome.await {
             Ok(Ok(())) => {}
-            // The log still has it, and nothing from it on is committed.
+            // A store failure is not fatal: the record is still in the log and is not committed.
             Ok(Err(error)) => tracing::warn!(%error, "the store of failed records does not work"),
             Err(error) => tracing::warn!(%error, "the store of failed records has panicked"),
         }
     }
 }
 
-/// What a panic says.
+/// Extracts the message from a panic payload.
 fn words(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
     let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));

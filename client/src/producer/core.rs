@@ -1,25 +1,26 @@
-//! What a producer sends when, and what it makes of the answers.
-//! Law: no clock, no socket, no task. Within a partition an idempotent producer never lets a batch
-//! overtake another and never writes one twice:
+//! The producer's batching, sequencing and retry logic. Uses no clock, sockets or tasks.
 //!
-//! - A batch gets its sequence when it is first sent and keeps it on every retry, because an answer
-//!   that did not come says nothing about the log.
-//! - A batch that is sent again goes alone: what was sent after it has been refused as out of
-//!   sequence, or is waited for.
-//! - Five batches at most are numbered from the oldest without an outcome on: no broker recognises
-//!   an older one.
-//! - Until the broker has acknowledged something of this incarnation, one batch is under way at a
-//!   time: a broker that knows nothing of a producer takes any sequence, also that of the second
-//!   batch when the first has failed.
-//! - Out of sequence with nothing older outstanding proves that the batch and all after it are not
-//!   in the log. Only after such a proof for everything in doubt does the epoch rise and the
-//!   numbering begin again at 0. The higher epoch also fences what may still be on its way.
-//! - There is no such proof for a batch that was sent to the same broker before and never answered:
-//!   that try may still lie in a socket there. Such a batch fails, and the error says that it may
-//!   be in the log.
-//! - In a transaction only its coordinator raises the epoch, and a batch that fails takes the
-//!   transaction with it. So there the numbering goes on in one epoch, and where that could not be
-//!   proven to be right, the batch fails.
+//! Invariant: within a partition, an idempotent producer never reorders or duplicates a batch.
+//! These rules ensure it:
+//!
+//! - A batch gets its sequence when it is first sent and keeps it on every retry, because a missing
+//!   response does not tell whether the batch was written.
+//! - A retry is sent only when nothing else is in flight. Later batches have by then been rejected
+//!   as out of order, or the retry waits for them.
+//! - At most five batches are numbered, counting from the oldest unresolved one, because brokers
+//!   deduplicate only the last five.
+//! - Until the broker has acknowledged a batch of this epoch, only one batch is in flight. A broker
+//!   with no state for a producer accepts any sequence, so it would accept the second batch after
+//!   the first had failed.
+//! - An out-of-order error with no older batch outstanding proves that this batch and all later
+//!   ones are not in the log. Only when every in-doubt batch has such a proof is the epoch bumped
+//!   and the sequence reset to 0. The new epoch also fences requests still in transit.
+//! - That proof does not hold for a batch that was sent to the same broker earlier without a
+//!   response, because that attempt may still be in a socket buffer. Such a batch fails with an
+//!   error saying that it may be in the log.
+//! - In a transaction, only the coordinator bumps the epoch, and a failed batch fails the
+//!   transaction. So sequences continue within one epoch, and a batch fails if that cannot be
+//!   proven safe.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -36,20 +37,22 @@ use kuorum_transport::Backoff;
 
 use crate::error::ProduceError;
 
-/// After so long without an acknowledgement a broker may have forgotten the producer.
+/// After this long without an acknowledgement, a broker may have expired the producer's state.
 const WARMTH: Duration = Duration::from_secs(600);
 
-/// What is refused because the transaction before is still ending is soon tried again.
+/// Retry delay for `CONCURRENT_TRANSACTIONS`. It is short because the previous transaction ends
+/// soon.
 pub(super) const STILL_ENDING: Duration = Duration::from_millis(20);
 
-/// How far apart the places of new batches are, so that the parts of a split one fit between.
+/// The gap between the `place` values of new batches, which leaves room for the parts of a split
+/// batch.
 const SPAN: u64 = 1 << 24;
 
-/// What the core needs of the producer's configuration.
+/// The producer settings that the core uses.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) idempotent: bool,
-    /// Every batch is part of a transaction.
+    /// Whether every batch is part of a transaction.
     pub(crate) transactional: bool,
     pub(crate) max_in_flight: usize,
     pub(crate) batch_size: usize,
@@ -72,7 +75,7 @@ impl Settings {
     }
 }
 
-/// A partition by its topic's name.
+/// A topic name and a partition number.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Key {
     pub(crate) topic: Arc<str>,
@@ -80,7 +83,7 @@ pub(crate) struct Key {
 }
 
 impl Ord for Key {
-    /// Names are interned, so a look-up for each record need not compare their bytes.
+    /// Topic names are interned, so the per-record lookup can compare pointers instead of bytes.
     fn cmp(&self, other: &Self) -> Ordering {
         let topics = match Arc::ptr_eq(&self.topic, &other.topic) {
             true => Ordering::Equal,
@@ -96,7 +99,7 @@ impl PartialOrd for Key {
     }
 }
 
-/// A record on its way into a batch.
+/// A record to append to a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NewRecord<'a> {
     pub(crate) timestamp: Timestamp,
@@ -105,21 +108,21 @@ pub(crate) struct NewRecord<'a> {
     pub(crate) headers: &'a [Header],
 }
 
-/// Who leads a partition.
+/// A partition's leader and topic id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Leader {
     pub(crate) broker: i32,
     pub(crate) topic_id: TopicId,
 }
 
-/// One try of one batch.
+/// Identifies one send attempt of one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Ticket {
     place: u64,
     attempt: i32,
 }
 
-/// A batch on its way out.
+/// A batch in an outgoing request.
 #[derive(Clone, Debug)]
 pub(crate) struct OutBatch {
     pub(crate) key: Key,
@@ -128,7 +131,7 @@ pub(crate) struct OutBatch {
     pub(crate) bytes: Bytes,
 }
 
-/// A request to one broker; it takes one of the broker's slots until [`Core::request_done`].
+/// A request to one broker. It occupies an in-flight slot until [`Core::request_done`].
 #[derive(Clone, Debug)]
 pub(crate) struct OutRequest {
     pub(crate) id: u64,
@@ -136,40 +139,40 @@ pub(crate) struct OutRequest {
     pub(crate) batches: Vec<OutBatch>,
 }
 
-/// What [`Core::drain`] finds to do.
+/// The work that [`Core::drain`] returns to the sender.
 #[derive(Debug, Default)]
 pub(crate) struct Drained {
     /// Requests, in the order in which they must be sent.
     pub(crate) requests: Vec<OutRequest>,
-    /// Brokers that something waits for and that are not connected.
+    /// Brokers that have batches ready but no connection.
     pub(crate) connect: BTreeSet<i32>,
-    /// Something waits for a partition whose leader is not known.
+    /// Whether batches are waiting for a partition whose leader is unknown.
     pub(crate) needs_metadata: bool,
-    /// Something waits for the producer's identity.
+    /// Whether batches are waiting for a producer id.
     pub(crate) needs_identity: bool,
-    /// Something waits until these are part of the transaction.
+    /// Partitions that must be added to the transaction before their batches can be sent.
     pub(crate) to_add: BTreeSet<Key>,
-    /// When to look again, if nothing happens before.
+    /// When to drain again if no event occurs earlier.
     pub(crate) wake_at: Option<Monotonic>,
 }
 
-/// The broker has the batch.
+/// The broker's acknowledgement of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ack {
     /// The offset of its first record, or −1.
     pub(crate) base_offset: i64,
-    /// The log's timestamp, or −1 if those of the records count.
+    /// The log append time, or −1 if the records keep their own timestamps.
     pub(crate) log_append_time: i64,
 }
 
-/// The broker has not acknowledged the batch.
+/// Why a send attempt was not acknowledged.
 #[derive(Clone, Debug)]
 pub(crate) enum Failure {
-    /// It never left.
+    /// The request was never sent.
     NotSent(String),
-    /// It left, and no answer came.
+    /// The request was sent, but no response arrived.
     NoAnswer(String),
-    /// The broker's answer.
+    /// The broker returned an error.
     Refused {
         code: ErrorCode,
         message: String,
@@ -177,41 +180,41 @@ pub(crate) enum Failure {
     },
 }
 
-/// Where a record went.
+/// The offset and timestamp of a written record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Written {
     pub(crate) offset: i64,
     pub(crate) timestamp: i64,
 }
 
-/// What is handed back for each record.
+/// Completed records: each one's token and result.
 pub(crate) type Done<T> = Vec<(T, Result<Written, ProduceError>)>;
 
 #[derive(Debug)]
 enum Content {
-    /// Still takes records.
+    /// The batch still accepts records.
     Open(BatchBuilder),
-    /// Has been sent.
+    /// The batch is encoded for sending and accepts no more records.
     Sealed(Bytes),
 }
 
 #[derive(Debug)]
 struct Batch<T> {
-    /// Its place in the order of the partition; everything hangs on it.
+    /// Identifies the batch and orders it within its partition.
     place: u64,
-    /// The places up to `place + span` are its own.
+    /// The batch owns the values from `place` up to `place + span`, for splitting.
     span: u64,
     content: Content,
     records: Vec<(T, Timestamp)>,
     created: Monotonic,
     expires: Monotonic,
     sequence: Option<Sequence>,
-    /// How many of its partition were numbered before it.
+    /// How many batches of the partition got a sequence before this one.
     ordinal: u64,
     attempts: i32,
-    /// An earlier try may have brought it into the log.
+    /// Whether an earlier attempt may have written the batch.
     in_doubt: bool,
-    /// Brokers that were sent it and never answered.
+    /// Brokers that were sent the batch and never responded.
     unanswered: Vec<i32>,
     last_error: String,
 }
@@ -250,7 +253,7 @@ impl<T> Batch<T> {
         }
     }
 
-    /// `asked`: the broker that has it and has not answered yet, if it is under way.
+    /// Fails the batch with a timeout. `asked` is the broker that it is in flight to, if any.
     fn time_out(self, asked: Option<i32>, done: &mut Done<T>) {
         let last = match (asked, self.attempts) {
             (None, _) => self.last_error.clone(),
@@ -279,21 +282,21 @@ struct InFlight<T> {
 
 #[derive(Debug)]
 struct Queue<T> {
-    /// By ascending place; only the last may be open.
+    /// Unsent batches and retries, by ascending `place`. Only the last may be open.
     waiting: VecDeque<Batch<T>>,
-    /// By ascending place.
+    /// In-flight batches, by ascending `place`.
     in_flight: VecDeque<InFlight<T>>,
     producer: Option<(ProducerId, ProducerEpoch)>,
     next_sequence: Sequence,
-    /// How many batches have been numbered.
+    /// How many batches have been given a sequence.
     numbered: u64,
-    /// When the broker last acknowledged something of this incarnation.
+    /// When the broker last acknowledged a batch of the current producer epoch.
     acknowledged: Option<Monotonic>,
-    /// The numbering has to begin again, as soon as nothing is under way or in doubt.
+    /// Whether sequences must be reassigned once no batch is in flight or in doubt.
     renumber: bool,
-    /// The transaction's coordinator knows of the partition.
+    /// Whether the partition has been added to the current transaction.
     added: bool,
-    /// Nothing is sent before.
+    /// No batch is sent before this time.
     retry_at: Monotonic,
     /// Since when records have been waiting for the partition to get a leader.
     leaderless: Option<Monotonic>,
@@ -317,7 +320,7 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Puts a batch back where it belongs in the order.
+    /// Requeues a batch at its original position in the order.
     fn put_back(&mut self, batch: Batch<T>) {
         let at = self
             .waiting
@@ -325,7 +328,7 @@ impl<T> Queue<T> {
         self.waiting.insert(at, batch);
     }
 
-    /// Whether a batch before `place` has a sequence and no outcome.
+    /// Returns whether an unresolved batch before `place` has a sequence.
     fn has_older(&self, place: u64) -> bool {
         self.in_flight
             .iter()
@@ -336,7 +339,7 @@ impl<T> Queue<T> {
                 .any(|batch| batch.place < place && batch.sequence.is_some())
     }
 
-    /// Whether a batch after `place` has a sequence and no outcome.
+    /// Returns whether an unresolved batch after `place` has a sequence.
     fn has_younger(&self, place: u64) -> bool {
         self.in_flight
             .iter()
@@ -347,8 +350,8 @@ impl<T> Queue<T> {
                 .any(|batch| batch.place > place && batch.sequence.is_some())
     }
 
-    /// Bytes and records to make room for: a little more than in the batch before, if that is
-    /// still here. So a quiet partition reserves nothing.
+    /// Estimates the bytes and records to reserve for a new batch: a quarter more than the previous
+    /// batch, if that is still queued or in flight. An idle partition reserves nothing.
     fn likely_batch(&self) -> (usize, usize) {
         let sent = self.in_flight.back().map(|flight| &flight.batch);
         let Some(batch) = self.waiting.back().or(sent) else {
@@ -366,7 +369,7 @@ impl<T> Queue<T> {
         self.acknowledged.is_some_and(|at| now.since(at) < WARMTH)
     }
 
-    /// Which waiting batch may be sent next, given that the leader is at `broker`.
+    /// Returns the index of the waiting batch that may be sent next to the leader `broker`.
     fn next(&self, settings: &Settings, broker: i32, now: Monotonic) -> Option<usize> {
         if self.in_flight.iter().any(|flight| flight.broker != broker) {
             return None;
@@ -376,8 +379,8 @@ impl<T> Queue<T> {
             return Some(0);
         }
         if self.renumber {
-            // Nothing may be renumbered while it could be in the log: it is asked for once more
-            // under its old number.
+            // A batch that may be in the log must not be renumbered, so first resend it with its
+            // old sequence.
             let doubtful = |batch: &Batch<T>| batch.sequence.is_some() && batch.in_doubt;
             return self
                 .in_flight
@@ -390,15 +393,15 @@ impl<T> Queue<T> {
         if front.attempts > 0 || !self.is_warm(now) {
             return None;
         }
-        // A broker remembers five batches. The oldest that is under way has to be among them when
-        // it comes again, so it counts how many were numbered since, not how many are still under
-        // way.
+        // A broker remembers five batches, and the oldest in-flight batch must still be among them
+        // if it is retried. So limit the batches numbered since then, not those in flight.
         let ordinal = front.sequence.map_or(self.numbered, |_| front.ordinal);
         (ordinal - oldest.batch.ordinal < settings.max_in_flight as u64).then_some(0)
     }
 
-    /// Begins the numbering again: in a transaction with the first number that is not in the log,
-    /// else under the next epoch. `false` if there is none left: then a new identity is needed.
+    /// Restarts the sequence numbers: in a transaction from the first one not in the log, otherwise
+    /// from 0 in the next epoch. Returns `false` if the epochs are exhausted and a new producer id
+    /// is needed.
     fn begin_again(&mut self, transactional: bool) -> bool {
         let first = self.waiting.iter().find_map(|batch| batch.sequence);
         for batch in &mut self.waiting {
@@ -460,7 +463,7 @@ impl<T> Queue<T> {
     }
 }
 
-/// All that a producer has not yet had acknowledged. `T` is handed back for each record.
+/// All of a producer's unacknowledged batches. `T` is a per-record token, returned with the result.
 #[derive(Debug)]
 pub(crate) struct Core<T> {
     settings: Settings,
@@ -468,9 +471,9 @@ pub(crate) struct Core<T> {
     queues: BTreeMap<Key, Queue<T>>,
     next_place: u64,
     next_request: u64,
-    /// Open requests and where they went.
+    /// The broker of each in-flight request, by request id.
     requests: HashMap<u64, i32>,
-    /// Which queue comes first this time.
+    /// Rotates the queue that is drained first, for fairness.
     turn: usize,
     /// Partitions have to be added to the transaction before anything is sent to them.
     adds_first: bool,
@@ -492,9 +495,11 @@ impl<T> Core<T> {
         }
     }
 
-    /// Adds a record. Returns whether there is something new for [`drain`](Self::drain) to look at;
-    /// a record that joins a batch with room left is not. `token` makes the record's token from the
-    /// one before it in its batch, and something to return. Only a new batch calls `now`.
+    /// Appends a record to its partition's batch.
+    ///
+    /// Returns `true` if a batch was created or filled, so that [`drain`](Self::drain) has new
+    /// work. `token` builds the record's token from the previous token in the batch, plus a value
+    /// to return to the caller. `now` is called only for a new batch.
     pub(crate) fn append<R>(
         &mut self,
         key: &Key,
@@ -547,8 +552,8 @@ impl<T> Core<T> {
         Ok((!fits || builder.size() >= limit, returned))
     }
 
-    /// The identity under which partitions are numbered from now on. A transactional producer gets
-    /// a new one only between transactions, and then begins with 0 everywhere.
+    /// Sets the producer id and epoch. A transactional producer gets new ones only between
+    /// transactions, and then restarts all sequences at 0.
     pub(crate) fn set_producer(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         if self.settings.transactional && self.producer != Some((id, epoch)) {
             self.queues.clear();
@@ -556,8 +561,8 @@ impl<T> Core<T> {
         self.producer = Some((id, epoch));
     }
 
-    /// A transaction begins. `adds_first`: its coordinator has to hear of each partition before
-    /// anything is sent there.
+    /// Begins a transaction. With `adds_first`, each partition must be added to the transaction
+    /// before its batches are sent.
     pub(crate) fn begin(&mut self, adds_first: bool) {
         self.adds_first = adds_first;
         self.queues
@@ -565,7 +570,7 @@ impl<T> Core<T> {
             .for_each(|queue| queue.added = false);
     }
 
-    /// The transaction's coordinator knows of these partitions.
+    /// Marks these partitions as added to the transaction.
     pub(crate) fn added(&mut self, partitions: &BTreeSet<Key>) {
         for key in partitions {
             if let Some(queue) = self.queues.get_mut(key) {
@@ -574,17 +579,17 @@ impl<T> Core<T> {
         }
     }
 
-    /// Whether every request has its answer, or never will.
+    /// Returns whether no request is in flight.
     pub(crate) fn is_quiet(&self) -> bool {
         self.requests.is_empty()
     }
 
-    /// All batches that exist now have places up to this one.
+    /// Returns an upper bound for the `place` of all existing batches.
     pub(crate) fn last_place(&self) -> u64 {
         self.next_place - 1
     }
 
-    /// Whether everything up to a place has its outcome.
+    /// Returns whether all batches with a `place` up to `up_to` have completed.
     pub(crate) fn is_resolved(&self, up_to: u64) -> bool {
         !self.queues.values().any(|queue| {
             queue
@@ -598,14 +603,14 @@ impl<T> Core<T> {
         })
     }
 
-    /// Since when the longest-waiting request has been without an answer.
+    /// Returns the send time of the oldest in-flight batch.
     pub(crate) fn oldest_in_flight(&self) -> Option<Monotonic> {
         let flights = self.queues.values().flat_map(|queue| &queue.in_flight);
         flights.map(|flight| flight.since).min()
     }
 
-    /// Decides what to send. `leader` says who leads a partition, `connected` whether a broker can
-    /// be sent to; what has a place up to `flush` does not linger.
+    /// Decides what to send. `leader` looks up a partition's leader, and `connected` tells whether
+    /// a broker is connected. Batches with a `place` up to `flush` skip `linger.ms`.
     pub(crate) fn drain(
         &mut self,
         now: Monotonic,
@@ -629,7 +634,7 @@ impl<T> Core<T> {
         drained
     }
 
-    /// One request at most for each broker. `false` if there was nothing (more) to send.
+    /// Builds at most one request per broker. Returns `false` if there was nothing to send.
     fn pass(
         &mut self,
         now: Monotonic,
@@ -670,7 +675,7 @@ impl<T> Core<T> {
                         continue;
                     }
                     if !queue.topic_id.is_zero() {
-                        // A topic that was made again has a log that knows none of these batches.
+                        // The topic was recreated, so none of these batches can be in its log.
                         queue
                             .waiting
                             .iter_mut()
@@ -735,7 +740,7 @@ impl<T> Core<T> {
                 )
             });
             if *size > 0 && *size + bytes.len() > settings.max_request_size {
-                // It is sealed and numbered and keeps its place: the next pass takes it.
+                // The request is full. The batch stays queued with its sequence for the next pass.
                 continue;
             }
             *size += bytes.len();
@@ -773,13 +778,12 @@ impl<T> Core<T> {
         any
     }
 
-    /// A request has its answer, or never will: its slot is free.
+    /// Frees the in-flight slot of a request that has completed or failed.
     pub(crate) fn request_done(&mut self, id: u64) {
         self.requests.remove(&id);
     }
 
-    /// What became of one try of one batch. An answer to a try that is no longer waited for is
-    /// ignored.
+    /// Handles the result of one send attempt of a batch. Results of stale attempts are ignored.
     pub(crate) fn on_result(
         &mut self,
         key: &Key,
@@ -865,7 +869,7 @@ impl<T> Core<T> {
             } => {
                 let in_doubt = batch.in_doubt || !proves_absence(code);
                 if !in_doubt && !queue.has_younger(batch.place) {
-                    // The number was not used: the next batch takes it.
+                    // The sequence was not used, so the next batch reuses it.
                     queue.next_sequence = batch.sequence.unwrap_or(queue.next_sequence);
                 }
                 let error = ProduceError::Refused {
@@ -878,7 +882,8 @@ impl<T> Core<T> {
         }
     }
 
-    /// Puts a batch back to be sent again, unless its tries or its time are used up.
+    /// Requeues a batch for a retry, or fails it if `retries` or `delivery.timeout.ms` is
+    /// exhausted.
     fn retry(
         &mut self,
         key: &Key,
@@ -909,7 +914,8 @@ impl<T> Core<T> {
         let mut wait = STILL_ENDING;
         if code != ErrorCode::ConcurrentTransactions {
             for _ in 0..batch.attempts.clamp(1, 16) {
-                // The middle of the jitter: batches of one producer need not be spread.
+                // Use the middle of the jitter range: one producer's batches need not be spread
+                // out.
                 wait = backoff.next_wait(u64::MAX / 2);
             }
         }
@@ -918,7 +924,7 @@ impl<T> Core<T> {
         queue.put_back(batch);
     }
 
-    /// Fails what has waited too long, the oldest of each partition first.
+    /// Fails batches that have exceeded `delivery.timeout.ms`, oldest first within each partition.
     pub(crate) fn expire(&mut self, now: Now, done: &mut Done<T>) {
         let is_late = |batch: &Batch<T>| batch.expires <= now.monotonic;
         for (key, queue) in &mut self.queues {
@@ -944,7 +950,7 @@ impl<T> Core<T> {
         }
     }
 
-    /// Fails everything.
+    /// Fails all queued and in-flight batches.
     pub(crate) fn fail_all(&mut self, error: &ProduceError, done: &mut Done<T>) {
         for queue in self.queues.values_mut() {
             let flights = queue.in_flight.drain(..).map(|flight| flight.batch);
@@ -955,7 +961,8 @@ impl<T> Core<T> {
     }
 }
 
-/// Names an outage with its time of day, so that it can be found in the brokers' logs.
+/// Describes a leaderless partition, with the time of day so that the outage can be found in broker
+/// logs.
 fn no_leader(key: &Key, since: Monotonic, now: Now) -> String {
     let Key { topic, partition } = key;
     let ago = now.monotonic.since(since);
@@ -965,8 +972,8 @@ fn no_leader(key: &Key, since: Monotonic, now: Now) -> String {
     format!("no leader for {topic}-{partition} since {time}, {ago:.1?} ago")
 }
 
-/// An idempotent producer need not wait for a leader that is none any more: the next one recognises
-/// what it has already.
+/// Requeues batches that are in flight to a former leader. An idempotent producer need not wait for
+/// those responses, because the new leader detects duplicates.
 fn take_leader_change<T>(queue: &mut Queue<T>, leader: i32) {
     if queue.in_flight.iter().all(|flight| flight.broker == leader) {
         return;
@@ -980,7 +987,7 @@ fn take_leader_change<T>(queue: &mut Queue<T>, leader: i32) {
     }
 }
 
-/// The broker expected another sequence.
+/// Handles `OUT_OF_ORDER_SEQUENCE_NUMBER` and `UNKNOWN_PRODUCER_ID` for a batch.
 fn on_out_of_order<T>(
     queue: &mut Queue<T>,
     mut batch: Batch<T>,
@@ -990,7 +997,7 @@ fn on_out_of_order<T>(
 ) {
     "the broker expected another sequence".clone_into(&mut batch.last_error);
     if queue.has_older(batch.place) && !queue.renumber {
-        // Expected: what comes before it has failed, and will be sent again before it.
+        // This is expected: an earlier batch failed and will be retried first.
         return queue.put_back(batch);
     }
     if transactional && !queue.renumber {
@@ -1001,9 +1008,8 @@ fn on_out_of_order<T>(
         };
         return batch.fail(&error, &[], done);
     }
-    // Nothing comes before it, so the broker's log lacks something it once acknowledged, or
-    // something that was given up. In any case neither this batch is there nor any that was
-    // numbered after it.
+    // No earlier batch is outstanding, so the log lacks a batch that the broker once acknowledged
+    // or that the producer failed. Either way, neither this batch nor any later one is in the log.
     queue.renumber = true;
     for younger in queue
         .waiting
@@ -1024,7 +1030,7 @@ fn on_out_of_order<T>(
     queue.put_back(batch);
 }
 
-/// Makes two batches of one that is too large.
+/// Splits a batch that the broker rejected as too large into two.
 fn split<T>(queue: &mut Queue<T>, batch: Batch<T>, settings: &Settings, done: &mut Done<T>) {
     let Content::Sealed(bytes) = &batch.content else {
         unreachable!("only what was sent can be refused");
@@ -1064,19 +1070,18 @@ fn split<T>(queue: &mut Queue<T>, batch: Batch<T>, settings: &Settings, done: &m
             last_error: "the batch was too large and has been split".to_owned(),
         }
     };
-    // The number is not for the first part itself, but to say where a transaction's numbering
-    // begins again.
+    // The first part carries the old sequence only to mark where a transaction's numbering
+    // restarts.
     let first = part(batch.place, batch.sequence, tokens, &records[..half]);
     let second = part(batch.place + span, None, second_tokens, &records[half..]);
     queue.put_back(first);
     queue.put_back(second);
-    // What was numbered after it cannot be in the log, and has to be numbered again behind the two
-    // parts.
+    // Later batches cannot be in the log, and need new sequences after the two parts.
     queue.renumber = settings.idempotent;
 }
 
-/// Whether that answer says for sure that the batch was not appended by this try. Not so when a
-/// leader is deposed while a batch waits for its replicas, or when the wait times out.
+/// Returns whether this error guarantees that the attempt did not append the batch. There is no
+/// such guarantee if, for example, the leader changes or times out while waiting for replication.
 fn proves_absence(code: ErrorCode) -> bool {
     !matches!(
         code,

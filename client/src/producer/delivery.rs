@@ -1,5 +1,6 @@
-//! How a record's outcome reaches its caller. The records of a batch share one allocation for it.
-//! Law: every record gets exactly one outcome. A token that is dropped says `Closed`.
+//! Delivery of each record's result to the caller. The records of a batch share one allocation.
+//!
+//! Invariant: every record gets exactly one result. Dropping its token completes it with `Closed`.
 
 use std::future::Future;
 use std::mem::replace;
@@ -13,7 +14,7 @@ use super::RecordMetadata;
 use super::core::{Key, Written};
 use crate::error::ProduceError;
 
-/// The outcome of one record, to be waited for. Dropping it changes nothing.
+/// A future for the result of sending one record. Dropping it does not cancel the send.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -31,20 +32,21 @@ pub struct Delivery {
     index: usize,
 }
 
-/// What the core hands back for each record.
+/// The completing side of a `Delivery`, which the core holds for each record.
 #[derive(Debug)]
 pub(super) struct Token {
-    /// `None` once the outcome is given.
+    /// `None` once the record is completed.
     delivery: Option<Delivery>,
     /// The record's share of `buffer.memory`.
     pub(super) memory: usize,
 }
 
-/// The outcomes of the records that began in one batch. A split batch gets them in parts.
+/// The results of the records that were appended to one batch. If the batch is split, they arrive
+/// in parts.
 #[derive(Debug)]
 struct Receipt {
     place: Key,
-    /// Grown by whoever needs a slot first, so that `send` never takes this lock.
+    /// Grown on first access to a slot, so that `send` never takes this lock.
     slots: Mutex<Vec<Slot>>,
 }
 
@@ -56,7 +58,8 @@ enum Slot {
 }
 
 impl Token {
-    /// Both ends for a record. `previous` is the record before it in the same batch.
+    /// Creates a record's token and its `Delivery`. `previous` is the preceding token in the same
+    /// batch.
     pub(super) fn new(place: &Key, previous: Option<&Self>, memory: usize) -> (Self, Delivery) {
         let (receipt, index) = match previous.and_then(|it| it.delivery.as_ref()) {
             Some(previous) => (Arc::clone(&previous.receipt), previous.index + 1),
@@ -72,7 +75,7 @@ impl Token {
         (Self { delivery, memory }, Delivery { receipt, index })
     }
 
-    /// Gives the record its outcome, unless it has one.
+    /// Completes the record, unless it is already complete.
     pub(super) fn complete(&mut self, outcome: Result<Written, ProduceError>) {
         let Some(delivery) = self.delivery.take() else {
             return;

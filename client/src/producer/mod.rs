@@ -1,6 +1,7 @@
-//! The producer: records go in, and for each comes out where it is, or why it is not acknowledged.
-//! Law: records of one partition are written in the order in which `send` was called; with
-//! idempotence, which is the default, each of them once.
+//! The producer, which batches and sends records and reports each one's offset or error.
+//!
+//! Invariant: with idempotence, the default, the records of a partition are written once each, in
+//! the order of the `send` calls.
 
 mod core;
 mod delivery;
@@ -30,10 +31,10 @@ use crate::config::{ConfigError, ProducerConfig};
 use crate::error::{ClientError, ProduceError};
 use crate::partitioner::{DefaultPartitioner, Partitioner};
 
-/// What a record takes of `buffer.memory` beyond its bytes: its token, and room for its outcome.
+/// Per-record overhead charged to `buffer.memory`, for the token and the result slot.
 const RECORD_BOOKKEEPING: usize = 160;
 
-/// A record on its way in.
+/// A record to send.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -42,22 +43,23 @@ const RECORD_BOOKKEEPING: usize = 160;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProducerRecord {
-    /// Where to.
+    /// The destination topic.
     pub topic: String,
-    /// The partition; `None` leaves it to the key, or to the producer if there is none.
+    /// The partition. If `None`, it is derived from the key, or chosen by the producer if there is
+    /// no key.
     pub partition: Option<i32>,
     /// The key, which may be empty.
     pub key: Option<Bytes>,
-    /// The content; `None` is a tombstone.
+    /// The value. `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// Notes beside the content.
+    /// The record headers.
     pub headers: Vec<Header>,
-    /// Milliseconds since 1970; `None` is now.
+    /// The timestamp, in milliseconds since the Unix epoch. `None` means the current time.
     pub timestamp: Option<i64>,
 }
 
 impl ProducerRecord {
-    /// A record without a key.
+    /// Creates a record without a key.
     #[inline]
     pub fn new(topic: impl Into<String>, value: impl Into<Bytes>) -> Self {
         Self {
@@ -67,7 +69,7 @@ impl ProducerRecord {
         }
     }
 
-    /// The same with a key.
+    /// Sets the key.
     #[must_use]
     #[inline]
     pub fn with_key(self, key: impl Into<Bytes>) -> Self {
@@ -77,7 +79,7 @@ impl ProducerRecord {
         }
     }
 
-    /// The same for a certain partition.
+    /// Sets the partition.
     #[must_use]
     #[inline]
     pub fn with_partition(self, partition: i32) -> Self {
@@ -88,7 +90,7 @@ impl ProducerRecord {
     }
 }
 
-/// Where a record is.
+/// The location and timestamp of an acknowledged record.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -105,7 +107,7 @@ pub struct RecordMetadata {
     pub partition: i32,
     /// The offset; −1 with `acks=0`.
     pub offset: i64,
-    /// The timestamp it has there, in milliseconds since 1970.
+    /// The record's timestamp in the log, in milliseconds since the Unix epoch.
     pub timestamp: i64,
 }
 
@@ -120,7 +122,7 @@ struct Sticky {
 struct State {
     core: Core<Token>,
     topics: BTreeMap<Arc<str>, Option<Sticky>>,
-    /// Only of a transactional producer.
+    /// The transaction state, for a transactional producer only.
     transactions: Option<Transactions>,
 }
 
@@ -135,16 +137,18 @@ struct Shared {
     memory: Semaphore,
     /// Wakes the sender.
     wake: Notify,
-    /// Tells those who wait that something has its outcome.
+    /// Notifies waiters when records complete or the transaction state changes.
     progress: Notify,
-    /// Batches up to this place do not linger.
+    /// Batches with a `place` up to this value skip `linger.ms`.
     flush: AtomicU64,
     closing: AtomicBool,
 }
 
-/// Writes records. Clones are not needed: every method takes `&self`.
+/// Sends records to the cluster. All methods except `close` take `&self`, so one producer can be
+/// shared between tasks.
 ///
-/// Dropping it gives up what is not acknowledged; [`close`](Self::close) waits for it.
+/// Dropping the producer fails all unacknowledged records. Use [`close`](Self::close) to wait for
+/// them.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -162,10 +166,10 @@ pub struct Producer {
 }
 
 impl Producer {
-    /// A producer that partitions as Java does. It connects when there is something to send.
+    /// Creates a producer with the Java-compatible default partitioner. It connects lazily.
     ///
     /// # Errors
-    /// If the settings contradict each other, or have a `transactional.id`: that is for a
+    /// If the settings conflict, or include a `transactional.id`, which requires a
     /// [`TransactionalProducer`].
     ///
     /// # Panics
@@ -174,7 +178,7 @@ impl Producer {
         Self::with_partitioner(config, Box::new(DefaultPartitioner))
     }
 
-    /// The same with another way to choose partitions for keys.
+    /// Like `new`, but with a custom partitioner.
     ///
     /// # Errors
     /// As [`new`](Self::new).
@@ -190,7 +194,7 @@ impl Producer {
         )
     }
 
-    /// The same over another network than the machine's, by another clock.
+    /// Like `with_partitioner`, but with a custom network and clock.
     ///
     /// # Errors
     /// As [`new`](Self::new).
@@ -257,26 +261,28 @@ impl Producer {
         Ok(Self { shared, sender })
     }
 
-    /// What is known of the cluster.
+    /// Returns the handle to the cluster's metadata and connections.
     pub fn cluster(&self) -> &Cluster {
         &self.shared.cluster
     }
 
-    /// Whether retries are recognised by the broker.
+    /// Returns whether idempotence is enabled, so that brokers deduplicate retries.
     pub fn is_idempotent(&self) -> bool {
         self.shared.idempotent
     }
 
-    /// Takes a record. The order of calls is the order in the partition; the outcome comes later.
-    /// Waits only while the topic's partitions are not known or `buffer.memory` is full,
-    /// `max.block.ms` at most.
+    /// Queues a record and returns a future for its result. Records are queued for their partition
+    /// in call order.
+    ///
+    /// Waits only while the topic's metadata is missing or `buffer.memory` is full, for at most
+    /// `max.block.ms`.
     ///
     /// # Errors
-    /// If the record was not taken; then nothing of it is sent.
+    /// If the record could not be queued. In that case it is never sent.
     pub async fn send(&self, record: ProducerRecord) -> Result<Delivery, ProduceError> {
         let shared = &self.shared;
         let own = &shared.config.own;
-        // Only a wait reads the clock: that costs a twentieth of a small record.
+        // Read the clock only when waiting, because a read costs 5% of sending a small record.
         let begin = LazyLock::new(Instant::now);
         let deadline = || *begin + own.max_block;
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
@@ -287,7 +293,7 @@ impl Producer {
         }
         let topic = match self.known_topic(&record) {
             Some(topic) => topic,
-            // Boxed, or this rare wait would make the future of every record large.
+            // Boxed so that this rare path does not enlarge the future of every `send`.
             None => Box::pin(shared.cluster.topic(&record.topic, deadline()))
                 .await
                 .map_err(|error| match error {
@@ -308,7 +314,7 @@ impl Producer {
         let memory = match shared.memory.try_acquire_many(permits) {
             Ok(memory) => memory,
             Err(_) => {
-                // What lingers holds the memory that is waited for.
+                // Lingering batches hold the memory that this call needs, so send them now.
                 self.hurry();
                 let memory = shared.memory.acquire_many(permits);
                 tokio::time::timeout_at(deadline(), memory)
@@ -352,14 +358,14 @@ impl Producer {
         Ok(delivery)
     }
 
-    /// The topic, if what is known of it is enough for this record.
+    /// Returns the cached topic metadata, if it has enough partitions for this record.
     fn known_topic(&self, record: &ProducerRecord) -> Option<Arc<TopicView>> {
         let topic = self.shared.cluster.known_topic(&record.topic)?;
         let enough = i64::from(record.partition.unwrap_or(0)) < topic.partitions.len() as i64;
         enough.then_some(topic)
     }
 
-    /// Ends the lingering of everything taken so far; returns the place of the last of it.
+    /// Makes all existing batches skip `linger.ms`, and returns an upper bound for their `place`.
     fn hurry(&self) -> u64 {
         let up_to = self.shared.state.lock().core.last_place();
         self.shared.flush.fetch_max(up_to, Ordering::AcqRel);
@@ -367,8 +373,8 @@ impl Producer {
         up_to
     }
 
-    /// Sends everything taken so far without lingering, and waits until all of it has its outcome,
-    /// whichever.
+    /// Sends all queued records without lingering, and waits until each is acknowledged or has
+    /// failed.
     pub async fn flush(&self) {
         let up_to = self.hurry();
         loop {
@@ -382,8 +388,8 @@ impl Producer {
         }
     }
 
-    /// Takes nothing more, waits for outcomes up to `timeout`, and gives up the rest, whose futures
-    /// then say [`ProduceError::Closed`]. `true` if nothing was given up.
+    /// Stops accepting records and flushes for up to `timeout`. Records still pending then fail
+    /// with [`ProduceError::Closed`]. Returns `true` if the flush finished in time.
     pub async fn close(self, timeout: Duration) -> bool {
         self.shared.closing.store(true, Ordering::Release);
         tokio::time::timeout(timeout, self.flush()).await.is_ok()
@@ -455,7 +461,7 @@ impl Shared {
         Ok(kept.partition)
     }
 
-    /// A partition that has a leader, if any has.
+    /// Returns a random partition, preferring those that have a leader.
     fn any_partition(&self, topic: &TopicView) -> i32 {
         let led: Vec<i32> = (0..)
             .zip(&topic.partitions)
@@ -468,12 +474,12 @@ impl Shared {
         }
     }
 
-    /// Hands outcomes to those who wait for them.
+    /// Releases the memory of completed records and resolves their `Delivery` futures.
     fn complete(&self, done: Done<Token>) {
         if done.is_empty() {
             return;
         }
-        // All at once, or a `send` that waits would be woken for every record.
+        // Release the memory in one step, or a blocked `send` would be woken for every record.
         let freed = done.iter().map(|(token, _)| token.memory).sum();
         self.memory.add_permits(freed);
         for (mut token, result) in done {

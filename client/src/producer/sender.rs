@@ -1,6 +1,7 @@
-//! The task that carries out what the core decides: connects, sends, asks who leads, and brings the
-//! answers back.
-//! Law: requests to one broker leave in the order in which the core gave them, on one connection.
+//! The producer's background task. It connects to brokers, sends the core's requests, refreshes
+//! metadata and feeds responses back to the core.
+//!
+//! Invariant: requests to a broker are sent on one connection, in the order that the core chose.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -26,13 +27,13 @@ use crate::cluster::Link;
 use crate::config::Acks;
 use crate::error::ClientError;
 
-/// After so long without an answer somebody else is asked who leads.
+/// A request or connection attempt that takes this long triggers a metadata refresh.
 const STALLED: Duration = Duration::from_secs(1);
 
-/// And again so long after the answer before, if that names the same leader.
+/// The interval between metadata refreshes while a request stays stalled.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 
-/// Something that has been waited for.
+/// The completion of an asynchronous operation of the sender.
 enum Event {
     Produced(Answer),
     Connected(i32, Result<Link, ClientError>),
@@ -41,34 +42,34 @@ enum Event {
     Coordinator(Result<Verdict, String>),
 }
 
-/// What all requests of a moment have in common.
+/// Parameters shared by all produce requests of one drain.
 #[derive(Clone)]
 struct Terms {
     acks: Acks,
     timeout: Duration,
     transactional_id: Option<String>,
-    /// The newest version that the rules for transactions allow.
+    /// The highest Produce version that the transaction version allows.
     newest: i16,
 }
 
-/// What became of one request.
+/// The result of one produce request.
 struct Answer {
     request: u64,
     broker: i32,
     results: Vec<(Key, Ticket, Result<Ack, Failure>)>,
-    /// Who leads instead.
+    /// Leader hints from error responses.
     leaders: Vec<(Key, i32, LeaderEpoch)>,
-    /// So many of its batches went to a broker that is not their leader, or cannot be reached.
+    /// How many batches went to a broker that is unreachable or not their leader.
     astray: usize,
 }
 
-/// The connection to one broker.
+/// The state of the connection to one broker.
 enum Line {
     Connecting {
         since: Instant,
     },
     Open(Link),
-    /// Not before then.
+    /// Connecting failed, and is not retried before `until`.
     Broken {
         until: Instant,
     },
@@ -82,9 +83,9 @@ struct Sender {
     coordinators: Arc<Coordinators>,
     identity_asked: bool,
     metadata_asked: bool,
-    /// Metadata is wanted whether or not something waits for it.
+    /// Whether to refresh metadata even if no batch is waiting for it.
     ask_again: bool,
-    /// Not before then.
+    /// The earliest time for the next metadata refresh.
     next_metadata: Instant,
     next_identity: Instant,
     asking: Backoff,
@@ -121,7 +122,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 impl Sender {
-    /// Does all that can be done now; returns when to look again.
+    /// Does all work that is due, and returns when to run again.
     async fn act(&mut self) -> Instant {
         self.lines.retain(|_, line| match line {
             Line::Open(link) => !link.is_closed(),
@@ -179,11 +180,12 @@ impl Sender {
                     waiting_since = waiting_since.or(Some(Instant::now()));
                 }
                 Some(Line::Broken { until }) => {
-                    // A successor may be known long before the next try to connect.
+                    // A new leader may be elected well before the next reconnect attempt.
                     self.ask_again = true;
                     wake_at = wake_at.min(*until);
                 }
-                // The kernel of a stopped process still takes connections: nobody answers on them.
+                // A suspended broker's kernel still accepts connections, so a slow handshake counts
+                // as a stall.
                 Some(Line::Connecting { since }) => {
                     waiting_since = Some(waiting_since.map_or(*since, |other| other.min(*since)));
                 }
@@ -215,8 +217,8 @@ impl Sender {
         wake_at
     }
 
-    /// Hands one request to its connection. The first poll puts it into the connection's queue, so
-    /// the order of calls is the order on the wire.
+    /// Sends one request. The future is polled once here to enqueue the request on its connection,
+    /// so that the wire order matches the call order.
     async fn send(&mut self, request: OutRequest, terms: Terms) {
         let Some(Line::Open(link)) = self.lines.get(&request.broker) else {
             unreachable!("the core sends only to brokers that are connected");
@@ -245,8 +247,7 @@ impl Sender {
         let cluster = self.shared.cluster.clone();
         let deadline = Instant::now() + self.shared.config.client.request_timeout;
         self.waits.push(Box::pin(async move {
-            // The timeout is without meaning for a producer that is only idempotent, but must be
-            // positive.
+            // Without transactions the timeout is unused, but it must be positive.
             let request = InitProducerIdRequest {
                 transaction_timeout_ms: 60_000,
                 producer_epoch: -1,
@@ -370,7 +371,7 @@ impl Sender {
     }
 }
 
-/// Sends one request and takes its answer apart.
+/// Sends one produce request and splits the response into per-batch results.
 async fn produce(link: &Link, request: OutRequest, terms: Terms) -> Answer {
     let (acks, newest) = (terms.acks, terms.newest);
     let deadline = Instant::now() + terms.timeout;
@@ -410,7 +411,7 @@ async fn produce(link: &Link, request: OutRequest, terms: Terms) -> Answer {
                 )
             );
             if sent {
-                // What comes late on it would be taken for nobody's; a new connection begins clean.
+                // A late response would match no request, so start over with a new connection.
                 link.close();
             }
             let reason = error.to_string();
@@ -458,7 +459,8 @@ fn to_message(request: &OutRequest, terms: Terms) -> (ProduceRequest, Vec<(Key, 
     (message, places)
 }
 
-/// Finds each batch's part of the answer. Topics come back by name or by id, as the version has it.
+/// Extracts each batch's result from the response. Topics are identified by name or id, depending
+/// on the version.
 fn take_apart(
     response: &ProduceResponse,
     request: &OutRequest,

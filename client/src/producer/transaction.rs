@@ -1,7 +1,7 @@
-//! Transactions: what a producer writes to any partitions, and how far a group has read, counts all
-//! or not at all.
-//! Law: one transaction at a time, and none is left open: whatever is dropped without a commit is
-//! aborted.
+//! Transactions, which commit records in any partitions and a group's consumed offsets atomically.
+//!
+//! Invariant: a producer has at most one open transaction, and a transaction that is dropped
+//! without a commit is aborted.
 
 mod coordinators;
 mod state;
@@ -25,8 +25,8 @@ use crate::error::{ProduceError, TransactionError};
 use crate::group::GroupMetadata;
 use crate::partitioner::{DefaultPartitioner, Partitioner};
 
-/// Writes records in transactions. It needs a `transactional.id`: another one for each instance of
-/// an application, and the same one after a restart.
+/// A producer that writes records in transactions. It needs a `transactional.id` that is unique per
+/// application instance and stable across restarts.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), kuorum_client::TransactionError> {
@@ -43,22 +43,22 @@ use crate::partitioner::{DefaultPartitioner, Partitioner};
 /// # }
 /// ```
 ///
-/// Consumers with `isolation.level=read_committed` see what was committed and nothing else.
+/// Consumers with `isolation.level=read_committed` see only the records of committed transactions.
 ///
-/// [`TransactionError`] says what to do when something goes wrong: after `Abortable` the same
-/// producer can do the work again in a new transaction; after `Fatal` another producer can, made by
-/// [`new`](Self::new); after `Unknown` ask for the [`outcome`](Self::outcome) first.
+/// [`TransactionError`] tells how to recover. After `Abortable`, redo the work in a new
+/// transaction. After `Fatal`, create another producer with [`new`](Self::new) first. After
+/// `Unknown`, call [`outcome`](Self::outcome) before anything else.
 #[derive(Debug)]
 pub struct TransactionalProducer {
     producer: Producer,
 }
 
 impl TransactionalProducer {
-    /// Takes the `transactional.id` over: what an earlier producer has left open is aborted, and
-    /// what it still sends counts for nothing.
+    /// Creates a producer and takes over the `transactional.id`. Any earlier producer with that id
+    /// is fenced, and its open transaction is aborted.
     ///
     /// # Errors
-    /// If the settings contradict each other, the cluster refuses, or nobody answers within
+    /// If the settings conflict, or the coordinator returns an error or does not respond within
     /// `max.block.ms`.
     ///
     /// # Panics
@@ -73,8 +73,7 @@ impl TransactionalProducer {
         .await
     }
 
-    /// The same over another network than the machine's, by another clock, with another way to
-    /// choose partitions for keys.
+    /// Like `new`, but with a custom network, clock and partitioner.
     ///
     /// # Errors
     /// As [`new`](Self::new).
@@ -100,11 +99,12 @@ impl TransactionalProducer {
         Ok(Self { producer })
     }
 
-    /// Begins a transaction. Waits until the one before has ended, `max.block.ms` at most.
+    /// Begins a transaction, waiting up to `max.block.ms` for the previous one to end.
     ///
     /// # Errors
-    /// If the producer can do nothing more, nobody answers in time, or a commit ended as
-    /// [`TransactionError::Unknown`] and its [`outcome`](Self::outcome) was not asked for.
+    /// If the producer has failed fatally, the coordinator does not respond in time, or the last
+    /// commit returned [`TransactionError::Unknown`] and its [`outcome`](Self::outcome) has not
+    /// been retrieved.
     pub async fn begin(&mut self) -> Result<Transaction<'_>, TransactionError> {
         let shared = &self.producer.shared;
         let begun = shared.wait_until(shared.last_moment(), |state| {
@@ -121,24 +121,24 @@ impl TransactionalProducer {
         })
     }
 
-    /// How the last transaction ended that was to be committed: `Ok` if it counts. To be asked
-    /// after [`TransactionError::Unknown`], and when a call of [`commit`](Transaction::commit) was
-    /// given up half-way. Waits for `max.block.ms` at most.
+    /// Waits up to `max.block.ms` for the result of the last commit, and returns `Ok` if it
+    /// succeeded. Call this after [`TransactionError::Unknown`], or after cancelling a call to
+    /// [`commit`](Transaction::commit).
     ///
     /// # Errors
-    /// If it does not count, or that is still not known.
+    /// If the transaction did not commit, or its outcome is still unknown.
     pub async fn outcome(&mut self) -> Result<(), TransactionError> {
         self.producer.shared.outcome().await
     }
 
-    /// What is known of the cluster.
+    /// Returns the handle to the cluster's metadata and connections.
     pub fn cluster(&self) -> &Cluster {
         self.producer.cluster()
     }
 
-    /// Waits up to `timeout` until the last transaction has ended. `true` if it has: else its
-    /// coordinator aborts it after `transaction.timeout.ms`, unless a producer with the same id
-    /// comes first.
+    /// Waits up to `timeout` for the last transaction to end, and returns `false` on timeout. The
+    /// coordinator then aborts the transaction after `transaction.timeout.ms`, or earlier if a
+    /// producer with the same id starts.
     pub async fn close(self, timeout: Duration) -> bool {
         let shared = &self.producer.shared;
         let deadline = Instant::now() + timeout;
@@ -147,7 +147,7 @@ impl TransactionalProducer {
     }
 }
 
-/// What counts all or not at all. Dropping it aborts it.
+/// An open transaction. Dropping it aborts it.
 ///
 /// ```
 /// # use kuorum_client::*;
@@ -164,20 +164,19 @@ pub struct Transaction<'a> {
 }
 
 impl Transaction<'_> {
-    /// Takes a record, as [`Producer::send`] does. Its outcome need not be waited for:
-    /// [`commit`](Self::commit) does it.
+    /// Queues a record, like [`Producer::send`]. Awaiting the `Delivery` is optional, because
+    /// [`commit`](Self::commit) waits for all records.
     ///
     /// # Errors
-    /// If the record was not taken. Then the transaction can only be aborted, so that a part of it
-    /// never counts for the whole.
+    /// If the record could not be queued. The transaction can then only be aborted, so that it
+    /// never commits partially.
     pub async fn send(&self, record: ProducerRecord) -> Result<Delivery, TransactionError> {
         let sent = self.producer.send(record).await;
         sent.map_err(|error| self.producer.shared.give_up(&error))
     }
 
-    /// Commits with the transaction how far a group has read: for each partition the offset of the
-    /// record that is to be read next. If the member has lost its partitions, nothing of the
-    /// transaction counts.
+    /// Adds a group's consumed offsets to the transaction. Each is the offset of the next record to
+    /// read in its partition. If the member has lost its partitions, the transaction cannot commit.
     ///
     /// ```no_run
     /// # async fn example(
@@ -199,8 +198,8 @@ impl Transaction<'_> {
     /// ```
     ///
     /// # Errors
-    /// If the group's coordinator refuses, or does not answer within `max.block.ms`, or a topic
-    /// that the member has read was created again. Then the transaction can only be aborted.
+    /// If the group's coordinator returns an error or does not respond within `max.block.ms`, or a
+    /// consumed topic was recreated. The transaction can then only be aborted.
     pub async fn send_offsets(
         &self,
         group: &GroupMetadata,
@@ -239,8 +238,8 @@ impl Transaction<'_> {
         })
     }
 
-    /// TxnOffsetCommit names topics, so a position in a deleted topic would be committed to its
-    /// successor.
+    /// Fails if a consumed topic was recreated. TxnOffsetCommit uses topic names, so a position in
+    /// the deleted topic would be committed to the new one.
     async fn check_topic_ids(
         &self,
         group: &GroupMetadata,
@@ -266,11 +265,11 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Waits until every record is delivered, and makes the transaction count. If a record cannot
-    /// be delivered, it is aborted. Waits for `max.block.ms` at most.
+    /// Waits until all records are acknowledged, and then commits. If any record fails, the
+    /// transaction is aborted instead. Waits for at most `max.block.ms`.
     ///
     /// # Errors
-    /// [`TransactionError`] tells whether the transaction does not count, or that is not known.
+    /// [`TransactionError`] tells whether the transaction failed or its outcome is unknown.
     pub async fn commit(self) -> Result<(), TransactionError> {
         let shared = &self.producer.shared;
         shared.with(|state| {
@@ -282,13 +281,12 @@ impl Transaction<'_> {
         shared.outcome().await
     }
 
-    /// Gives up everything that was sent in it. Waits until the coordinator knows, `max.block.ms`
-    /// at most; if it does not hear of it by then, the next [`begin`](TransactionalProducer::begin)
-    /// waits for that.
+    /// Aborts the transaction and waits up to `max.block.ms` for the coordinator to confirm. After
+    /// a timeout, the next [`begin`](TransactionalProducer::begin) waits for the abort to finish.
     ///
     /// # Errors
-    /// If the producer can do nothing more, or nobody answers in time. In no case does anything of
-    /// the transaction count.
+    /// If the producer has failed fatally, or the coordinator does not respond in time. The
+    /// transaction never commits in either case.
     pub async fn abort(self) -> Result<(), TransactionError> {
         let shared = &self.producer.shared;
         shared.abort();
@@ -303,7 +301,7 @@ impl Drop for Transaction<'_> {
 }
 
 impl State {
-    /// Begins a transaction. `Ok(None)` if something has to end first.
+    /// Begins a transaction. Returns `Ok(None)` if the producer is not ready yet.
     fn begin(&mut self, version: TransactionVersion) -> Result<Option<()>, TransactionError> {
         let Some(transactions) = &mut self.transactions else {
             return Ok(None);
@@ -315,7 +313,7 @@ impl State {
         Ok(begun.then_some(()))
     }
 
-    /// One record that cannot be delivered takes the others of its transaction with it.
+    /// Fails the transaction and all its pending records if any record in `done` has failed.
     pub(super) fn settle(&mut self, done: &mut Done<Token>) {
         let Some(transactions) = &mut self.transactions else {
             return;
@@ -328,7 +326,7 @@ impl State {
         }
     }
 
-    /// What to ask of a coordinator now.
+    /// Returns the next coordinator request, if one is due.
     pub(super) fn step(&mut self, now: Monotonic, drained: &mut Drained) -> Step {
         let Some(transactions) = &mut self.transactions else {
             return Step::default();
@@ -343,7 +341,7 @@ impl State {
 }
 
 impl Shared {
-    /// What a coordinator has answered.
+    /// Handles a coordinator's response or a request failure.
     pub(super) fn on_coordinator(&self, answer: Result<Answer, String>) {
         let (now, random) = (self.clock.now().monotonic, self.clock.random());
         self.with(|state| {
@@ -365,7 +363,8 @@ impl Shared {
         });
     }
 
-    /// Changes the state, and tells everybody whom that concerns.
+    /// Applies `change` to the state, completes any records that fail as a result, and notifies
+    /// waiters.
     fn with<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut done = Vec::new();
         let changed = {
@@ -379,7 +378,7 @@ impl Shared {
         changed
     }
 
-    /// Waits until `look` finds what it looks for; `None` if it does not by then.
+    /// Waits until `look` returns `Some`. Returns `None` if the deadline passes first.
     async fn wait_until<T>(
         &self,
         deadline: Instant,
@@ -396,7 +395,7 @@ impl Shared {
         }
     }
 
-    /// The same for what the transactions say.
+    /// Like `wait_until`, but `look` inspects only the transaction state.
     async fn wait_for<T>(
         &self,
         deadline: Instant,
@@ -412,7 +411,7 @@ impl Shared {
         ready.await.unwrap_or_else(|| Err(self.unavailable()))
     }
 
-    /// Whatever is open is aborted, in the background.
+    /// Aborts the open transaction, if any, in the background.
     fn abort(&self) {
         let is_open =
             self.with(|state| state.transactions.as_mut().is_some_and(Transactions::abort));
@@ -421,7 +420,7 @@ impl Shared {
         }
     }
 
-    /// The transaction cannot count: something was refused that belongs to it.
+    /// Fails the open transaction because of `error`, and returns the error for the application.
     fn give_up(&self, error: &ProduceError) -> TransactionError {
         self.with(|state| {
             let transactions = state.transactions.as_mut();
@@ -447,7 +446,7 @@ impl Shared {
         TransactionError::Unavailable(trouble.unwrap_or_default().to_owned())
     }
 
-    /// When a call that begins now returns at the latest.
+    /// Returns the deadline for a call that starts now, `max.block.ms` ahead.
     fn last_moment(&self) -> Instant {
         Instant::now() + self.config.own.max_block
     }

@@ -1,24 +1,25 @@
-//! What a member makes of the answers.
-//! Law: an answer to a question of before says nothing about now.
+//! Response handling for the classic group protocol.
+//!
+//! Invariant: a response to a request from an earlier phase never changes the current phase.
 
 use super::super::assignor;
 use super::super::commits::code_of;
 use super::super::subscription::{Subscription, decode_assignment, encode_assignment};
 use super::*;
 
-/// What a code means to a member, whatever it asked.
+/// How a member reacts to an error code, for any request type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Meaning {
     Fine,
-    /// The same question may get another answer soon, perhaps from another broker.
+    /// A retriable error. The coordinator may have moved.
     AskAgain,
-    /// The group begins its next generation.
+    /// The group is rebalancing.
     NextGeneration,
-    /// The group has gone on without this member.
+    /// The group has moved to a new generation without this member.
     LeftBehind,
-    /// And does not know it any more.
+    /// The coordinator no longer knows the member id.
     Forgotten,
-    /// Nothing that the member can do mends it.
+    /// A non-retriable error.
     Refused,
 }
 
@@ -40,13 +41,13 @@ fn total(counts: &Counts) -> usize {
 }
 
 impl Classic {
-    /// Takes an answer, or the reason why there is none. `random` spreads those who ask again.
+    /// Handles a response or a request failure. `random` adds jitter to the retry backoff.
     pub(super) fn hear(&mut self, now: Monotonic, random: u64, ticket: Ticket, answer: Answer) {
         let is_current = ticket.turn == self.turn;
         let failed = match answer {
             Answer::Heartbeat(result) => return self.beaten(now, random, ticket, result),
             Answer::Commit(result) => return self.committed(now, random, ticket, result),
-            // Who only goes for a while does not wait for an answer.
+            // After a poll timeout, LeaveGroup is sent without waiting for the response.
             Answer::Leave(_) if !matches!(self.phase, Phase::Leaving { .. }) => return,
             Answer::ConsumerHeartbeat(_) | Answer::Names(_) => return,
             _ if !is_current => return,
@@ -77,7 +78,7 @@ impl Classic {
         }
     }
 
-    /// What a code leads to that is neither good nor for asking again.
+    /// Handles an error code that a plain retry cannot fix, by rejoining or failing.
     fn set_back(&mut self, now: Monotonic, random: u64, code: ErrorCode) {
         let is_unrecorded = self.settings.instance.is_some()
             && !self.member_id.is_empty()
@@ -119,7 +120,7 @@ impl Classic {
                 self.enter(Phase::Joining);
                 return Ok(());
             }
-            // The coordinator could not finish the round; the next one is joined in the same way.
+            // The coordinator could not complete the rebalance, so retry the same join.
             code @ ErrorCode::RebalanceInProgress => return Err(code.name().to_owned()),
             code if meaning(code) == Meaning::AskAgain => return Err(code.name().to_owned()),
             code => {
@@ -206,7 +207,7 @@ impl Classic {
             _ => {
                 self.asked = false;
                 if let Some(watched) = &mut self.watched {
-                    // Who leads has the group share out what is new.
+                    // The leader triggers a rebalance to assign new or withheld partitions.
                     self.rejoin |= watched.counts != counts || watched.is_partial;
                     watched.next_look = next_look;
                 }
@@ -255,7 +256,8 @@ impl Classic {
             decode_assignment(&response.assignment).map_err(|error| error.to_string())?;
         let going: BTreeSet<_> = self.holdings.held.difference(&assigned).cloned().collect();
         if !going.is_empty() {
-            // What was added comes with the next round, which begins when these are given back.
+            // Added partitions arrive with the next rebalance, which starts once these are
+            // released.
             self.release(now, going);
             return Ok(());
         }
@@ -301,8 +303,7 @@ impl Classic {
         result: Result<HeartbeatResponse, String>,
     ) {
         self.heartbeat.under_way = false;
-        // While the group waits for this member's answer to come, that one will say where it
-        // stands.
+        // While JoinGroup is in flight, its response decides the member's state.
         let is_joining = matches!(self.phase, Phase::Joining) && self.asked;
         let is_current = ticket.turn == self.turn && !is_joining;
         let code = result.map(|response| ErrorCode::from(response.error_code));
@@ -355,14 +356,14 @@ impl Classic {
                 self.commit_backoff.reset();
                 return self.holdings.commits.done();
             }
-            // Where the topic is gone, nobody needs its offsets.
+            // The topic was deleted, so its offsets are not worth retrying.
             _ if code == ErrorCode::UnknownTopicOrPartition => {
                 return self.holdings.commits.refuse(code);
             }
             Meaning::Refused if code != ErrorCode::FencedInstanceId => {
                 return self.holdings.commits.refuse(code);
             }
-            // The answer to its join is on the way, with the new generation.
+            // The pending JoinGroup response will bring the new generation.
             Meaning::LeftBehind if self.closing.is_some() => self.holdings.commits.again(),
             Meaning::LeftBehind | Meaning::Forgotten | Meaning::Refused if is_leaving => {
                 return self.holdings.commits.refuse(code);
@@ -372,7 +373,7 @@ impl Classic {
             {
                 return self.set_back(now, random, code);
             }
-            // The next try says the generation that the member has then.
+            // The retry uses whatever generation the member has by then.
             _ => self.holdings.commits.again(),
         }
         self.retry_commit_at = now + self.commit_backoff.next_wait(random);

@@ -1,5 +1,6 @@
-//! What a member asks, and when.
-//! Law: of each phase one question at a time, beside them one heartbeat and one commit.
+//! Request scheduling for the classic group protocol.
+//!
+//! Invariant: each phase has at most one request in flight, plus one heartbeat and one commit.
 
 use kuorum_protocol::messages::join_group::JoinGroupRequestProtocol;
 use kuorum_protocol::messages::leave_group::MemberIdentity;
@@ -7,11 +8,11 @@ use kuorum_protocol::messages::leave_group::MemberIdentity;
 use super::super::subscription::Subscription;
 use super::*;
 
-/// What the members speak among themselves.
+/// The protocol type of consumer groups.
 pub(super) const CONSUMER: &str = "consumer";
 
 impl Classic {
-    /// What is to be done now.
+    /// Returns the requests that are due and the next wake-up time.
     pub(super) fn ask(&mut self, now: Monotonic) -> Step {
         self.go_on(now);
         let mut questions = Vec::new();
@@ -65,7 +66,7 @@ impl Classic {
         }
     }
 
-    /// What changes without an answer.
+    /// Applies the state transitions that need no response, such as timeouts.
     fn go_on(&mut self, now: Monotonic) {
         if let Some((commit_until, until)) = self.closing
             && (now >= commit_until || self.holdings.commits.is_idle())
@@ -95,7 +96,7 @@ impl Classic {
         }
     }
 
-    /// Whether a commit would be taken: by the coordinator, and for the generation that is meant.
+    /// Returns whether the coordinator would accept a commit now, for the intended generation.
     pub(super) fn may_commit(&self) -> bool {
         let is_settled = match self.phase {
             Phase::Releasing | Phase::Locating { .. } | Phase::Stable | Phase::Leaving { .. } => {
@@ -107,7 +108,8 @@ impl Classic {
         is_settled && self.generation >= 0
     }
 
-    /// Whether the coordinator expects heartbeats, or this member needs them to read on.
+    /// Returns whether to send heartbeats, because the coordinator expects them or the member needs
+    /// them to keep consuming.
     fn is_heard_of(&self) -> bool {
         let needs = match self.phase {
             Phase::Out | Phase::Left | Phase::Refused(_) => false,
@@ -134,12 +136,12 @@ impl Classic {
             self.may_commit().then_some(self.retry_commit_at),
             (self.is_heard_of() && !self.heartbeat.under_way).then_some(self.heartbeat.next),
         ];
-        // What lies behind has been looked at in this step.
+        // This step has already handled the deadlines that are in the past.
         let ahead = moments.into_iter().flatten().filter(|moment| *moment > now);
         ahead.fold(until, Monotonic::min)
     }
 
-    /// The question of this phase.
+    /// Returns the current phase's request, if one is due.
     fn question(&mut self, now: Monotonic) -> Option<Question> {
         let commits_first = matches!(self.phase, Phase::Joining | Phase::Leaving { .. });
         if commits_first && self.generation >= 0 && !self.holdings.commits.is_idle() {
@@ -212,8 +214,8 @@ impl Classic {
         let protocols = self.settings.strategies.iter().map(|strategy| {
             let notes = match strategy {
                 AssignmentStrategy::Range => Vec::new(),
-                // Leaders that know only the first versions of subscriptions find the generation
-                // here.
+                // Leaders that know only subscription versions 0 and 1 read the generation from the
+                // user data.
                 AssignmentStrategy::CooperativeSticky => self.generation.to_be_bytes().to_vec(),
             };
             JoinGroupRequestProtocol {
@@ -235,7 +237,8 @@ impl Classic {
         }
     }
 
-    /// What a member says that goes. A static one says nothing: it comes back.
+    /// Builds the LeaveGroup request. Returns `None` without a member id, and for a static member,
+    /// which is expected to return.
     fn goodbye(&self, reason: &str) -> Option<LeaveGroupRequest> {
         let is_known = !self.member_id.is_empty() && self.settings.instance.is_none();
         is_known.then(|| LeaveGroupRequest {

@@ -1,5 +1,6 @@
-//! What a member of the consumer protocol makes of the answers.
-//! Law: only a heartbeat's answer gives an epoch or an assignment.
+//! Response handling for the consumer protocol (KIP-848).
+//!
+//! Invariant: only a heartbeat response grants a member epoch or an assignment.
 
 use kuorum_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatResponse;
 use kuorum_protocol::messages::offset_commit::OffsetCommitResponse;
@@ -8,7 +9,7 @@ use super::super::commits::code_of;
 use super::super::offset_fetch;
 use super::*;
 
-/// Keeps a coordinator that names no interval from being asked in a tight loop.
+/// Lower bound for the heartbeat interval. Prevents a busy loop if the coordinator sends none.
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(10);
 
 fn is_transient(code: ErrorCode) -> bool {
@@ -48,7 +49,7 @@ impl Incremental {
         let response = result.inspect_err(|_| self.beat_now())?;
         let code = ErrorCode::from(response.error_code);
         let is_fenced = matches!(code, ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId)
-            // Kafka's answer to a former member of a group that was deleted.
+            // Kafka returns this to a former member of a deleted group.
             || (code == ErrorCode::GroupIdNotFound && self.epoch > JOIN);
         match beat {
             None | Some(Beat::Outdated) => return Ok(()),
@@ -58,7 +59,7 @@ impl Incremental {
                 return Ok(());
             }
             Some(Beat::Stay) if code == ErrorCode::None => return self.accept(ticket, response),
-            // Joining again frees the partitions, so it waits for the next poll.
+            // Rejoining frees the partitions for other members, so wait for the next poll.
             Some(Beat::Stay) if is_fenced => {
                 tracing::warn!(group = self.settings.group, code = code.name(), "fenced");
                 self.lose(ErrorCode::UnknownMemberId, Phase::Out);
@@ -96,7 +97,8 @@ impl Incremental {
                 })
                 .collect();
             if !self.assigned.is_subset(&assigned) {
-                // A partition may come back, with offsets newer than those on their way here.
+                // A removed partition may come back with newer offsets than the in-flight lookup
+                // returns.
                 self.lookup = None;
             }
             self.assigned = assigned;
@@ -143,14 +145,14 @@ impl Incremental {
                 commits.done();
                 return Ok(());
             }
-            // A heartbeat brings the new epoch, or says that the partitions are lost.
+            // The next heartbeat brings the new epoch, or confirms that the partitions are lost.
             ErrorCode::StaleMemberEpoch
             | ErrorCode::FencedMemberEpoch
             | ErrorCode::UnknownMemberId => {
                 commits.again();
                 self.beat_now();
             }
-            // Where the topic is gone, nobody needs its offsets.
+            // The topic was deleted, so its offsets are not worth retrying.
             ErrorCode::UnknownTopicOrPartition => commits.refuse(code),
             _ if is_transient(code) => commits.again(),
             _ => commits.refuse(code),

@@ -1,5 +1,6 @@
-//! What a member of the consumer protocol asks, and when.
-//! Law: at most one heartbeat, one commit and one lookup are waited for.
+//! Request scheduling for the consumer protocol (KIP-848).
+//!
+//! Invariant: at most one heartbeat, one commit and one lookup are awaited at a time.
 
 use std::sync::Arc;
 
@@ -36,7 +37,7 @@ impl Incremental {
         }
     }
 
-    /// What changes without an answer.
+    /// Applies the state transitions that need no response, such as timeouts.
     fn go_on(&mut self, now: Monotonic) {
         let (group, interval) = (&self.settings.group, self.settings.max_poll_interval);
         match self.phase {
@@ -101,7 +102,7 @@ impl Incremental {
             };
             return Some(Question::ConsumerHeartbeat(self.heartbeat(epoch)));
         }
-        // A member that leaves still needs its newest epoch for the last commit.
+        // A leaving member keeps heartbeating, because its final commit needs the latest epoch.
         let takes_part = self.phase == Phase::Active || is_leaving;
         let claimed = &self.assigned | &self.taken_by_id();
         if !takes_part || (now < self.next_beat && claimed == self.claimed) {
@@ -110,8 +111,8 @@ impl Incremental {
         self.claimed = claimed;
         self.beat = Some(Beat::Stay);
         self.is_known = true;
-        // A revocation has to be heard of well within the rebalance timeout. The answer brings
-        // this forward to the coordinator's interval.
+        // The member must learn of a revocation well within the rebalance timeout. The response
+        // moves this time forward if the coordinator's interval is shorter.
         self.next_beat = now + self.settings.max_poll_interval / BEATS_PER_SESSION;
         Some(Question::ConsumerHeartbeat(ConsumerGroupHeartbeatRequest {
             rebalance_timeout_ms: millis(self.settings.max_poll_interval),
@@ -132,7 +133,8 @@ impl Incremental {
         }
     }
 
-    /// Offsets come first: a topic whose name cannot be found must not hold up the others.
+    /// Returns the next offset or topic name lookup. Offsets come first, so that a topic whose name
+    /// cannot be resolved does not block the others.
     fn next_lookup(&mut self, now: Monotonic) -> Option<Question> {
         if self.phase != Phase::Active || self.lookup.is_some() || now < self.lookup_retry.at {
             return None;

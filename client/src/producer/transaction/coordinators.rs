@@ -1,6 +1,7 @@
-//! Finds who coordinates a transactional id or a group, and asks them.
-//! Law: a coordinator that does not answer, or says that it is none, is looked for again with the
-//! next question.
+//! Sends a transactional producer's requests to the transaction and group coordinators.
+//!
+//! Coordinators are cached. After a failed request, `NOT_COORDINATOR` or
+//! `COORDINATOR_NOT_AVAILABLE`, the next request looks the coordinator up again.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,7 @@ impl Coordinators {
         }
     }
 
-    /// Asks once. An error says in words why nobody has answered.
+    /// Sends a request once, without retries. An `Err` describes why there was no response.
     pub(crate) async fn ask(&self, asking: Asking) -> Result<Answer, String> {
         let Asking {
             question,
@@ -115,7 +116,7 @@ impl Call<'_> {
             let newest = self.version.newest(Q::API);
             let answer = link.call_up_to(newest, request, self.deadline).await;
             if answer.is_err() {
-                // It may be stopped: the next call begins anew.
+                // The broker may be hung, so make the next call reconnect.
                 link.close();
             }
             answer
@@ -146,7 +147,7 @@ fn only(code: ErrorCode) -> Answer {
     }
 }
 
-/// Who the producer is from now on. Older versions and refusals do not say it.
+/// Returns the new producer id and epoch in a response. Older versions and errors carry none.
 fn producer(id: i64, epoch: i16) -> Option<(ProducerId, ProducerEpoch)> {
     (id >= 0).then_some((ProducerId(id), ProducerEpoch(epoch)))
 }

@@ -1,14 +1,15 @@
-//! Where a transactional producer stands: what it asks its coordinators, and what it makes of their
-//! answers.
-//! Law: no clock, no socket, no task; one question at a time.
+//! The transactional producer's state machine. It uses no clock, sockets or tasks, and has at most
+//! one coordinator request in flight.
 //!
-//! - Only a transaction that was delivered whole is committed: one record that is given up takes
-//!   all others with it.
-//! - Whether a commit counts is asked until somebody knows. Nothing new begins before the
-//!   application has heard it.
-//! - In version 1 of transactions only the epoch tells what is late from what is new. So after an
-//!   abort, and after a question without an answer, the next transaction has a higher one. In
-//!   version 2 each has its own.
+//! Invariants:
+//!
+//! - A transaction commits only if all its records were acknowledged. One failed record fails the
+//!   whole transaction.
+//! - A commit is retried until its outcome is known, and no new transaction begins until the
+//!   application has retrieved that outcome.
+//! - In transaction version 1, only the epoch distinguishes delayed requests from new ones. So the
+//!   epoch is bumped after an abort, and after a request that got no response. In version 2, every
+//!   transaction has its own epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,11 +32,11 @@ use crate::consumer::TopicPartition;
 use crate::error::{ProduceError, TransactionError};
 use crate::group::GroupMetadata;
 
-/// The first broker asked has so long to answer, and twice as long each further time: it may be
-/// frozen.
+/// Timeout of a request's first attempt, kept short in case the broker is hung. It doubles with
+/// each retry.
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
 
-/// What of the producer's configuration counts here.
+/// The producer settings that the state machine uses.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) id: String,
@@ -45,7 +46,7 @@ pub(crate) struct Settings {
     pub(crate) retry_backoff_max: Duration,
 }
 
-/// How far a group has come, to be committed with the transaction.
+/// A group's consumed offsets, to be committed with the transaction.
 #[derive(Clone, Debug)]
 pub(crate) struct Offsets {
     pub(crate) group: GroupMetadata,
@@ -54,7 +55,7 @@ pub(crate) struct Offsets {
 
 #[derive(Clone, Debug, PartialEq)]
 enum Phase {
-    /// It needs an identity, or a higher epoch.
+    /// The producer needs a producer id or an epoch bump.
     Uninitialised,
     Ready,
     InTransaction,
@@ -62,25 +63,25 @@ enum Phase {
     Failed(String),
     Committing,
     Aborting,
-    /// Nothing can be done any more.
+    /// The producer has failed fatally.
     Over(TransactionError),
 }
 
-/// What became of the last transaction that the application wanted committed.
+/// The outcome of the last transaction that the application tried to commit.
 #[derive(Clone, Debug, PartialEq)]
 enum Verdict {
-    /// Nobody knows.
+    /// The outcome is not known yet.
     Pending,
     Committed,
     Aborted(String),
 }
 
-/// What is asked, without the words.
+/// The kind of a coordinator request, from which the message is built.
 #[derive(Clone, Debug, PartialEq)]
 enum Asked {
     Identity,
     Partitions(BTreeSet<Key>),
-    /// That a group's offsets become part of the transaction.
+    /// AddOffsetsToTxn.
     Group,
     Offsets,
     End {
@@ -88,7 +89,7 @@ enum Asked {
     },
 }
 
-/// A question for the coordinator of the transactional id, or of the group for `Offsets`.
+/// A request for the transaction coordinator or, for `Offsets`, the group coordinator.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Question {
     Identity(InitProducerIdRequest),
@@ -98,26 +99,26 @@ pub(crate) enum Question {
     End(EndTxnRequest),
 }
 
-/// What counts of an answer.
+/// The relevant fields of a coordinator's response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Answer {
     pub(crate) code: ErrorCode,
-    /// Who the producer is from now on, if that changes.
+    /// The new producer id and epoch, if the response has them.
     pub(crate) producer: Option<(ProducerId, ProducerEpoch)>,
 }
 
-/// What the records are waiting for.
+/// The state of the producer's batches, as input to `step`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outlook {
-    /// These partitions must be part of the transaction first.
+    /// Partitions that must be added to the transaction before their batches can be sent.
     pub(crate) to_add: BTreeSet<Key>,
-    /// Every record has its outcome.
+    /// Whether every record has been acknowledged or has failed.
     pub(crate) is_resolved: bool,
-    /// No request for a partition is under way.
+    /// Whether no produce request is in flight.
     pub(crate) is_quiet: bool,
 }
 
-/// A question with what it may take.
+/// A coordinator request with its transaction version and timeout.
 #[derive(Debug)]
 pub(crate) struct Asking {
     pub(crate) question: Question,
@@ -125,31 +126,31 @@ pub(crate) struct Asking {
     pub(crate) patience: Duration,
 }
 
-/// What is to be done now.
+/// The request to send now, or when to step again.
 #[derive(Debug, Default)]
 pub(crate) struct Step {
-    /// To be asked, with the time that the answer may take.
+    /// The request to send, if one is due.
     pub(crate) question: Option<Asking>,
-    /// When to look again, if nothing happens before.
+    /// When to step again if no event occurs earlier.
     pub(crate) wake_at: Option<Monotonic>,
 }
 
-/// What an answer means for the records.
+/// The effect of a coordinator's response on the producer core.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum News {
     None,
-    /// They are numbered under this identity from now on.
+    /// New batches use this producer id and epoch.
     Producer(ProducerId, ProducerEpoch),
-    /// These partitions may be written to.
+    /// These partitions were added to the transaction and may be written to.
     Added(BTreeSet<Key>),
 }
 
-/// What becomes of a question.
+/// How to react to a response's error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Meaning {
     Done,
     Again,
-    /// The transaction before is still ending: that does not take long.
+    /// Retry after a short delay, because the previous transaction is still ending.
     Soon,
     Abortable,
     Fatal,
@@ -160,20 +161,20 @@ pub(crate) struct Transactions {
     settings: Settings,
     phase: Phase,
     verdict: Verdict,
-    /// The application knows the verdict.
+    /// Whether the application has retrieved `verdict`.
     is_heard: bool,
     producer: Option<(ProducerId, ProducerEpoch)>,
-    /// The rules by which this epoch was used; `None` while it is new.
+    /// The transaction version used with this epoch, or `None` while the epoch is unused.
     version: Option<TransactionVersion>,
-    /// The coordinator may have heard of the transaction.
+    /// Whether the coordinator may know of the current transaction.
     is_begun: bool,
-    /// Something of this epoch was never answered.
+    /// Whether a coordinator request in this epoch got no response.
     is_in_doubt: bool,
     offsets: Option<Offsets>,
-    /// The transaction's coordinator knows that offsets of this group come.
+    /// The group that AddOffsetsToTxn has added to the transaction.
     group: Option<String>,
     under_way: Option<Asked>,
-    /// What was asked last, if that did not help.
+    /// The last request, if it must be retried.
     to_repeat: Option<Asked>,
     retry_at: Monotonic,
     backoff: Backoff,
@@ -201,12 +202,12 @@ impl Transactions {
         }
     }
 
-    /// Begins a transaction by these rules. `false` if something has to end first.
+    /// Begins a transaction with this version. Returns `false` if the producer is not ready yet.
     pub(crate) fn begin(&mut self, version: TransactionVersion) -> Result<bool, TransactionError> {
         match &self.phase {
             Phase::Over(error) => return Err(error.clone()),
             _ if !self.is_heard => return Err(self.unknown()),
-            // Whoever forgot it will not end it.
+            // The application leaked the previous transaction, so abort it here.
             Phase::InTransaction | Phase::Failed(_) => {
                 self.abort();
                 return Ok(false);
@@ -215,7 +216,8 @@ impl Transactions {
             Phase::Uninitialised | Phase::Committing | Phase::Aborting => return Ok(false),
         }
         if self.version.is_some_and(|used| used != version) {
-            // What is late from before the change must not be taken for a part of this transaction.
+            // Bump the epoch, so that delayed requests from before the version change cannot join
+            // this transaction.
             self.phase = Phase::Uninitialised;
             return Ok(false);
         }
@@ -224,7 +226,7 @@ impl Transactions {
         Ok(true)
     }
 
-    /// A record becomes part of the transaction.
+    /// Admits a record to the transaction, or fails if the transaction is not open.
     pub(crate) fn take_record(&mut self) -> Result<(), ProduceError> {
         match &self.phase {
             Phase::InTransaction => {
@@ -235,14 +237,14 @@ impl Transactions {
         }
     }
 
-    /// Offsets become part of the transaction; [`offsets_outcome`](Self::offsets_outcome) says
-    /// when. One after the other.
+    /// Adds offsets to the transaction. Wait for [`offsets_outcome`](Self::offsets_outcome) before
+    /// adding more.
     pub(crate) fn take_offsets(&mut self, offsets: Offsets) {
         self.is_begun = true;
         self.offsets = Some(offsets);
     }
 
-    /// Whether offsets are part of the transaction; `None` as long as nobody knows.
+    /// Returns the result of adding offsets, or `None` while it is pending.
     pub(crate) fn offsets_outcome(&self) -> Option<Result<(), TransactionError>> {
         match self.error() {
             Some(error) => Some(Err(error)),
@@ -250,7 +252,7 @@ impl Transactions {
         }
     }
 
-    /// Why nothing more can become part of the transaction.
+    /// Returns the error that has failed the transaction or the producer, if any.
     pub(crate) fn error(&self) -> Option<TransactionError> {
         match &self.phase {
             Phase::Failed(why) => Some(TransactionError::Abortable(why.clone())),
@@ -259,8 +261,7 @@ impl Transactions {
         }
     }
 
-    /// The application wants the transaction to count. What comes of it is for
-    /// [`outcome`](Self::outcome).
+    /// Starts committing the transaction. [`outcome`](Self::outcome) returns the result.
     pub(crate) fn commit(&mut self) {
         self.is_heard = false;
         self.verdict = match self.phase.clone() {
@@ -280,8 +281,7 @@ impl Transactions {
         };
     }
 
-    /// The application gives the transaction up. `false` if there is none, or it has decided
-    /// already.
+    /// Starts aborting the transaction. Returns `false` if none is open or it is already ending.
     pub(crate) fn abort(&mut self) -> bool {
         let is_open = matches!(self.phase, Phase::InTransaction | Phase::Failed(_));
         if is_open {
@@ -294,8 +294,8 @@ impl Transactions {
         is_open
     }
 
-    /// What became of the last transaction that was to be committed; `None` while nobody knows, or
-    /// it is being aborted.
+    /// Returns the result of the last commit, or `None` while it is pending or the transaction is
+    /// still being aborted.
     pub(crate) fn outcome(&mut self) -> Option<Result<(), TransactionError>> {
         let outcome = match (&self.verdict, &self.phase) {
             (Verdict::Committed, _) => Ok(()),
@@ -308,7 +308,7 @@ impl Transactions {
         Some(outcome)
     }
 
-    /// What is known of it when the application waits no longer.
+    /// Returns the error to report when waiting for the commit's result times out.
     pub(crate) fn late_outcome(&mut self) -> TransactionError {
         match &self.verdict {
             Verdict::Aborted(why) => {
@@ -328,7 +328,7 @@ impl Transactions {
         })
     }
 
-    /// Whether nothing has to end before the next transaction; an error if there can be none.
+    /// Returns `Ok` if a transaction can begin, an error if none ever can, and otherwise `None`.
     pub(crate) fn is_ready(&self) -> Option<Result<(), TransactionError>> {
         match &self.phase {
             Phase::Ready => Some(Ok(())),
@@ -337,22 +337,22 @@ impl Transactions {
         }
     }
 
-    /// What went wrong last.
+    /// Returns a description of the latest failure.
     pub(crate) fn trouble(&self) -> &str {
         &self.trouble
     }
 
-    /// The newest version of Produce that the rules of the transaction allow.
+    /// Returns the highest Produce version that the transaction version allows.
     pub(crate) fn newest_produce(&self) -> i16 {
         self.version().newest(ApiKey::Produce)
     }
 
-    /// The rules of the transaction.
+    /// Returns the current transaction version.
     pub(crate) fn version(&self) -> TransactionVersion {
         self.version.unwrap_or(TransactionVersion::One)
     }
 
-    /// Why no record of the transaction will count, if that is so.
+    /// Returns the error for the transaction's records, if the transaction can no longer commit.
     pub(crate) fn refusal(&self) -> Option<ProduceError> {
         match (&self.phase, &self.verdict) {
             (Phase::Over(TransactionError::Fatal { reason, .. }), _) => {
@@ -365,7 +365,7 @@ impl Transactions {
         }
     }
 
-    /// A record cannot be delivered.
+    /// Handles a failed record by failing the transaction or, for a fatal error, the producer.
     pub(crate) fn fail(&mut self, error: &ProduceError) {
         match error {
             _ if matches!(self.phase, Phase::Over(_)) => {}
@@ -376,7 +376,7 @@ impl Transactions {
         }
     }
 
-    /// If there is a transaction, it can only be aborted.
+    /// Marks the current transaction, if any, as one that can only be aborted.
     fn give_up(&mut self, why: &str) {
         match self.phase {
             Phase::InTransaction => self.phase = Phase::Failed(why.to_owned()),
@@ -396,7 +396,7 @@ impl Transactions {
         });
     }
 
-    /// Decides what to ask now.
+    /// Returns the next coordinator request, if one is due.
     pub(crate) fn step(&mut self, now: Monotonic, outlook: Outlook) -> Step {
         let next = match self.under_way {
             Some(_) => None,
@@ -434,7 +434,8 @@ impl Transactions {
         match &self.phase {
             Phase::Uninitialised => Some(Asked::Identity),
             Phase::Ready | Phase::Failed(_) | Phase::Over(_) => None,
-            // A batch that comes after the end would begin a transaction that nobody ends.
+            // Wait for in-flight batches: one that arrived after the abort would leave a hanging
+            // transaction.
             Phase::Aborting if is_first && !outlook.is_quiet => None,
             Phase::Aborting => Some(Asked::End { is_commit: false }),
             Phase::InTransaction | Phase::Committing => match &self.offsets {
@@ -506,7 +507,7 @@ impl Transactions {
             .expect("only offsets that are there are asked for")
     }
 
-    /// What came of the question that was under way. One that nobody answered says why.
+    /// Handles the response to the in-flight request, or the reason why there was none.
     pub(crate) fn answered(
         &mut self,
         now: Monotonic,
@@ -612,7 +613,7 @@ fn offsets_by_topic(next: &BTreeMap<TopicPartition, i64>) -> Vec<TxnOffsetCommit
         .collect()
 }
 
-/// What a record hears whose transaction will not count.
+/// Builds the error for a record whose transaction will not commit.
 pub(crate) fn given_up(why: &str) -> ProduceError {
     ProduceError::Refused {
         code: ErrorCode::TransactionAbortable,
@@ -621,7 +622,7 @@ pub(crate) fn given_up(why: &str) -> ProduceError {
     }
 }
 
-/// Whether the producer is not, or no longer, who may write under its id.
+/// Returns whether the error means that this producer may not write under its transactional id.
 pub(crate) fn is_fatal(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -633,19 +634,19 @@ pub(crate) fn is_fatal(code: ErrorCode) -> bool {
     )
 }
 
-/// What a code means as the answer to a question. A transaction can be given up for whatever
-/// concerns only what is in it.
+/// Classifies a response's error code. Errors that concern only the transaction's contents are
+/// abortable.
 fn meaning(asked: &Asked, code: ErrorCode, version: TransactionVersion) -> Meaning {
     let is_first = version == TransactionVersion::One;
     match (asked, code) {
         (_, ErrorCode::None) => Meaning::Done,
         (_, ErrorCode::ConcurrentTransactions) => Meaning::Soon,
         (_, code) if code.is_retriable() => Meaning::Again,
-        // It never heard of the transaction: there is nothing to abort.
+        // The coordinator never saw the transaction, so there is nothing to abort.
         (Asked::End { is_commit: false }, ErrorCode::InvalidTxnState) if is_first => Meaning::Done,
         (Asked::End { is_commit: true }, ErrorCode::TransactionAbortable) => Meaning::Abortable,
-        // The transaction may have timed out. The abort then returns the next epoch, and fails if
-        // the producer has a successor.
+        // The transaction may have timed out. The abort then returns the next epoch, or fails if a
+        // newer producer has fenced this one.
         (Asked::End { is_commit: true }, ErrorCode::InvalidTxnState)
         | (Asked::Offsets, ErrorCode::InvalidProducerEpoch)
             if !is_first =>
