@@ -1,5 +1,6 @@
-//! What one step changed, so that a room acts on what is new and not on everything there is.
-//! Law: a delta only names things; the values are read from the image after the step.
+//! The changes between two metadata images, so that consumers can update incrementally.
+//!
+//! A delta identifies what changed. Read the new values from the updated image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,20 +15,20 @@ use crate::record::ConfigResource;
 pub struct MetadataDelta {
     /// Topics that did not exist before. Their partitions are in `partitions_changed` too.
     pub topics_created: BTreeSet<TopicId>,
-    /// Topics that are gone, as they last were.
+    /// Deleted topics, with their last state.
     pub topics_removed: BTreeMap<TopicId, Arc<TopicImage>>,
     /// Partitions that were created or changed and still exist.
     pub partitions_changed: BTreeSet<(TopicId, PartitionIndex)>,
-    /// Why the leader, or its epoch, last changed of those of which it did. What was skipped over
-    /// has no cause.
+    /// The cause of each partition's latest leader or leader epoch change. Changes that were
+    /// skipped over have no cause.
     pub leader_causes: BTreeMap<(TopicId, PartitionIndex), String>,
-    /// Brokers that registered, changed their state, or were forgotten.
+    /// Brokers that registered, changed state or were unregistered.
     pub brokers_changed: BTreeSet<BrokerId>,
     /// Resources of which a configuration value was set or removed.
     pub configs_changed: BTreeSet<ConfigResource>,
     /// Whether a feature level was finalized.
     pub features_changed: bool,
-    /// Whether another controller took office.
+    /// Whether another controller became active.
     pub controller_changed: bool,
     /// Whether a block of producer ids was handed out.
     pub producer_ids_changed: bool,
@@ -54,7 +55,7 @@ impl MetadataDelta {
         self.producer_ids_changed |= later.producer_ids_changed;
     }
 
-    /// Notes that a topic is gone and drops whatever else was said about it.
+    /// Marks a topic as removed and drops its other changes from the delta.
     pub(crate) fn forget_topic(&mut self, topic_id: TopicId, topic: Arc<TopicImage>) {
         self.topics_created.remove(&topic_id);
         self.partitions_changed.retain(|(id, _)| *id != topic_id);

@@ -1,7 +1,7 @@
-//! What happened in the cluster, as people ask for it: every leader change, ISR change, fencing,
-//! truncation and the like.
-//! Law: events are derived from the committed records and from nothing else, by one function, so
-//! that every controller derives the same ones under the same ids. An id only grows.
+//! The cluster's event history: leader changes, ISR changes, fencing, truncations and more.
+//!
+//! Invariant: events are derived from committed records alone, so every controller derives the same
+//! events with the same ids. Ids only increase.
 
 mod derivation;
 mod differences;
@@ -22,14 +22,15 @@ pub use kind::{EventKind, IsrChange};
 
 /// Bits of an id that count the events of one entry.
 const PLACE_BITS: u32 = 16;
-/// The most events one entry may have; the last of more says how many are missing.
+/// Maximum number of events per entry. If there are more, the last event reports how many were
+/// dropped.
 const PLACES: usize = (1 << PLACE_BITS) - 1;
 
 /// An event's id: the offset of its entry in the metadata log, and its place among the events of
 /// that entry, from 1.
 ///
-/// It fits a number of JavaScript (below 2^53) for the first 2^37 entries: a thousand a second for
-/// four years.
+/// Ids fit in a JavaScript number (below 2^53) for the first 2^37 entries, which is four years at
+/// 1,000 entries per second.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -37,7 +38,8 @@ const PLACES: usize = (1 << PLACE_BITS) - 1;
 pub struct EventId(pub i64);
 
 impl EventId {
-    /// The id of an entry's event. Place 0 is before all of them.
+    /// Creates the id of the event at position `place` in an entry. Position 0 sorts before all of
+    /// the entry's events.
     pub fn new(offset: i64, place: usize) -> Self {
         Self((offset << PLACE_BITS) | place.min(PLACES) as i64)
     }
@@ -54,7 +56,7 @@ impl fmt::Display for EventId {
     }
 }
 
-/// Something that happened.
+/// An event in the cluster's history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     pub id: EventId,

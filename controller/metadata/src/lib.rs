@@ -1,6 +1,8 @@
-//! What the cluster has agreed on: the records, the image they build, and the rules for changing
+//! Cluster metadata: the log records, the image they build, and the controller logic that changes
 //! it.
-//! Law: pure. No clock, socket or file; a decision reads an image and returns records.
+//!
+//! Invariant: this crate performs no I/O and reads no clock. Decisions take an image and return
+//! records.
 
 #[cfg(feature = "mutations")]
 #[macro_use(without)]

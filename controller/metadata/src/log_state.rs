@@ -1,27 +1,27 @@
-//! What a replica has of its partition: one state, told by the broker that opened its log and asked
-//! for by elections.
-//! Law: a state says what is there, never what is to be done about it.
+//! The state of a replica's log, as reported by its broker and used in leader elections.
+//!
+//! A state only describes the log. What to do about it is decided elsewhere.
 
 use std::collections::BTreeMap;
 
 use kuorum_protocol::{PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
-/// What a replica has, the best first.
+/// How complete a replica's log is, best state first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogState {
-    /// All that it ever said it had. While it is in the ISR or ELR that is everything below the
-    /// high watermark.
+    /// The log has every record the replica acknowledged. For an ISR or ELR member, that includes
+    /// everything below the high watermark.
     #[default]
     Intact,
-    /// The same, and that is nothing: its log was never made.
+    /// The log was never created, so nothing was lost.
     New,
-    /// It lies in a log directory that cannot be used now, and may be whole.
+    /// The log is in an offline directory and may be complete.
     Unreadable,
-    /// Records, but fewer than it had, or than others have.
+    /// The log has records, but fewer than it had before or than other replicas have.
     Behind,
-    /// Its log began with nothing and it was not in sync since: all that it had is gone, or it is
-    /// yet to copy its first record.
+    /// The log started empty and has not been in sync since. It either lost all its data or has yet
+    /// to replicate any.
     Empty,
 }
 
@@ -33,15 +33,15 @@ impl LogState {
         matches!(self, Self::Intact | Self::New | Self::Unreadable)
     }
 
-    /// Whether all others would cut all they have if it led.
+    /// Whether electing this replica would make all others truncate their entire logs.
     #[must_use]
     pub fn has_nothing(self) -> bool {
         matches!(self, Self::New | Self::Empty)
     }
 }
 
-/// What a broker that starts found of its replicas. Who is not named is intact, or unreadable if
-/// its directory is.
+/// The replica states a broker found at startup. Unlisted replicas are intact, or unreadable if
+/// their directory is offline.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Lists", into = "Lists")]
 pub struct LogStates(BTreeMap<Key, LogState>);
@@ -64,7 +64,7 @@ impl LogStates {
         state.copied().unwrap_or_default()
     }
 
-    /// The replicas in this state, of those that are named.
+    /// Returns the listed replicas that are in state `wanted`.
     pub fn in_state(&self, wanted: LogState) -> impl Iterator<Item = (TopicId, PartitionIndex)> {
         let named = self.0.iter();
         let matching = named.filter(move |(_, state)| **state == wanted);
@@ -79,12 +79,12 @@ impl LogStates {
     }
 }
 
-/// The same as it is sent. Brokers and controllers of 0.1.0 know the first two lists and leave out
-/// the third: a new replica is intact to them.
+/// Wire format of `LogStates`. Version 0.1.0 knows only the first two lists, so it treats a new
+/// replica as intact.
 #[derive(Serialize, Deserialize)]
 struct Lists {
     not_intact: Vec<Key>,
-    /// Those of them of which nothing is left.
+    /// The subset of `not_intact` that lost all data.
     #[serde(default)]
     emptied: Vec<Key>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -108,7 +108,7 @@ impl From<Lists> for LogStates {
         let all = |keys: Vec<Key>, state| keys.into_iter().map(move |key| (key, state));
         let new = all(lists.new_replicas, LogState::New);
         let behind = all(lists.not_intact, LogState::Behind);
-        // Who is in several lists is in the state of the last.
+        // If a replica is in several lists, the last one wins.
         let emptied = all(lists.emptied, LogState::Empty);
         Self(new.chain(behind).chain(emptied).collect())
     }
@@ -118,7 +118,7 @@ impl From<Lists> for LogStates {
 mod tests {
     use super::*;
 
-    /// What 78cc046 sends is understood, and what is sent now it understands.
+    /// The wire format is compatible with commit 78cc046 in both directions.
     #[test]
     fn the_lists_on_the_wire() {
         let topic = "00000000-0000-0000-0000-000000000007";

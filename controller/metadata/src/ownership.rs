@@ -1,6 +1,7 @@
-//! Which quorum a broker's logs belong to, and when a broker may delete one.
-//! Law: a broker follows only the quorum that created its logs, and deletes a log only if that
-//! quorum deleted the topic or moved the replica. Absence from the metadata is not a deletion.
+//! Which quorum a broker's logs belong to, and when a broker may delete a log.
+//!
+//! Invariant: a broker follows only the quorum that created its logs, and deletes a log only if
+//! that quorum deleted the topic or moved the replica. Absence from the metadata is not a deletion.
 
 use kuorum_protocol::{BrokerId, DirectoryId, PartitionIndex, QuorumId, TopicId};
 

@@ -1,7 +1,7 @@
-//! The language of the metadata log: every change the cluster has ever agreed on is one of these
-//! records.
-//! Law: a record states what was decided, never how to decide; applying one needs nothing but the
-//! image before it. Names are those of KRaft (KIP-631, KIP-858, KIP-966).
+//! The record types of the metadata log. Names follow KRaft (KIP-631, KIP-858, KIP-966).
+//!
+//! Invariant: a record holds the result of a decision, so applying it needs only the previous
+//! image.
 
 use std::collections::BTreeMap;
 
@@ -20,17 +20,18 @@ pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 /// The setting of [`CLUSTER_METADATA`] that holds the quorum's id.
 pub const QUORUM_ID: &str = "quorum.id";
 
-/// One decision's worth of records: one entry of the metadata log. All of it is applied, or none.
+/// One entry of the metadata log. Its records are applied atomically.
 ///
-/// Records that only tell of something, and change no image, are written down apart from the others
-/// (`told`): a build that does not know them passes over them.
+/// Informational records, which do not change the image, are serialized in a separate `told` field
+/// so that older builds can ignore them.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(from = "WrittenBatch")]
 pub struct RecordBatch {
-    /// The active controller that decided; a batch of a controller that has left office is skipped.
+    /// The epoch of the controller that wrote the batch. Batches from deposed controllers are
+    /// skipped.
     pub controller_epoch: ControllerEpoch,
-    /// When, by that controller's clock; `NONE` where nobody noted it. Only for people: two
-    /// controllers' clocks may differ, so a later batch may carry an earlier time.
+    /// The decision time by that controller's clock, or `NONE` if unknown. For display only:
+    /// controller clocks may differ, so a later batch can have an earlier time.
     pub decided_at: Timestamp,
     /// What was decided, in order.
     pub records: Vec<MetadataRecord>,
@@ -84,14 +85,14 @@ fn unknown_time() -> Timestamp {
 pub enum MetadataRecord {
     /// Finalizes a feature's level; record 0 sets `metadata.version`.
     FeatureLevel { name: String, level: i16 },
-    /// A controller takes office. The only record accepted under a new epoch.
+    /// Activates a controller. This is the only record accepted under a new epoch.
     ControllerEpoch {
         epoch: ControllerEpoch,
         controller_id: u64,
     },
-    /// A broker process introduces itself. It starts fenced.
+    /// Registers a broker, initially fenced.
     RegisterBroker(RegisterBroker),
-    /// A broker is forgotten.
+    /// Unregisters a broker.
     UnregisterBroker {
         broker_id: BrokerId,
         broker_epoch: BrokerEpoch,
@@ -107,11 +108,12 @@ pub enum MetadataRecord {
         /// The directories that are online, when that changed.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         online_directories: Option<Vec<DirectoryId>>,
-        /// Why, for people and events; as that of a [`PartitionChange`].
+        /// The human-readable reason shown in events, as in [`PartitionChange`].
         #[serde(default, skip_serializing_if = "String::is_empty")]
         cause: String,
     },
-    /// A broker begins or ends to be drained of leadership; it stays so through its restarts.
+    /// Starts or stops draining leadership from a broker. The state persists across broker
+    /// restarts.
     BrokerDrain { broker_id: BrokerId, draining: bool },
     /// A topic is created; its partitions follow in the same batch.
     Topic { name: String, topic_id: TopicId },
@@ -133,11 +135,11 @@ pub enum MetadataRecord {
         broker_epoch: BrokerEpoch,
         next_producer_id: ProducerId,
     },
-    /// Something that happened on a broker and is remembered as an event. Of the image it changes
-    /// only how far the broker's reports have come.
+    /// An event reported by a broker. Its only effect on the image is to advance the broker's last
+    /// report number.
     BrokerEvent(BrokerEvent),
-    /// A salvaged item is being replayed into a topic, by a producer id that is kept for this pair
-    /// alone. Written again as the replay goes on.
+    /// A salvaged item is being replayed into a topic, using a producer id reserved for this item
+    /// and target. Rewritten as the replay progresses.
     SalvageReplay {
         /// The item's id.
         item: String,
@@ -145,19 +147,19 @@ pub enum MetadataRecord {
         target: TopicId,
         partition: PartitionIndex,
         producer_id: ProducerId,
-        /// So many records the item had when the replay was asked for.
+        /// The item's record count when the replay was requested.
         #[serde(default)]
         records: u64,
-        /// Which ones.
+        /// Identifies the records by offset and leader epoch.
         #[serde(default)]
         history: SalvageHistory,
-        /// So many records are known to be in the target.
+        /// The number of records known to be in the target.
         acknowledged: u64,
-        /// It was given up, and goes on when it is asked for again.
+        /// Whether the replay was stopped. It resumes when requested again.
         #[serde(default)]
         stopped: bool,
     },
-    /// A replay is over: whoever asks for it again gets this result.
+    /// A replay finished. Repeated requests return this result.
     SalvageReplayed {
         item: String,
         target: TopicId,
@@ -165,24 +167,23 @@ pub enum MetadataRecord {
         records: u64,
         at: Timestamp,
     },
-    /// Retention deleted records on a partition's leader. It only tells.
+    /// Retention deleted records on a partition's leader. Informational only.
     RecordsDeleted {
         broker_id: BrokerId,
         deletion: DeletedRecords,
     },
-    /// A consumer group that this broker coordinates began a new generation. It only tells.
+    /// A consumer group coordinated by this broker started a new generation. Informational only.
     GroupRebalanced {
         broker_id: BrokerId,
         rebalance: GroupRebalance,
     },
-    /// A transactional producer was cut off by this broker, which coordinates its id. It only
-    /// tells.
+    /// This broker, as transaction coordinator, fenced a producer. Informational only.
     ProducerFenced {
         broker_id: BrokerId,
         fenced: FencedProducer,
     },
-    /// The reply to a command that a broker forwarded. If the broker retries the command, it gets
-    /// this reply again, also from the next active controller. It only tells.
+    /// The reply to a command that a broker forwarded. A retry gets the same reply, even from the
+    /// next active controller. Informational only.
     CommandDecided {
         request_id: Uuid,
         reply: CommandReply,
@@ -200,7 +201,8 @@ impl MetadataRecord {
         }
     }
 
-    /// Whether it changes no image, so that brokers and older builds can do without it.
+    /// Whether the record is informational: it does not change the image, so brokers and older
+    /// builds can ignore it.
     pub fn only_tells(&self) -> bool {
         matches!(
             self,
@@ -217,36 +219,36 @@ impl MetadataRecord {
 pub struct GroupRebalance {
     /// When, by the broker's clock.
     pub at: Timestamp,
-    /// That of `__consumer_offsets`.
+    /// The topic id of `__consumer_offsets`.
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
     pub group: String,
     pub generation: i32,
     /// How many members it has.
     pub members: usize,
-    /// What led to it: who joined, left or was not heard of.
+    /// What triggered the rebalance, such as a member that joined, left or timed out.
     pub cause: String,
 }
 
-/// A transactional producer was cut off: its open transaction was aborted, or a late request of it
-/// refused.
+/// A transactional producer was fenced: its open transaction was aborted, or a late request was
+/// rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FencedProducer {
     /// When, by the broker's clock.
     pub at: Timestamp,
-    /// That of `__transaction_state`.
+    /// The topic id of `__transaction_state`.
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
     pub transactional_id: String,
     pub producer_id: ProducerId,
     pub producer_epoch: ProducerEpoch,
-    /// It did not end its transaction in so many milliseconds.
+    /// The transaction timeout that the producer exceeded, if that was the cause.
     pub timeout_ms: Option<i32>,
     /// What led to it.
     pub cause: String,
 }
 
-/// What retention deleted of one partition in one round.
+/// The records that one retention pass deleted from one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedRecords {
     /// When, by the broker's clock.
@@ -258,7 +260,7 @@ pub struct DeletedRecords {
     pub end_offset: Offset,
     pub bytes: u64,
     pub reason: DeletionReason,
-    /// The newest time of a record that is gone, if any had one.
+    /// The largest timestamp among the deleted records, if any had one.
     pub newest: Option<Timestamp>,
 }
 
@@ -270,12 +272,12 @@ pub enum DeletionReason {
     Time,
     /// The log is larger than `retention.bytes`.
     Size,
-    /// The log begins above them.
+    /// They are below the log start offset.
     StartMoved,
 }
 
-/// Which records a salvaged item holds, from its first offset on: an offset and the leader epoch it
-/// was written in name one record only.
+/// Identifies the records of a salvaged item, starting at its first offset. An offset and its
+/// leader epoch identify a record uniquely.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SalvageHistory {
     /// Exclusive.
@@ -285,7 +287,7 @@ pub struct SalvageHistory {
 }
 
 impl SalvageHistory {
-    /// Whether one of two that begin at the same offset is the beginning of the other.
+    /// Whether one history is a prefix of the other. Both must start at the same offset.
     #[must_use]
     pub fn agrees_with(&self, other: &Self) -> bool {
         let until = self.end_offset.min(other.end_offset);
@@ -298,7 +300,7 @@ impl SalvageHistory {
         below(self) == below(other)
     }
 
-    /// The epoch of its last record; two histories that part have different ones.
+    /// Returns the leader epoch of the last record. Diverging histories have different last epochs.
     #[must_use]
     pub fn last_epoch(&self) -> LeaderEpoch {
         let last = self.epochs.last();
@@ -316,8 +318,7 @@ pub enum ConfigResource {
     ClusterDefault,
     /// One broker's dynamic value.
     Broker(BrokerId),
-    /// What the active controller's file said when it took office: the value recorded in the
-    /// metadata log.
+    /// The values from the active controller's config file, recorded when it became active.
     ControllerFile,
     /// One group's override. Needs `kuorum.version` 1.
     Group(String),
@@ -332,17 +333,16 @@ pub struct Listener {
     pub host: String,
     /// The advertised port.
     pub port: u16,
-    /// `PLAINTEXT` until there is another.
+    /// Currently always `PLAINTEXT`.
     pub security_protocol: String,
 }
 
-/// A broker process as it introduced itself. Its broker epoch is the offset at which this record is
-/// applied.
+/// A broker registration. The broker epoch is the offset at which this record is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterBroker {
     pub broker_id: BrokerId,
     pub incarnation_id: IncarnationId,
-    /// `None` when decided (the log knows it, the decider cannot), stated in snapshots.
+    /// `None` in a new registration, whose offset is not known yet. Set in snapshots.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broker_epoch: Option<BrokerEpoch>,
     pub listeners: Vec<Listener>,
@@ -353,12 +353,12 @@ pub struct RegisterBroker {
     pub directories: Vec<DirectoryId>,
     pub fenced: bool,
     pub in_controlled_shutdown: bool,
-    /// The software's version, for people.
+    /// The broker's software version, for display.
     pub version: String,
     /// The number of its last [`BrokerEvent`]; stated in snapshots, none when it registers.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub last_report: u64,
-    /// How many replicas it can carry; no limit if it does not say.
+    /// The maximum number of replicas, or `None` for no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica_limit: Option<u32>,
     /// The highest level of each feature that it understands.
@@ -374,13 +374,13 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// What a broker has to report. Reported again it is passed over.
+/// An event reported by a broker. Duplicates are ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerEvent {
     pub broker_id: BrokerId,
     pub broker_epoch: BrokerEpoch,
-    /// Numbers the reports of one incarnation, from 1; one that is not higher than the last is a
-    /// repetition.
+    /// Sequence number within one broker incarnation, starting at 1. A number not above the last
+    /// one marks a duplicate.
     pub number: u64,
     /// When it happened, by the broker's clock.
     pub at: Timestamp,
@@ -389,36 +389,35 @@ pub struct BrokerEvent {
     pub what: BrokerEventKind,
 }
 
-/// The kinds of things that happen on brokers. Each has its namesake in
-/// [`crate::events::EventKind`].
+/// The kinds of broker events. Each has a variant of the same name in [`crate::events::EventKind`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum BrokerEventKind {
-    /// A follower cut off the end of its log, because its leader does not have it.
+    /// A follower truncated records that its leader does not have.
     ReplicaTruncated {
-        /// The log ended here (exclusive).
+        /// The log end offset before the truncation.
         from: Offset,
-        /// It ends here now (exclusive).
+        /// The log end offset after the truncation.
         to: Offset,
-        /// The newest epoch that was cut into.
+        /// The latest leader epoch among the truncated records.
         epoch: Option<LeaderEpoch>,
-        /// The leader's epoch for whose sake it was cut.
+        /// The epoch of the leader that caused the truncation.
         leader_epoch: LeaderEpoch,
-        /// Committed records may be among what was cut: it was written before the partition's last
-        /// unclean election.
+        /// Whether committed records may have been truncated, because they were written before the
+        /// partition's last unclean election.
         unclean: bool,
     },
-    /// A follower that was too far behind dropped its log and begins anew where its leader's log
-    /// begins.
+    /// A follower that was too far behind discarded its log and restarted at the leader's log start
+    /// offset.
     ReplicaRestarted {
-        /// The log ended here (exclusive).
+        /// The previous log end offset.
         from: Offset,
-        /// It begins here now.
+        /// The new log start offset.
         to: Offset,
-        /// The leader's epoch for whose sake it begins anew.
+        /// The epoch of the leader that caused the restart.
         leader_epoch: LeaderEpoch,
     },
-    /// What an unclean election made a replica cut off was set aside first.
+    /// A replica salvaged the records it had to truncate after an unclean election.
     SalvageSetAside {
         /// The item's id.
         item: String,
@@ -427,11 +426,11 @@ pub enum BrokerEventKind {
         end_offset: Offset,
         /// Bytes of its batches.
         bytes: u64,
-        /// Whether it holds all that was cut.
+        /// Whether the item holds all truncated records.
         complete: bool,
     },
-    /// What an unclean election makes a replica cut off could not be set aside: nobody may have it
-    /// any more.
+    /// A replica failed to salvage the records it had to truncate after an unclean election. They
+    /// may be lost for good.
     SalvageFailed { reason: String },
     /// A salvaged item is gone.
     SalvageDeleted {
@@ -439,16 +438,16 @@ pub enum BrokerEventKind {
         item: String,
         /// How many records it held, where they had been counted.
         records: Option<u64>,
-        /// The bound it went for, or that somebody asked for it.
+        /// The retention limit or the request that caused the deletion.
         reason: String,
     },
 }
 
-/// Whether a leader may still be putting its log in order after an unclean election (KIP-704).
+/// Whether a leader is still recovering its log after an unclean election (KIP-704).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LeaderRecoveryState {
-    /// In order.
+    /// No recovery is pending.
     #[default]
     Recovered,
     /// Elected uncleanly; the ISR may not grow yet.
@@ -466,7 +465,7 @@ pub struct PartitionRecord {
     /// chosen.
     pub directories: Vec<DirectoryId>,
     pub isr: Vec<BrokerId>,
-    /// `None` when nobody leads.
+    /// `None` if the partition has no leader.
     pub leader: Option<BrokerId>,
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
@@ -477,8 +476,8 @@ pub struct PartitionRecord {
     pub elr: Vec<BrokerId>,
     #[serde(default)]
     pub last_known_elr: Vec<BrokerId>,
-    /// Replicas whose log began with nothing, new or after a loss, and that were not in sync since:
-    /// an unclean election takes them last.
+    /// Replicas whose log started empty (new, or after data loss) and that have not been in sync
+    /// since. Unclean elections pick them last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfilled: Vec<BrokerId>,
     /// The leader epoch of the last unclean election.
@@ -518,8 +517,8 @@ impl PartitionRecord {
     }
 }
 
-/// A change of a partition; every one raises the partition epoch by one, and `leader_epoch` is
-/// stated when it rises.
+/// A change to a partition. Every change increments the partition epoch. `leader_epoch` is set only
+/// if it increases.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionChange {
     pub topic_id: TopicId,
@@ -553,13 +552,13 @@ pub struct PartitionChange {
     pub removing_replicas: Option<Vec<BrokerId>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub original_replicas: Option<Vec<BrokerId>>,
-    /// Why, for people and events: `broker fenced`, `isr shrink`, `preferred election` …
+    /// The human-readable reason shown in events, such as `broker fenced` or `preferred election`.
     #[serde(default)]
     pub cause: String,
 }
 
 impl PartitionChange {
-    /// A change of nothing but the epoch, to be filled in.
+    /// Creates a change that sets only the partition epoch. The caller fills in the other fields.
     pub fn of(
         topic_id: TopicId,
         partition: PartitionIndex,

@@ -1,6 +1,6 @@
-//! What brokers and controllers say to each other over HTTP: the shapes of the requests and
-//! answers.
-//! Law: shapes only. Every request carries the headers below; a mismatch is refused before the body
+//! Request and response types of the HTTP RPCs between brokers and controllers.
+//!
+//! Invariant: every request carries the headers below, and a mismatch is rejected before the body
 //! is read.
 
 use std::collections::BTreeMap;
@@ -28,15 +28,15 @@ pub fn is_cluster_id(text: &str) -> bool {
     !text.is_empty() && text.len() <= 64 && text.bytes().all(is_plain)
 }
 
-/// Who sends: `broker-1`, `controller-2`.
+/// The sender, such as `broker-1` or `controller-2`.
 pub const HEADER_FROM: &str = "kuorum-from";
-/// Who is meant, in the same form.
+/// The intended recipient, in the same format as the sender.
 pub const HEADER_TO: &str = "kuorum-to";
-/// The quorum that a broker's logs belong to; controllers of any other quorum refuse the request.
-/// Absent until the broker knows it. Zero if the broker has found that its logs, for which no
-/// quorum is recorded, are not of this one: that is reported in the cluster's health.
+/// The quorum that a broker's logs belong to. Controllers of any other quorum reject the request.
+/// Absent until the broker knows it. Zero if the logs record no quorum and the broker found that
+/// they do not belong to this one, which the cluster health check reports.
 pub const HEADER_QUORUM_ID: &str = "kuorum-quorum-id";
-/// The version of these shapes: `1`.
+/// The RPC version, currently `1`.
 pub const HEADER_VERSION: &str = "kuorum-rpc-version";
 /// The version this build speaks.
 pub const VERSION: &str = "1";
@@ -45,7 +45,8 @@ pub const VERSION: &str = "1";
 pub const PATH_REGISTER: &str = "/rpc/v1/brokers/register";
 /// POST, `HeartbeatRequest` → `HeartbeatReply`.
 pub const PATH_HEARTBEAT: &str = "/rpc/v1/brokers/heartbeat";
-/// POST, `SessionRequest` → an endless body, a newline a second: its end is how a death is noticed.
+/// POST, `SessionRequest` → a streaming body with one newline per second. The controller detects a
+/// dead broker when the stream ends.
 pub const PATH_SESSION: &str = "/rpc/v1/brokers/session";
 /// POST, `SessionRequest` → `()`: the session will be closed on purpose.
 pub const PATH_GOODBYE: &str = "/rpc/v1/brokers/goodbye";
@@ -55,14 +56,14 @@ pub const PATH_ALTER_PARTITION: &str = "/rpc/v1/partitions/alter";
 pub const PATH_ASSIGN_DIRECTORIES: &str = "/rpc/v1/partitions/directories";
 /// POST, `AllocateProducerIdsRequest` → `AllocateProducerIdsReply`.
 pub const PATH_PRODUCER_IDS: &str = "/rpc/v1/producer-ids/allocate";
-/// POST, `ReportEventsRequest` → `()`: what happened on a broker and is to be remembered.
+/// POST, `ReportEventsRequest` → `()`: adds broker events to the event history.
 pub const PATH_REPORT_EVENTS: &str = "/rpc/v1/brokers/events";
-/// POST, `control::Command` → `control::CommandReply`: what a client asked a broker and a
-/// controller must decide. With `?request_id=UUID`, a retry gets the reply of the first attempt.
+/// POST, `control::Command` → `control::CommandReply`: forwards a client's admin request to the
+/// controller. With `?request_id=UUID`, a retry gets the reply of the first attempt.
 pub const PATH_COMMAND: &str = "/rpc/v1/command";
 /// POST, `()` → `QuorumReply`: the quorum as the active controller sees it.
 pub const PATH_QUORUM: &str = "/rpc/v1/quorum";
-/// GET `?from=OFFSET` → lines of `FeedLine`, from any controller, without end.
+/// GET `?from=OFFSET` → an unbounded stream of `FeedLine` lines. Any controller serves it.
 pub const PATH_FEED: &str = "/rpc/v1/feed";
 
 /// GET on a broker's `http.listener` → an array of `StrayLog`.
@@ -76,7 +77,7 @@ pub struct StrayLog {
     pub topic_id: Option<TopicId>,
 }
 
-/// Every answer's body: `{"ok": …}` or `{"err": …}`.
+/// The body of every response: `{"ok": …}` or `{"err": …}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reply<T> {
@@ -88,14 +89,14 @@ pub enum Reply<T> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct RpcError {
-    /// The Kafka error code that says it best, 41 NOT_CONTROLLER among them.
+    /// The closest Kafka error code, such as 41 (NOT_CONTROLLER).
     pub code: i16,
     pub message: String,
     /// With NOT_CONTROLLER: who is active, if known.
     #[serde(default)]
     pub active_controller: Option<u64>,
-    /// With NOT_CONTROLLER: the controller left its office before the decision was confirmed, which
-    /// may come to pass all the same.
+    /// With NOT_CONTROLLER: the controller lost leadership before the change was confirmed, so it
+    /// may still be committed.
     #[serde(default)]
     pub may_be_done: bool,
 }
@@ -109,17 +110,17 @@ pub struct RegisterRequest {
     pub rack: Option<String>,
     pub directories: Vec<DirectoryId>,
     pub version: String,
-    /// What is left of its replicas.
+    /// The log states of the broker's replicas.
     #[serde(flatten)]
     pub logs: LogStates,
-    /// A log directory cannot be used now: replicas that lie elsewhere than in `directories` are
-    /// unreadable, and not gone.
+    /// Whether a log directory is offline. If so, replicas outside `directories` are unreadable
+    /// rather than lost.
     #[serde(default)]
     pub some_offline: bool,
-    /// How many replicas it can carry; an older broker does not say, and is given any number.
+    /// The maximum number of replicas. Older brokers omit it and have no limit.
     #[serde(default)]
     pub replica_limit: Option<u32>,
-    /// The highest level of each feature that it understands; an older broker does not say.
+    /// The highest supported level of each feature. Older brokers omit it.
     #[serde(default)]
     pub features: BTreeMap<String, i16>,
 }
@@ -133,16 +134,16 @@ pub struct RegisterReply {
 pub struct HeartbeatRequest {
     pub broker_id: BrokerId,
     pub broker_epoch: BrokerEpoch,
-    /// How far the broker's image has come.
+    /// The metadata offset the broker has applied.
     pub metadata_offset: i64,
     pub want_fence: bool,
     pub want_shut_down: bool,
     pub offline_directories: Vec<DirectoryId>,
-    /// Those that were told to be offline because their disk did not answer, and that answer again.
-    /// A broker of an older version says none.
+    /// Directories that were reported offline because their disk hung and that respond again. Older
+    /// brokers omit this.
     #[serde(default)]
     pub online_again: Vec<DirectoryId>,
-    /// `broker.heartbeat.interval.ms`. A broker of an older version does not say.
+    /// `broker.heartbeat.interval.ms`. Older brokers omit it.
     #[serde(default)]
     pub interval_ms: Option<u32>,
 }
@@ -151,7 +152,7 @@ pub struct HeartbeatRequest {
 pub struct HeartbeatReply {
     pub fenced: bool,
     pub caught_up: bool,
-    /// The controlled shutdown is complete: go.
+    /// Whether the controlled shutdown is complete, so the broker may stop.
     pub may_shut_down: bool,
 }
 
@@ -175,7 +176,7 @@ pub struct AlterPartition {
     pub partition: PartitionIndex,
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
-    /// Each member with the broker epoch the leader heard from it, −1 if it never did.
+    /// Each member with the broker epoch the leader last saw from it, or −1 if unknown.
     pub new_isr: Vec<(BrokerId, BrokerEpoch)>,
     pub leader_recovery_state: LeaderRecoveryState,
 }
@@ -189,7 +190,7 @@ pub struct AlterPartitionReply {
 pub struct AlterPartitionResult {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
-    /// 0, or why not.
+    /// The Kafka error code, 0 on success.
     pub error: i16,
     pub leader: Option<BrokerId>,
     pub leader_epoch: LeaderEpoch,
@@ -201,7 +202,7 @@ pub struct AlterPartitionResult {
     pub leader_recovery_state: LeaderRecoveryState,
 }
 
-/// A broker tells in which directories it has placed its replicas (KIP-858).
+/// Reports the log directories of a broker's replicas (KIP-858).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssignDirectoriesRequest {
     pub broker_id: BrokerId,
@@ -221,14 +222,14 @@ pub struct AllocateProducerIdsReply {
     pub count: i32,
 }
 
-/// The controllers' quorum, and who follows its log.
+/// The state of the controller quorum: its voters and observers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumReply {
     /// The active controller.
     pub leader: u64,
     /// The term it was elected in.
     pub term: u64,
-    /// What is committed ends here.
+    /// The end offset of the committed log.
     pub high_watermark: i64,
     pub voters: Vec<QuorumVoter>,
     pub observers: Vec<QuorumObserver>,
@@ -240,9 +241,9 @@ pub struct QuorumVoter {
     pub directory_id: DirectoryId,
     /// Its `controller.listener`: `host:port`.
     pub address: String,
-    /// −1 if nobody knows.
+    /// −1 if unknown.
     pub log_end_offset: i64,
-    /// When it last had all that the leader has; `NONE` if nobody knows.
+    /// When the voter was last caught up with the leader, or `NONE` if unknown.
     pub caught_up_at: Timestamp,
 }
 
@@ -254,29 +255,29 @@ pub struct QuorumObserver {
     pub log_end_offset: i64,
     /// When it was last heard from.
     pub heard_at: Timestamp,
-    /// When it last had all that the leader has; `NONE` if nobody knows.
+    /// When the observer was last caught up with the leader, or `NONE` if unknown.
     pub caught_up_at: Timestamp,
 }
 
 /// The most events in one report.
 pub const REPORTED_EVENTS_MOST: usize = 256;
 
-/// A broker reports what happened on it, in the order of the numbers. Sent again until it is
-/// acknowledged; what is recorded already is passed over.
+/// A broker's events, in sequence number order. The broker retries until acknowledged, and the
+/// controller ignores duplicates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportEventsRequest {
     pub broker_id: BrokerId,
     pub broker_epoch: BrokerEpoch,
     /// At most [`REPORTED_EVENTS_MOST`].
     pub events: Vec<ReportedEvent>,
-    /// What retention deleted, at most as many. These have no numbers: after a lost answer they are
-    /// recorded twice. An older controller passes over them.
+    /// Retention deletions, with the same size limit as `events`. They have no sequence numbers, so
+    /// a lost response records them twice. Older controllers ignore them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deletions: Vec<DeletedRecords>,
     /// Generations that consumer groups here have begun; otherwise like `deletions`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rebalances: Vec<GroupRebalance>,
-    /// Transactional producers that this broker has cut off; otherwise like `deletions`.
+    /// Transactional producers that this broker fenced. Handled like `deletions`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fenced_producers: Vec<FencedProducer>,
 }
@@ -284,7 +285,7 @@ pub struct ReportEventsRequest {
 /// One thing that happened on a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedEvent {
-    /// From 1, rising by one with everything that this process reports.
+    /// Sequence number, starting at 1 and incremented for each event this process reports.
     pub number: u64,
     /// When it happened, by the broker's clock.
     pub at: Timestamp,
@@ -314,7 +315,7 @@ pub enum FeedLine {
 }
 
 impl RpcError {
-    /// A refusal with its sentence.
+    /// Creates an error from a code and a message.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self {
             code: code.into(),
@@ -324,7 +325,7 @@ impl RpcError {
         }
     }
 
-    /// The refusal of a controller that is not, or no longer, in office.
+    /// Creates the NOT_CONTROLLER error returned by a controller that is not active.
     pub fn not_controller(active_controller: Option<u64>) -> Self {
         Self {
             code: ErrorCode::NotController.into(),

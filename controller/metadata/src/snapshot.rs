@@ -1,11 +1,12 @@
-//! An image as a file: an envelope that says what it is, and the records that build it.
-//! Law: a file that was cut, changed or written by a newer version is refused by name, and reading
-//! one never takes more memory than its envelope declares and the limit allows.
+//! The snapshot file format: an envelope followed by the records that build the image.
 //!
-//! The envelope, big-endian: magic (8 bytes) · format version (u16) · reserved (u16, zero) · offset
-//! (i64) · length of the records as text (u64) · length of the body (u64) · CRC-32C of all that
-//! precedes it and of the body (u32) · body, which is the records as lines of JSON, compressed by
-//! zstd. The history of events travels behind the image, in an envelope of the same form.
+//! Invariant: a file that is truncated, corrupt or from a newer version is rejected with a specific
+//! error. Decoding never allocates more than the envelope declares and the limit allows.
+//!
+//! Layout, big-endian: magic (8 bytes), format version (u16), reserved (u16, zero), offset (i64),
+//! uncompressed length (u64), body length (u64), CRC-32C of the preceding fields and the body
+//! (u32), body. The body is the records as zstd-compressed JSON lines. The event history follows
+//! the image in an envelope of the same layout.
 
 use std::io::Read;
 
@@ -18,15 +19,15 @@ const HISTORY_MAGIC: [u8; 8] = *b"KUORHIST";
 const FORMAT: u16 = 1;
 const HEADER: usize = 8 + 2 + 2 + 8 + 8 + 8;
 const ENVELOPE: usize = HEADER + 4;
-/// Fast: a snapshot is written while the cluster works.
+/// A fast zstd level, because snapshots are written while the cluster is running.
 const LEVEL: i32 = 1;
-/// The most text a snapshot may hold: some millions of partitions.
+/// Maximum uncompressed size of a snapshot, enough for a few million partitions.
 const LIMIT: u64 = 2 << 30;
 
 /// Why a snapshot cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// It does not begin as one.
+    /// The file does not start with the snapshot magic.
     #[error("this is not a metadata snapshot")]
     NotASnapshot,
     /// A newer version wrote it.
@@ -35,9 +36,9 @@ pub enum SnapshotError {
     /// Bytes are missing or too many.
     #[error("the metadata snapshot is {found} bytes long, not {expected}")]
     WrongLength {
-        /// What the envelope says.
+        /// The length declared in the envelope.
         expected: u64,
-        /// What is there.
+        /// The actual length.
         found: u64,
     },
     /// Its checksum does not match.
@@ -46,7 +47,7 @@ pub enum SnapshotError {
     /// It declares more than is allowed.
     #[error("the metadata snapshot declares {0} bytes of records, more than {LIMIT}")]
     TooLarge(u64),
-    /// The checksum is right and the content is not: written by something else.
+    /// The checksum matches, but the content cannot be decoded.
     #[error("the metadata snapshot holds what this build does not understand: {0}")]
     NotUnderstood(String),
 }
@@ -61,7 +62,7 @@ pub fn encode(image: &MetadataImage) -> Vec<u8> {
     seal(MAGIC, image.offset(), &text)
 }
 
-/// The lines of a history of events as of `offset` in their envelope.
+/// Wraps an encoded event history as of `offset` in an envelope.
 pub(crate) fn seal_history(offset: i64, text: &[u8]) -> Vec<u8> {
     seal(HISTORY_MAGIC, offset, text)
 }
@@ -88,12 +89,13 @@ pub fn decode(bytes: &[u8]) -> Result<MetadataImage, SnapshotError> {
     Ok(MetadataImage::from_records(offset, &records))
 }
 
-/// The lines of a history of events.
+/// Validates the envelope of an event history and returns its JSON lines.
 pub(crate) fn open_history(bytes: &[u8]) -> Result<Vec<u8>, SnapshotError> {
     open(HISTORY_MAGIC, bytes).map(|(_, text)| text)
 }
 
-/// Where the image in a snapshot ends and what travels behind it begins. Nothing is checked here.
+/// Splits a snapshot into the image and the event history that follows it, without validating
+/// either.
 pub fn split(bytes: &[u8]) -> (&[u8], &[u8]) {
     let image = match bytes.len() < ENVELOPE {
         true => bytes.len(),

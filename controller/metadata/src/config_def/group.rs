@@ -1,5 +1,6 @@
-//! The settings of one group, with Kafka's names, types and defaults.
-//! Law: limits that depend on a broker's file are not checked here, but by that broker.
+//! Per-group configs, with Kafka's names, types and defaults.
+//!
+//! Limits that depend on a broker's config file are checked by that broker, not here.
 
 use super::{ConfigError, ConfigKey, KeyDefault, Kind, Scope, Synonym};
 
@@ -33,7 +34,7 @@ const fn key(
     }
 }
 
-/// A key whose default is the broker's key of the same name after `group.`.
+/// Defines a key that defaults to the broker config of the same name prefixed with `group.`.
 macro_rules! inherited {
     ($name:literal, $kind:expr, $default:literal, $doc:expr) => {
         key(
@@ -92,13 +93,13 @@ pub static INTERNAL_KEYS: &[ConfigKey] = &[
     inherited!("streams.task.offset.interval.ms", Kind::Int { min: 15_000 }, "60000", STREAMS),
 ];
 
-/// The row of a group key.
+/// Returns the definition of a group config key.
 pub fn find(name: &str) -> Option<&'static ConfigKey> {
     let mut keys = KEYS.iter().chain(INTERNAL_KEYS);
     keys.find(|key| key.name == name)
 }
 
-/// The group key that was probably meant.
+/// Suggests a group config key for a misspelled name.
 pub fn did_you_mean(name: &str) -> Option<&'static str> {
     let name = name.strip_prefix("group.").unwrap_or(name);
     let names = || KEYS.iter().map(|key| key.name);

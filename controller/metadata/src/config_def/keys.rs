@@ -1,6 +1,8 @@
-//! The table. Names, types and defaults are Kafka's where the concept is; keys of our own say so.
-//! Law: a key stands here, or in `group.rs` if it is a group's. Every synonym of a topic key is
-//! itself a row, of scope Cluster.
+//! The table of config keys. Names, types and defaults match Kafka's where Kafka has the concept.
+//! Kuorum-specific keys are marked "(ours)".
+//!
+//! Invariant: every key is defined here, except group keys, which are in `group.rs`. Every synonym
+//! of a topic key has its own entry with scope `Cluster`.
 
 use super::{ConfigKey, KeyDefault, Kind, Scope, Synonym};
 
@@ -33,8 +35,7 @@ const fn topic(
     }
 }
 
-/// A setting of something that is not here, where any other value than the default would ask for
-/// it.
+/// Restricts a key to its default, because any other value would enable an unsupported feature.
 const fn only_default(key: ConfigKey, why: &'static str) -> ConfigKey {
     ConfigKey {
         only_default: Some(why),
@@ -108,7 +109,7 @@ const AT_ONCE: &str = "No effect: partitions are assigned with the first heartbe
 const GROUPS: &str = "No effect yet: it is for kinds of groups that are not served.";
 const FOREVER: &str = "9223372036854775807";
 
-/// All keys: topics first, then what the whole cluster shares, then the roles' own.
+/// All keys: topic keys first, then cluster-wide keys, then broker and controller keys.
 #[rustfmt::skip] // a table reads as a table
 pub static KEYS: &[ConfigKey] = &[
     topic("acks.durability", DURABILITY, "flushed", &[is("acks.durability")],
@@ -187,7 +188,7 @@ pub static KEYS: &[ConfigKey] = &[
     topic("unclean.leader.election.enable", Boolean, "false", &[is("unclean.leader.election.enable")],
         "Whether a replica that is not in sync may lead when no other is left, at the price of records."),
 
-    // One value for the whole cluster: the defaults of topics, and what the controllers decide by.
+    // Cluster-wide keys: topic defaults and the settings that controller decisions depend on.
     key("acks.durability", Cluster, DURABILITY, Is("flushed"), "Default of the topic key (ours)."),
     key("log.cleanup.policy", Cluster, CLEANUP, Is("delete"), "Default of the topic key cleanup.policy."),
     key("compression.gzip.level", Cluster, GZIP_LEVEL, Is("-1"), "Default of the topic key."),
@@ -238,7 +239,7 @@ pub static KEYS: &[ConfigKey] = &[
     key("transaction.state.log.min.isr", Cluster, int(1), Is("2"), "min.insync.replicas of __transaction_state."),
     key("transaction.state.log.segment.bytes", Cluster, int(14), Is("104857600"), "Segment size of __transaction_state."),
 
-    // How fast replicas move: for all brokers, or for one.
+    // Replication throttles, set for all brokers or per broker.
     key("leader.replication.throttled.rate", Cluster, long(0), Is(FOREVER), "Bytes a second at which a broker serves the replicas in leader.replication.throttled.replicas that are not in sync."),
     key("follower.replication.throttled.rate", Cluster, long(0), Is(FOREVER), "Bytes a second at which a broker fetches the replicas in follower.replication.throttled.replicas that are not in sync."),
     key("replica.alter.log.dirs.io.max.bytes.per.second", Cluster, long(0), Is(FOREVER), "No effect: replicas do not move between a broker's directories. Kafka's tools clear it after every move."),
@@ -250,7 +251,7 @@ pub static KEYS: &[ConfigKey] = &[
     key("broker.heartbeat.interval.ms", Process, int(1), Is("500"), "How often a broker tells the active controller that it lives."),
     key("log.format", Process, Choice(&["text", "json"]), Is("text"), "The form of log lines (ours)."),
 
-    // A broker's own.
+    // Static broker keys.
     key("log.dirs", Broker, List, Required, "The directories in which partitions are kept."),
     key("listeners", Broker, List, Required, "Where to listen: CLIENT://host:port for clients, INTERNAL://host:port for brokers."),
     key("advertised.listeners", Broker, List, Null, "The addresses told to others; those of listeners if not given."),
@@ -302,8 +303,8 @@ pub static KEYS: &[ConfigKey] = &[
     key("transactional.id.expiration.ms", Broker, int(1), Is("604800000"), "How long a transactional id is remembered after its last transaction."),
     key("transaction.remove.expired.transaction.cleanup.interval.ms", Broker, int(1), Is("3600000"), "How often it is looked for transactional ids that have expired."),
 
-    // A broker's own that can be changed live. Those that Kafka changes live, and for which there
-    // is nothing here, are taken.
+    // Dynamic broker keys. Keys that are dynamic in Kafka but have no equivalent here are accepted
+    // and ignored.
     key("producer.id.expiration.ms", BrokerLive, int(1), Is("86400000"), "How long an idempotent producer is remembered after its last batch. One with an open transaction is not forgotten."),
     key("background.threads", BrokerLive, int(1), Is("10"), "No effect: there are as many threads as processors, and they do everything."),
     key("num.io.threads", BrokerLive, int(1), Is("8"), "No effect: there are as many threads as processors, and they do everything."),
@@ -344,7 +345,7 @@ pub static KEYS: &[ConfigKey] = &[
     key("group.streams.assignor.offload.enable", BrokerLive, Boolean, Is("true"), GROUPS),
     key("share.coordinator.cached.buffer.max.bytes", BrokerLive, int(524_288), Is("1048588"), GROUPS),
 
-    // A controller's own.
+    // Controller keys.
     key("controller.listener", Controller, Text, Required, "host:port at which controllers and brokers reach this controller (ours)."),
     key("admin.listener", Controller, Text, Required, "host:port of the HTTP admin API (ours)."),
     key("admin.allow.unauthenticated", Controller, Boolean, Is("false"), "Whether the admin API may listen beyond loopback without authentication (ours)."),
@@ -361,12 +362,12 @@ pub static KEYS: &[ConfigKey] = &[
     key("leader.imbalance.check.interval.seconds", Controller, long(1), Is("300"), "How often that is looked at."),
 ];
 
-/// The rows of topic keys.
+/// Returns the definitions of all topic keys.
 pub fn topic_keys() -> impl Iterator<Item = &'static ConfigKey> {
     KEYS.iter().filter(|key| key.scope == Scope::Topic)
 }
 
-/// The rows DescribeConfigs shows of a broker.
+/// Returns the keys that DescribeConfigs lists for a broker.
 pub fn broker_keys() -> impl Iterator<Item = &'static ConfigKey> {
     KEYS.iter()
         .filter(|key| matches!(key.scope, Cluster | Broker | BrokerLive | Process))

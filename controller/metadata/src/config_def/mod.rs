@@ -1,6 +1,7 @@
-//! Every configuration key there is: one table, from which validation, descriptions, help and "did
-//! you mean" come.
-//! Law: after `validate` nothing is a string, and a key that is not in the table does not exist.
+//! Config key definitions. One table drives validation, descriptions, help text and "did you mean"
+//! suggestions.
+//!
+//! Invariant: validated configs are typed, and keys missing from the table are rejected.
 
 pub mod group;
 mod keys;
@@ -26,13 +27,13 @@ pub fn parse_properties(text: &str) -> Result<RawConfig, ConfigErrors> {
     }
 }
 
-/// Reads a `.properties` file as it was saved. It fails only on an unsupported encoding: malformed
+/// Parses the raw bytes of a `.properties` file. Fails only on an unsupported encoding: malformed
 /// lines are reported when the file is loaded, together with its other problems.
 pub fn read_properties(file: &[u8]) -> Result<RawConfig, ConfigError> {
     RawConfig::read(file)
 }
 
-/// Every problem of a file; at least one.
+/// All problems found in a config file. Never empty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct ConfigErrors(pub Vec<ConfigError>);
 
@@ -65,27 +66,28 @@ impl ConfigError {
     }
 }
 
-/// Whose key it is.
+/// Where a key can be set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// An override of one topic.
     Topic,
     /// An override of one group.
     Group,
-    /// One value for the whole cluster: the active controller records its file's, and it can be
-    /// changed live.
+    /// A cluster-wide value. The active controller records the value from its config file, and it
+    /// can be changed dynamically.
     Cluster,
-    /// A broker's own file.
+    /// A static broker config.
     Broker,
-    /// The same, and changed live, for one broker or for all: that wins over the file.
+    /// A broker config that can also be changed dynamically, for one broker or all. The dynamic
+    /// value overrides the file.
     BrokerLive,
-    /// A controller's own file.
+    /// A static controller config.
     Controller,
-    /// Both roles' own files.
+    /// A static config of both brokers and controllers.
     Process,
 }
 
-/// What a value may be.
+/// The type and valid range of a config value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Kind {
     Boolean,
@@ -97,8 +99,8 @@ pub enum Kind {
     Int {
         min: i64,
     },
-    /// 32 bits, from `min` to `max`. The level of a codec may also be the one number that leaves it
-    /// to the codec.
+    /// A 32-bit integer from `min` to `max`. `or` is an extra allowed value that selects the
+    /// codec's default level.
     Level {
         min: i64,
         max: i64,
@@ -117,14 +119,14 @@ pub enum Kind {
     Choice(&'static [&'static str]),
     /// Words separated by commas.
     List,
-    /// The same, each one of these.
+    /// A comma-separated list whose items must be among these words.
     ListOf(&'static [&'static str]),
     /// Replicas as `partition:broker`, separated by commas, or `*` for all.
     Replicas,
 }
 
 impl Kind {
-    /// The number by which DescribeConfigs names the type (KIP-569).
+    /// Returns the config type code used by DescribeConfigs (KIP-569).
     pub fn wire_type(self) -> i8 {
         match self {
             Self::Boolean => 1,
@@ -156,19 +158,19 @@ impl Kind {
     }
 }
 
-/// What holds where nothing is said.
+/// The default of a config key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyDefault {
     /// This value.
     Is(&'static str),
-    /// No value: something else is looked at instead.
+    /// No default value. The code falls back to another setting.
     Null,
-    /// There is none: the file must say.
+    /// No default. The config file must set the key.
     Required,
 }
 
-/// A name under which a topic key's cluster-wide value is set, and how many of the topic key's
-/// units one of its units is.
+/// The cluster-wide name of a topic key, with the factor that converts its value to the topic key's
+/// unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Synonym {
     pub name: &'static str,
@@ -176,16 +178,16 @@ pub struct Synonym {
     pub factor: i64,
 }
 
-/// One row of the table.
+/// The definition of one config key.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ConfigKey {
     pub name: &'static str,
     pub scope: Scope,
     pub kind: Kind,
     pub default: KeyDefault,
-    /// With a topic key: the cluster-wide keys behind it, the strongest first.
+    /// For a topic key, the cluster-wide keys it falls back to, highest precedence first.
     pub synonyms: &'static [Synonym],
-    /// Why no other value than the default is taken, if none is.
+    /// If only the default value is accepted, the reason why.
     pub only_default: Option<&'static str>,
     pub doc: &'static str,
 }
@@ -207,7 +209,7 @@ impl ConfigKey {
         )
     }
 
-    /// Whether one broker may have a value of its own, changed live, that wins over the cluster's.
+    /// Whether a dynamic per-broker value can override the cluster-wide one.
     pub fn is_per_broker(&self) -> bool {
         self.scope == Scope::BrokerLive
             || matches!(
@@ -223,26 +225,26 @@ impl ConfigKey {
         self.canonical(value).map(drop)
     }
 
-    /// The one form in which a value is stored, however it was typed: `True` is `true`, `007` is
-    /// `7`.
+    /// Validates a value and returns its canonical stored form: `True` becomes `true`, `007`
+    /// becomes `7`.
     pub fn canonical(&self, value: &str) -> Result<String, ConfigError> {
         value::canonical(self, value)
     }
 }
 
-/// The row of a topic key.
+/// Returns the definition of a topic key.
 pub fn topic_key(name: &str) -> Option<&'static ConfigKey> {
     topic_keys().find(|key| key.name == name)
 }
 
-/// The row of a key of the files and of the cluster's default.
+/// Returns the definition of a key used in config files or as a cluster default.
 pub fn file_key(name: &str) -> Option<&'static ConfigKey> {
     KEYS.iter()
         .find(|key| key.scope != Scope::Topic && key.name == name)
 }
 
-/// The row of a key that can be set live for the whole cluster. A topic key's own name means its
-/// strongest synonym.
+/// Returns the definition of a key that can be set dynamically for the whole cluster. A topic key
+/// name resolves to its highest-precedence synonym.
 pub fn cluster_key(name: &str) -> Option<&'static ConfigKey> {
     let is_cluster =
         |key: &&'static ConfigKey| matches!(key.scope, Scope::Cluster | Scope::BrokerLive);
@@ -252,7 +254,7 @@ pub fn cluster_key(name: &str) -> Option<&'static ConfigKey> {
     })
 }
 
-/// The key that was probably meant.
+/// Suggests a config file key for an unknown name.
 pub fn did_you_mean(name: &str) -> Option<&'static str> {
     if let Some(synonym) = topic_key(name).and_then(|key| key.synonyms.first()) {
         return Some(synonym.name);
@@ -265,7 +267,7 @@ pub fn did_you_mean(name: &str) -> Option<&'static str> {
     )
 }
 
-/// The topic key that was probably meant.
+/// Suggests a topic key for an unknown name.
 pub fn did_you_mean_topic_key(name: &str) -> Option<&'static str> {
     let behind = topic_keys().find(|key| key.synonyms.iter().any(|synonym| synonym.name == name));
     behind
@@ -273,8 +275,8 @@ pub fn did_you_mean_topic_key(name: &str) -> Option<&'static str> {
         .or_else(|| nearest(name, topic_keys().map(|key| key.name)))
 }
 
-/// What Kafka has a setting for and Kuorum has not, by the beginning of the key: taken without
-/// effect, it would deceive.
+/// Key prefixes of Kafka features that Kuorum lacks, with the reason. They are rejected because
+/// silently ignoring them would mislead.
 const NOT_HERE: &[(&str, &str)] = &[
     ("ssl.", "connections are not encrypted here"),
     ("sasl.", "nobody authenticates here"),
@@ -290,7 +292,7 @@ const NOT_HERE: &[(&str, &str)] = &[
     ),
 ];
 
-/// The sentence that refuses a key of no table.
+/// Returns the error message for an unknown key.
 pub fn unknown_key(name: &str, suggestion: Option<&str>) -> String {
     let not_here = NOT_HERE.iter().find(|(prefix, _)| name.starts_with(prefix));
     let more = match (not_here, suggestion) {
@@ -301,10 +303,10 @@ pub fn unknown_key(name: &str, suggestion: Option<&str>) -> String {
     format!("unknown configuration key {name}{more}")
 }
 
-/// The name among `names` that `name` was probably to be; `None` if none is near.
+/// Returns the entry of `names` closest to `name` by edit distance, or `None` if none is close.
 pub fn nearest<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let length = name.chars().count();
-    // Of a short name more than half must be right.
+    // For short names, more than half of the characters must match.
     let tolerated = (length / 4).clamp(2, 6).min(length.saturating_sub(1) / 2);
     names
         .filter(|known| known.chars().count().abs_diff(length) <= tolerated)
@@ -317,8 +319,8 @@ pub fn nearest<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Option<&
 /// How many letters must be inserted, deleted or replaced to turn one word into the other.
 fn edit_distance(from: &str, to: &str) -> usize {
     let to: Vec<char> = to.chars().collect();
-    // The row of distances from what was read of `from` to each prefix of `to`. Names are short; a
-    // hostile one is cut.
+    // Distances from the prefix of `from` read so far to each prefix of `to`. Real names are short,
+    // so overlong input is truncated.
     let mut row: Vec<usize> = (0..=to.len()).collect();
     for (read, letter) in from.chars().take(256).enumerate() {
         let mut diagonal = row[0];

@@ -1,5 +1,6 @@
-//! `.properties` text: comments, continued lines and escapes, as Java reads them.
-//! Law: parsing knows no key. A key given twice has its last value.
+//! Parser for Java `.properties` files, including comments, line continuations and escapes.
+//!
+//! The parser does not validate keys. If a key appears twice, the last value wins.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use super::ConfigError;
 /// Stands for bytes that are not UTF-8.
 const UNREADABLE: char = char::REPLACEMENT_CHARACTER;
 
-/// Keys and values as given, not yet looked at.
+/// Unvalidated keys and values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RawConfig {
     values: BTreeMap<String, String>,
@@ -18,7 +19,7 @@ pub struct RawConfig {
 }
 
 impl RawConfig {
-    /// Reads a file as it was saved. Comments may be in any encoding that has the letters of ASCII.
+    /// Parses the raw bytes of a file. Comments may use any ASCII-compatible encoding.
     pub fn read(file: &[u8]) -> Result<Self, ConfigError> {
         let text = text::unmarked(file).map_err(|error| ConfigError {
             key: None,
@@ -27,7 +28,7 @@ impl RawConfig {
         Ok(Self::parse(&String::from_utf8_lossy(text)))
     }
 
-    /// Reads the text of a file, going on past [malformed](Self::malformed) lines.
+    /// Parses the text of a file, collecting [malformed](Self::malformed) lines instead of failing.
     pub fn parse(text: &str) -> Self {
         let mut raw = Self::default();
         // A lone CR ends a line too.
@@ -62,17 +63,17 @@ impl RawConfig {
         &self.malformed
     }
 
-    /// Sets a value, over what the file said.
+    /// Sets a value, overriding the one from the file.
     pub fn set(&mut self, key: impl Into<String>, value: impl Into<String>) {
         self.values.insert(key.into(), value.into());
     }
 
-    /// A value as given.
+    /// Returns the raw value of a key.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.values.get(key).map(String::as_str)
     }
 
-    /// All that was given, by key.
+    /// Iterates over all entries in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values
             .iter()

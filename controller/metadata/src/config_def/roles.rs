@@ -1,5 +1,7 @@
-//! The configuration of a process, ready to use.
-//! Law: a process uses its own role's keys, passes over the other's, and refuses a key of neither.
+//! Typed, validated broker and controller configuration.
+//!
+//! A process uses the keys of its own role, ignores those of the other role, and rejects unknown
+//! keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -31,13 +33,14 @@ enum Role {
 
 /// A file's values, checked, defaults filled in.
 ///
-/// Checking goes on after a problem, so that one attempt reports them all. A rejected key reads as
-/// a placeholder, which never leaves this module because [`Self::finish`] fails.
+/// Validation continues after an error so that all problems are reported at once. A rejected key
+/// reads as a placeholder, which never leaves this module because [`Self::finish`] fails.
 #[derive(Debug, Default)]
 struct Validated {
     /// The effective values of the role's own keys.
     values: BTreeMap<&'static str, String>,
-    /// What the file itself says of the role's own and the cluster's keys, for descriptions.
+    /// The role's keys and the cluster-wide keys that the file sets explicitly. Used to describe
+    /// configs.
     given: BTreeMap<String, String>,
     problems: Vec<ConfigError>,
 }
@@ -104,8 +107,8 @@ impl Validated {
         !keys.any(|key| key == Some(name))
     }
 
-    /// Rejects the first of `names` unless a rule about them all `holds`. The rule is skipped if one
-    /// of them is rejected already, because it would be judged by a placeholder.
+    /// Rejects the first of `names` unless `holds` is true. Skipped if one of the keys is already
+    /// rejected, because the condition was then computed from a placeholder.
     fn require(&mut self, holds: bool, names: &[&str], message: impl Into<String>) {
         if !holds && names.iter().all(|name| self.is_valid(name)) {
             self.reject(names[0], message);
@@ -117,7 +120,7 @@ impl Validated {
         self.require(low.1 < high.1, &[low.0, high.0], message);
     }
 
-    /// `config`, unless anything was rejected.
+    /// Returns `config`, or all errors if any key was rejected.
     fn finish<T>(self, config: T) -> Result<T, ConfigErrors> {
         match self.problems.is_empty() {
             true => Ok(config),
@@ -152,7 +155,7 @@ impl Validated {
             .expect("the key's range fits the field")
     }
 
-    /// A number that may have a fraction, which is cut off.
+    /// Reads a number and drops its fractional part.
     fn rate(&self, name: &'static str) -> u64 {
         let rate: f64 = self.text(name).parse().expect("checked to be a number");
         rate as u64
@@ -166,7 +169,7 @@ impl Validated {
         self.optional(name).map(|_| self.millis(name))
     }
 
-    /// A time that two other keys bound.
+    /// Reads a duration and checks that it lies between the values of the keys `min` and `max`.
     fn between(&mut self, name: &'static str, min: &'static str, max: &'static str) -> Duration {
         let value = self.millis(name);
         self.require(
@@ -218,7 +221,7 @@ impl Validated {
     }
 }
 
-/// Where to listen, or whom to reach.
+/// A host and port to listen on or connect to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListenAddress {
     pub host: String,
@@ -226,7 +229,7 @@ pub struct ListenAddress {
 }
 
 impl ListenAddress {
-    /// Reads host:port; an IPv6 host stands in brackets.
+    /// Parses `host:port`. An IPv6 host is enclosed in brackets.
     pub fn parse(text: &str) -> Option<Self> {
         let (host, port) = text.trim().rsplit_once(':')?;
         let host = host
@@ -248,8 +251,7 @@ impl ListenAddress {
                 .is_ok_and(|address| address.is_loopback())
     }
 
-    /// Whether it stands for every address of this machine, and so for none that could be told to
-    /// others.
+    /// Whether this is a wildcard address such as `0.0.0.0`, which cannot be advertised.
     pub fn is_unspecified(&self) -> bool {
         self.host
             .parse::<std::net::IpAddr>()
@@ -283,7 +285,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// A broker's configuration. What topics share is not here: it is read from the image.
+/// A broker's configuration. Topic defaults are not included: they come from the metadata image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerConfig {
     pub node_id: BrokerId,
@@ -292,7 +294,7 @@ pub struct BrokerConfig {
     pub client_listener: ListenAddress,
     /// Where other brokers connect.
     pub internal_listener: ListenAddress,
-    /// CLIENT and INTERNAL as others shall use them.
+    /// The advertised addresses of the CLIENT and INTERNAL listeners.
     pub advertised_listeners: Vec<Listener>,
     pub http_listener: ListenAddress,
     pub log_dirs: Vec<PathBuf>,
@@ -300,7 +302,7 @@ pub struct BrokerConfig {
     /// `replica.selector.class` is set: consumers may read from followers.
     pub follower_reads: bool,
     pub log_format: LogFormat,
-    /// The longest session to expect. The controllers decide.
+    /// The longest session timeout to expect. The controllers determine the actual timeout.
     pub session_timeout: Duration,
     pub heartbeat_interval: Duration,
     pub auto_create_topics_enable: bool,
@@ -320,9 +322,9 @@ pub struct BrokerConfig {
     pub controlled_shutdown_enable: bool,
     pub controlled_shutdown_timeout: Duration,
     pub log_retention_check_interval: Duration,
-    /// How much is kept set aside in all.
+    /// Limit on the total size of salvaged data.
     pub salvage_max_bytes: u64,
-    /// How long a cut waits for the copying of what it cuts.
+    /// How long a truncation waits for the truncated records to be copied.
     pub salvage_copy_max: Duration,
     pub producer_id_expiration: Duration,
     pub log_cleaner_backoff: Duration,
@@ -341,7 +343,7 @@ pub struct BrokerConfig {
     /// The limits of one group's own heartbeat interval.
     pub group_consumer_heartbeat_intervals: RangeInclusive<Duration>,
     pub group_consumer_max_size: usize,
-    /// By name; the first is the one for members that wish for none.
+    /// Assignor names. The first is the default for members that request none.
     pub group_consumer_assignors: Vec<String>,
     pub group_consumer_migration_policy: String,
     pub offset_metadata_max_bytes: usize,
@@ -353,12 +355,12 @@ pub struct BrokerConfig {
     pub transaction_partition_verification_enable: bool,
     pub transaction_abort_interval: Duration,
     pub transactional_id_expiry_interval: Duration,
-    /// What the file itself says, by key, for DescribeConfigs.
+    /// The values set explicitly in the config file, for DescribeConfigs.
     pub given: BTreeMap<String, String>,
 }
 
 impl BrokerConfig {
-    /// Checks a file and makes it ready.
+    /// Validates a raw config and converts it to typed values.
     pub fn load(raw: &RawConfig) -> Result<Self, ConfigErrors> {
         let mut values = validate(raw, Role::Broker);
         let listeners = listeners(&mut values, "listeners");
@@ -472,8 +474,8 @@ impl BrokerConfig {
         values.finish(config)
     }
 
-    /// What the file says of values the whole cluster shares. They count only in the file of the
-    /// controller in office.
+    /// Returns the cluster-wide values set in this file. They take effect only when set in the
+    /// active controller's file.
     pub fn cluster_values(&self) -> BTreeMap<String, String> {
         cluster_values(&self.given)
     }
@@ -502,12 +504,12 @@ pub struct ControllerConfig {
     pub max_events: usize,
     pub auto_leader_rebalance_enable: bool,
     pub leader_imbalance_check_interval: Duration,
-    /// What the file itself says, by key, for descriptions.
+    /// The values set explicitly in the config file, used to describe configs.
     pub given: BTreeMap<String, String>,
 }
 
 impl ControllerConfig {
-    /// Checks a file and makes it ready.
+    /// Validates a raw config and converts it to typed values.
     pub fn load(raw: &RawConfig) -> Result<Self, ConfigErrors> {
         let mut values = validate(raw, Role::Controller);
         let config = Self {
@@ -570,12 +572,12 @@ impl ControllerConfig {
         );
     }
 
-    /// The values this controller records in the metadata log when it takes office.
+    /// Returns the values this controller records in the metadata log when it becomes active.
     pub fn recorded_values(&self) -> BTreeMap<String, String> {
         cluster_values(&self.given)
     }
 
-    /// How long silence is forgiven.
+    /// Returns the broker liveness timeouts.
     pub fn timings(&self) -> Timings {
         Timings {
             session_timeout: self.session_timeout,
@@ -592,7 +594,8 @@ fn cluster_values(given: &BTreeMap<String, String>) -> BTreeMap<String, String> 
         .collect()
 }
 
-/// Reads NAME://host:port, …; PLAINTEXT, Kafka's usual name, means CLIENT.
+/// Parses a comma-separated list of `NAME://host:port`. Kafka's usual name `PLAINTEXT` is an alias
+/// for `CLIENT`.
 fn listeners(values: &mut Validated, key: &'static str) -> Vec<(String, ListenAddress)> {
     let mut listeners: Vec<(String, ListenAddress)> = Vec::new();
     let text = values.optional(key).unwrap_or_default().to_owned();

@@ -1,19 +1,19 @@
-//! A topic's configuration, ready to use.
-//! Law: built from values the table has checked; times are milliseconds, as records count them.
+//! Typed topic configuration, built from validated values. Times are in milliseconds, like record
+//! timestamps.
 
 use super::value::items;
 
-/// Which segments go: the old ones, those whose keys have newer values, or both.
+/// `cleanup.policy`: delete old segments, compact by key, or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicy {
     pub delete: bool,
     pub compact: bool,
 }
 
-/// What is done about the compression of a produced batch.
+/// `compression.type`: how a produced batch is compressed in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompressionType {
-    /// Keep the producer's.
+    /// Keeps the producer's compression.
     Producer,
     Uncompressed,
     Gzip,
@@ -22,7 +22,7 @@ pub enum CompressionType {
     Zstd,
 }
 
-/// Whose clock a record's timestamp is.
+/// `message.timestamp.type`: whether the producer or the broker sets record timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
     CreateTime,
@@ -34,12 +34,12 @@ pub enum TimestampType {
 pub enum Durability {
     /// On the disk of every in-sync replica.
     Flushed,
-    /// In their page caches.
+    /// In the page cache of every in-sync replica.
     PageCache,
 }
 
 impl Durability {
-    /// What a checked value of `acks.durability` means.
+    /// Parses a validated `acks.durability` value.
     pub(crate) fn from_value(value: &str) -> Self {
         match value.trim() {
             "page.cache" => Self::PageCache,
@@ -53,7 +53,7 @@ impl Durability {
 pub struct TopicConfig {
     pub acks_durability: Durability,
     pub cleanup_policy: CleanupPolicy,
-    /// -1 leaves it to the codec.
+    /// -1 selects the codec's default level.
     pub compression_gzip_level: i32,
     pub compression_lz4_level: i32,
     pub compression_zstd_level: i32,
@@ -76,12 +76,12 @@ pub struct TopicConfig {
     pub preallocate: bool,
     /// `None` for no limit.
     pub retention_bytes: Option<i64>,
-    /// `None` for ever.
+    /// `None` for no time limit.
     pub retention_ms: Option<i64>,
     pub salvage_enable: bool,
     /// `None` for no limit.
     pub salvage_retention_bytes: Option<i64>,
-    /// `None` for ever.
+    /// `None` for no time limit.
     pub salvage_retention_ms: Option<i64>,
     pub segment_bytes: i32,
     pub segment_index_bytes: i32,
@@ -91,8 +91,8 @@ pub struct TopicConfig {
 }
 
 impl TopicConfig {
-    /// Builds it from a lookup of effective values. A value that is not what its key demands, which
-    /// checked input cannot contain, counts as the default.
+    /// Builds the config from a lookup of effective values. An invalid value, which validated input
+    /// cannot contain, falls back to the default.
     pub(crate) fn from_values(value: impl Fn(&'static str) -> String) -> Self {
         let long = |name| whole(name, &value(name));
         let int = |name| i32::try_from(long(name)).unwrap_or(i32::MAX);

@@ -1,12 +1,13 @@
-//! Whether a text is a value of a key, and how that value is spelled.
-//! Law: what passes here can be read by the typed structs without failing.
+//! Validation and canonicalization of config values.
+//!
+//! Invariant: the typed config structs can parse every value accepted here.
 
 use std::collections::BTreeSet;
 
 use super::{ConfigError, ConfigKey, Kind};
 
-/// The value as it is stored: without the space around it, in the one spelling its type has. Kafka
-/// takes the same spellings.
+/// Returns the stored form of a value: trimmed and in its type's canonical spelling. Accepts the
+/// same spellings as Kafka.
 pub(super) fn canonical(key: &ConfigKey, value: &str) -> Result<String, ConfigError> {
     let refuse = |why: String| {
         ConfigError::new(

@@ -1,7 +1,9 @@
-//! The life of a broker: registered, unfenced, shutting down, fenced, forgotten (KIP-631).
-//! Law: a new incarnation never keeps the roles of the one before. An intact replica keeps its
-//! place in the ISR only while nobody live leads, and otherwise goes to the ELR where that is; one
-//! that is not intact leaves both at once, even as the last member.
+//! Broker lifecycle: registration, unfencing, controlled shutdown, fencing and unregistration
+//! (KIP-631).
+//!
+//! Invariant: a new incarnation never inherits the roles of the previous one. An intact replica
+//! stays in the ISR only while the partition has no live leader, and otherwise moves to the ELR if
+//! there is one. A replica that is not intact leaves both immediately, even as the last member.
 
 use std::collections::BTreeSet;
 
@@ -17,13 +19,14 @@ use crate::log_state::LogState;
 use crate::record::{MetadataRecord, PartitionChange, RegisterBroker};
 use crate::rpc::{AssignDirectoriesRequest, HeartbeatReply, HeartbeatRequest, RegisterRequest};
 
-/// Registers a broker. It starts fenced; its epoch is in the image once the decision is applied,
-/// and is then to be told to [`Heartbeats::registered`].
+/// Registers a broker, initially fenced. Once the decision is applied, the caller must read the
+/// broker epoch from the image and pass it to [`Heartbeats::registered`].
 ///
-/// The same incarnation asking again keeps its epoch. A new one on the same directory is accepted
-/// as soon as its predecessor's session stream has ended: the directory's lock proves that
-/// predecessor dead, and whose stream is still open runs on a copy of the directory. On another
-/// directory it is accepted only when the predecessor's session is over.
+/// A retry by the same incarnation keeps its epoch. A new incarnation on the same directory is
+/// accepted as soon as the previous session stream has ended, because the directory lock proves
+/// that the old process is dead. If the stream is still open, one of the two runs on a copy of the
+/// directory. An incarnation on a different directory is accepted only after the previous session
+/// has expired.
 pub fn register(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -32,7 +35,7 @@ pub fn register(
 ) -> Result<Decision<()>, Refusal> {
     check_registration(image, request)?;
     let Some(known) = image.broker(request.broker_id) else {
-        // It may have been forgotten, and its replicas not.
+        // An unregistered broker may still have replicas assigned to it.
         let mut records = take_roles(image, soft, None, request);
         records.push(introduce(request, None));
         return Ok(decided(records));
@@ -103,8 +106,7 @@ fn check_registration(image: &MetadataImage, request: &RegisterRequest) -> Resul
     Ok(())
 }
 
-/// The record by which a broker becomes known; of the same incarnation with the epoch and state it
-/// already has.
+/// Builds the registration record. A known incarnation keeps its epoch and state.
 fn introduce(
     request: &RegisterRequest,
     known: Option<&std::sync::Arc<BrokerImage>>,
@@ -126,7 +128,7 @@ fn introduce(
     })
 }
 
-/// Takes from an earlier incarnation what a new one must not have.
+/// Returns the records that remove the partition roles a new incarnation must not inherit.
 fn take_roles(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -174,7 +176,7 @@ fn take_roles(
             change.unfilled = Some([&partition.unfilled[..], &[id]].concat());
         }
         if !intact && elected.leader.is_none() {
-            // For the operator to know who had all there was; the last to lose its place comes
+            // Shows the operator which replicas were complete. The most recently removed one comes
             // last.
             let mut last_known = partition.last_known_elr.clone();
             last_known.retain(|member| *member != id);
@@ -186,16 +188,16 @@ fn take_roles(
     records
 }
 
-/// Whether a replica that comes back so may keep its place in the ISR and the ELR.
+/// Whether a replica that returns in this state may stay in the ISR and the ELR.
 #[cfg_attr(feature = "mutations", without(WipedCountsAsIntact => true))]
 fn is_intact(state: LogState) -> bool {
     state.has_lost_nothing()
 }
 
-/// What must be concluded of a replica from the directories that came back with its broker,
-/// whatever the broker says of it: it may not know all that was agreed. Where it never said in
-/// which of them the replica lies, all it had must have come back; of a broker that was forgotten
-/// nobody knows what that was.
+/// Infers a replica's state from the directories its broker registered with, independently of the
+/// broker's own report, since the broker's metadata may be stale. If the replica's directory was
+/// never recorded, all previous directories must be present. For an unregistered broker these are
+/// unknown.
 fn state_by_place(
     partition: &PartitionImage,
     known: Option<&BrokerImage>,
@@ -203,11 +205,11 @@ fn state_by_place(
 ) -> LogState {
     let is_back = |directory: &DirectoryId| request.directories.contains(directory);
     match (partition.directory(request.broker_id), known) {
-        // Nothing was in it.
+        // The replica never held any data.
         (Some(DirectoryId::LOST), _) => LogState::Intact,
         (Some(directory), _) if is_back(&directory) => LogState::Intact,
         (Some(_), _) if request.some_offline => LogState::Unreadable,
-        // The broker names the logs that are gone: this one may have been moved to another
+        // The broker reports missing logs itself. This one may have been moved to another
         // directory.
         (Some(_), _) => LogState::Behind,
         (None, Some(known)) if known.directories.iter().all(is_back) => LogState::Intact,
@@ -215,7 +217,7 @@ fn state_by_place(
     }
 }
 
-/// Answers a heartbeat, and decides what it asks for: to be fenced, unfenced, or let go.
+/// Handles a broker heartbeat, including requests to be fenced, unfenced or allowed to shut down.
 pub fn heartbeat(
     image: &MetadataImage,
     soft: &mut Heartbeats,
@@ -300,10 +302,10 @@ fn is_counted_on(image: &MetadataImage, id: BrokerId) -> bool {
     })
 }
 
-/// Whether a broker that is shutting down leads nothing, no leader counts on it, and every active
-/// broker has learnt that. A leader this controller has not heard from yet, as it has just taken
-/// office, still counts on it: its ISR is not changed over its head, and its writes would wait for
-/// one that is gone.
+/// Whether a broker in controlled shutdown may stop: it leads no partition, is in no other leader's
+/// ISR, and every active broker has applied that state. This also waits for leaders that a newly
+/// active controller has not heard from yet. Their ISRs are left unchanged, so their writes would
+/// block on the stopped broker.
 fn may_go(image: &MetadataImage, soft: &mut Heartbeats, id: BrokerId) -> bool {
     let leads = image
         .partitions()
@@ -322,8 +324,7 @@ fn may_go(image: &MetadataImage, soft: &mut Heartbeats, id: BrokerId) -> bool {
         .all(|broker| soft.metadata_offset(broker.id) >= offset)
 }
 
-/// Fences a broker that has been silent for too long: it leads nothing any more and leaves the ISRs
-/// of live leaders.
+/// Fences an unresponsive broker. It loses all leaderships and leaves the ISRs of live leaders.
 pub fn fence(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -335,8 +336,8 @@ pub fn fence(
         return Decision::unchanged(());
     };
     let records = vec![state_change(broker, Some(true), None)];
-    // Who is due as well gets nothing: least of all an unclean election, that would give up what
-    // this one has.
+    // Do not elect brokers that are also about to be fenced. An unclean election in particular
+    // would discard this broker's records for nothing.
     let standing = |after: &MetadataImage, other| match soft.is_due(after, other, now) {
         true => Standing::Suspect,
         false => soft.standing(after, other),
@@ -350,8 +351,8 @@ pub fn fence(
     ))
 }
 
-/// Forgets a broker that is gone. One that lives would only register again, and one that replicas
-/// are assigned to is waited for.
+/// Unregisters a broker. Fails if the broker is alive, since it would register again, or if it
+/// still has replicas assigned.
 pub fn unregister(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -389,9 +390,9 @@ pub fn unregister(
     }
 }
 
-/// Takes leadership from a broker, and keeps it away until told otherwise; it stays in sync.
-/// Leadership moves within the ISR only: what nobody else in it can lead stays where it is until
-/// somebody can.
+/// Starts or stops draining a broker. A draining broker hands over its leaderships but stays in
+/// sync. Leadership moves only within the ISR, so the broker keeps a partition until another ISR
+/// member can lead it.
 pub fn drain(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -419,9 +420,9 @@ pub fn drain(
     }
 }
 
-/// Records in which directories a broker has placed its replicas, partitions it holds no replica of
-/// passed over. In a directory that is not online, one that failed before anybody heard of the
-/// replica, it is of no use: somebody else leads.
+/// Records the log directories of a broker's replicas, ignoring partitions it has no replica of. A
+/// replica in an offline directory (one that failed before the assignment was reported) is
+/// unusable, so another leader is elected.
 pub fn assign_directories(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -493,8 +494,7 @@ pub(super) fn known_incarnation(
     Ok(broker)
 }
 
-/// A broker's change of state with its cause, followed by what it means for the partitions it has
-/// replicas of.
+/// Appends the partition changes that follow from a broker's state change to `records`.
 fn with_consequences(
     image: &MetadataImage,
     soft: &Heartbeats,

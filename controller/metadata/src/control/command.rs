@@ -1,6 +1,6 @@
-//! Everything a client may ask of the controller, and the answers, as they travel from a broker or
-//! the admin API.
-//! Law: shapes only. −1 means "the default" where Kafka's messages say so.
+//! Admin commands and their responses, sent to the controller by brokers and the admin API.
+//!
+//! This module has data types only. As in Kafka's messages, −1 selects the default.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::Refusal;
 use crate::record::ConfigResource;
 
-/// What a client asked for.
+/// An admin request from a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
@@ -20,7 +20,7 @@ pub enum Command {
     CreatePartitions(CreatePartitions),
     /// IncrementalAlterConfigs: each operation changes one value.
     AlterConfigs(AlterConfigs),
-    /// AlterConfigs as it used to be: the values given replace all the resource has.
+    /// Legacy AlterConfigs: the given values replace all configs of the resource.
     ReplaceConfigs(ReplaceConfigs),
     ElectLeaders(ElectLeaders),
     /// AlterPartitionReassignments: begins, replaces or cancels moves of replicas.
@@ -28,16 +28,16 @@ pub enum Command {
     UnregisterBroker {
         broker_id: BrokerId,
     },
-    /// Takes leadership from a broker and keeps it away, or ends that.
+    /// Starts or stops draining leadership from a broker.
     DrainBroker {
         broker_id: BrokerId,
         draining: bool,
     },
-    /// Changes what the whole cluster has agreed to understand.
+    /// Changes the cluster's finalized feature levels.
     UpdateFeatures(UpdateFeatures),
 }
 
-/// The answer, of the same name as its command.
+/// The response to a command. Each variant is named after its command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CommandReply {
@@ -45,7 +45,7 @@ pub enum CommandReply {
     CreateTopics(Vec<CreateTopicResult>),
     DeleteTopics(Vec<DeleteTopicResult>),
     CreatePartitions(Vec<CreatePartitionsResult>),
-    /// The answer to both ways of altering.
+    /// The response to both `AlterConfigs` and `ReplaceConfigs`.
     AlterConfigs(Vec<AlterConfigsResult>),
     ElectLeaders(Vec<ElectLeadersResult>),
     /// One result per partition asked for, in that order.
@@ -55,12 +55,12 @@ pub enum CommandReply {
     UpdateFeatures(Outcome),
 }
 
-/// Whether one thing that was asked for succeeded.
+/// The result of one item of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     /// Kafka's error code, 0 for success.
     pub error: i16,
-    /// With an error: what was wrong.
+    /// The error message, if the item failed.
     pub message: Option<String>,
 }
 
@@ -93,7 +93,7 @@ impl From<Refusal> for Outcome {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateFeatures {
     pub updates: Vec<FeatureUpdate>,
-    /// Say what would happen, and do nothing.
+    /// Validates the request without applying it.
     pub validate_only: bool,
 }
 
@@ -102,24 +102,24 @@ pub struct FeatureUpdate {
     pub feature: String,
     /// The level wanted.
     pub level: i16,
-    /// Whether it is to fall.
+    /// Whether this is a downgrade.
     pub downgrade: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTopics {
     pub topics: Vec<NewTopic>,
-    /// Say what would happen, and do nothing.
+    /// Validates the request without applying it.
     pub validate_only: bool,
 }
 
-/// A topic as it was asked for.
+/// A topic to create.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTopic {
     pub name: String,
-    /// −1 for `num.partitions`, and with assignments.
+    /// −1 to use `num.partitions`. Also −1 when `assignments` is given.
     pub num_partitions: i32,
-    /// −1 for `default.replication.factor`, and with assignments.
+    /// −1 to use `default.replication.factor`. Also −1 when `assignments` is given.
     pub replication_factor: i16,
     /// The replicas of each partition, if the client wants to choose; empty otherwise.
     pub assignments: Vec<(PartitionIndex, Vec<BrokerId>)>,
@@ -156,9 +156,9 @@ pub enum TopicSelector {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteTopicResult {
-    /// `None` when asked by an id nobody knows.
+    /// `None` if the request named an unknown topic id.
     pub name: Option<String>,
-    /// Zero when asked by a name nobody knows.
+    /// Zero if the request named an unknown topic name.
     pub topic_id: TopicId,
     pub outcome: Outcome,
 }
@@ -172,7 +172,7 @@ pub struct CreatePartitions {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewPartitions {
     pub name: String,
-    /// How many the topic shall have in the end.
+    /// The new total number of partitions.
     pub count: i32,
     /// The replicas of each new partition, if the client wants to choose.
     pub assignments: Option<Vec<Vec<BrokerId>>>,
@@ -219,7 +219,7 @@ pub enum ConfigOpKind {
 }
 
 impl ConfigOpKind {
-    /// The kind that the wire's number means.
+    /// Converts the operation code used on the wire.
     pub fn from_wire(kind: i8) -> Option<Self> {
         match kind {
             0 => Some(Self::Set),
@@ -252,7 +252,8 @@ pub struct AlterConfigsResult {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectLeaders {
     pub election: ElectionType,
-    /// `None` for every partition; those that need nothing are then left out of the answer.
+    /// `None` selects all partitions. Those that need no election are then omitted from the
+    /// response.
     pub partitions: Option<Vec<(String, PartitionIndex)>>,
 }
 
@@ -261,12 +262,12 @@ pub struct ElectLeaders {
 pub enum ElectionType {
     /// 0 on the wire: give leadership back to the first replica of the assignment.
     Preferred,
-    /// 1 on the wire: accept a leader that may lack records, where there is none.
+    /// 1 on the wire: if the partition has no leader, elect one that may lack records.
     Unclean,
 }
 
 impl ElectionType {
-    /// The type that the wire's number means.
+    /// Converts the election type code used on the wire.
     pub fn from_wire(kind: i8) -> Option<Self> {
         match kind {
             0 => Some(Self::Preferred),
@@ -283,18 +284,18 @@ pub struct ElectLeadersResult {
     pub outcome: Outcome,
 }
 
-/// Replicas are to be moved (KIP-455).
+/// A partition reassignment request (KIP-455).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reassign {
     pub partitions: Vec<ReassignPartition>,
     /// Whether a partition may get more or fewer replicas than it has.
     pub allow_replication_factor_change: bool,
-    /// Whether one refusal refuses all.
+    /// Whether one rejected partition fails the whole request.
     pub all_or_nothing: bool,
-    /// Bytes a second that the replicas which are added may cost each broker; as it is when `None`.
-    /// It ends with the moves.
+    /// Per-broker replication throttle for the added replicas, in bytes per second. `None` leaves
+    /// it unchanged. It is removed when the reassignments finish.
     pub throttle: Option<i64>,
-    /// Say what would happen, and do nothing.
+    /// Validates the request without applying it.
     pub validate_only: bool,
 }
 
@@ -302,7 +303,7 @@ pub struct Reassign {
 pub struct ReassignPartition {
     pub topic: String,
     pub partition: PartitionIndex,
-    /// The replicas as they are to be, the preferred leader first; `None` cancels what is running.
+    /// The target replicas, preferred leader first. `None` cancels the ongoing reassignment.
     pub replicas: Option<Vec<BrokerId>>,
 }
 

@@ -1,7 +1,7 @@
-//! Configuration is changed live: of a topic, a group, a broker, or the cluster's default.
-//! Law: a resource's changes are taken all or none, and what is recorded has passed the table. A
-//! value the whole cluster shares has no per-broker variant; internal topics never allow unclean
-//! elections.
+//! Dynamic config changes for topics, groups, brokers and the cluster default.
+//!
+//! Invariant: the changes to one resource are atomic, and only validated values are recorded.
+//! Cluster-wide values have no per-broker variant. Internal topics never allow unclean elections.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ pub fn alter(image: &MetadataImage, request: &AlterConfigs) -> Decision<Vec<Alte
     record(image, changes, request.validate_only)
 }
 
-/// Replaces all that is set for a resource by what is given.
+/// Replaces all configs of each resource with the given values.
 pub fn replace(
     image: &MetadataImage,
     request: &ReplaceConfigs,
@@ -52,8 +52,8 @@ pub fn replace(
     record(image, changes, request.validate_only)
 }
 
-/// The overrides a topic shall have, each in its one spelling, if it may have them: each by itself
-/// and all together.
+/// Validates a topic's overrides, individually and in combination, and returns them in canonical
+/// form.
 pub fn topic_values(
     image: &MetadataImage,
     topic: &str,
@@ -69,7 +69,7 @@ pub fn topic_values(
     Ok(values)
 }
 
-/// A value that a resource may have, in its one spelling.
+/// Validates a value for a resource and returns its canonical form.
 fn checked(resource: &ConfigResource, key: &ConfigKey, value: &str) -> Result<String, Refusal> {
     let refuse = |message| Refusal::new(ErrorCode::InvalidConfig, message);
     let value = key
@@ -89,7 +89,7 @@ fn checked(resource: &ConfigResource, key: &ConfigKey, value: &str) -> Result<St
     }
 }
 
-/// Whether values that depend on each other fit.
+/// Checks constraints that span several keys.
 fn check_together(
     image: &MetadataImage,
     resource: &ConfigResource,
@@ -101,7 +101,8 @@ fn check_together(
     let number = |name: &str| -> i64 {
         let given = values.get(name).and_then(|value| value.trim().parse().ok());
         given.unwrap_or_else(|| {
-            // No topic has an empty name: it has what those have that say nothing.
+            // No topic has an empty name, so this lookup returns the default for topics without an
+            // override.
             let in_force = image.effective_topic_value("", name);
             in_force
                 .and_then(|value| value.parse().ok())
@@ -118,7 +119,7 @@ fn check_together(
     Ok(())
 }
 
-/// The values a resource shall have, or why not.
+/// The new configs of a resource, or the reason they were rejected.
 type Wanted = Result<BTreeMap<String, String>, Refusal>;
 
 fn record<'a>(
@@ -146,7 +147,7 @@ fn record<'a>(
     Decision { records, response }
 }
 
-/// The records that turn what a resource has into what it shall have.
+/// Returns the records that change a resource's configs to `wanted`.
 fn difference(
     image: &MetadataImage,
     resource: &ConfigResource,
@@ -174,8 +175,8 @@ fn after_operations(image: &MetadataImage, resource: &ConfigResource, ops: &[Con
     let mut wanted = values_of(image, resource);
     let mut seen = BTreeSet::new();
     for op in ops {
-        // Whoever copies settings takes back what it knows and this cluster need not (MirrorMaker 2
-        // does).
+        // Allow deleting unknown keys: tools that copy configs, such as MirrorMaker 2, delete keys
+        // this cluster may not have.
         let known = match op.kind {
             ConfigOpKind::Delete => key_of(resource, &op.name).ok(),
             _ => Some(key_of(resource, &op.name)?),
@@ -263,7 +264,7 @@ fn check_resource(image: &MetadataImage, resource: &ConfigResource) -> Result<()
     }
 }
 
-/// The row of a key as far as it can be changed for this resource.
+/// Returns the definition of a key, or an error if it cannot be changed on this resource.
 fn key_of(resource: &ConfigResource, name: &str) -> Result<&'static ConfigKey, Refusal> {
     let refuse = |message: String| Err(Refusal::new(ErrorCode::InvalidConfig, message));
     match resource {
@@ -295,7 +296,7 @@ fn key_of(resource: &ConfigResource, name: &str) -> Result<&'static ConfigKey, R
     }
 }
 
-/// What holds for a key of a resource that has no value of its own.
+/// Returns the effective value of a key for a resource that does not override it.
 fn in_force(
     image: &MetadataImage,
     resource: &ConfigResource,

@@ -1,9 +1,10 @@
-//! Who leads a partition: one total function, and the change it means.
-//! Law: without an unclean policy nobody outside ISR ∪ ELR is ever elected. Everybody in ISR ∪ ELR
-//! has everything below the high watermark: who leaves the ISR while fewer than min.insync.replicas
-//! stay in it goes to the ELR, and while the ELR is not empty its leader's high watermark stands
-//! still. The ISR does not become empty here: the last member keeps its place until it is back, or
-//! registers with a replica that is not intact.
+//! Partition leader election and the resulting partition changes.
+//!
+//! Invariant: only an unclean election can choose a replica outside ISR ∪ ELR, and every member of
+//! ISR ∪ ELR has all records below the high watermark. A replica that leaves an ISR smaller than
+//! `min.insync.replicas` moves to the ELR, and the high watermark does not advance while the ELR is
+//! non-empty. Elections never empty the ISR: the last member stays until it returns or registers
+//! with a replica that is not intact.
 
 use std::collections::BTreeMap;
 
@@ -13,23 +14,23 @@ use crate::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::log_state::LogState;
 use crate::record::{LeaderRecoveryState, MetadataRecord, PartitionChange};
 
-/// How the cause of every unclean election begins.
+/// Prefix of the cause recorded for every unclean election.
 pub const UNCLEAN_ELECTION: &str = "unclean election";
 
-/// What a replica's broker may do in an election.
+/// A broker's eligibility in a leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// Unfenced and heard from: it may lead.
+    /// Unfenced and sending heartbeats. May lead.
     Active,
-    /// As active, but leadership is to be taken from it: it leads only what nobody else may lead.
+    /// Active but being drained. Leads only partitions that no other replica can lead.
     Draining,
-    /// Unfenced, but its stream broke or this controller has not heard from it yet: it keeps what
-    /// it has and gets nothing.
+    /// Unfenced, but its session stream broke or this controller has not heard from it yet. Keeps
+    /// its current roles and gets no new ones.
     Suspect,
-    /// Shutting down: it gives up whatever another can take over.
+    /// In controlled shutdown. Hands over every partition that another replica can lead.
     Leaving,
-    /// Fenced, and heard from all the same: it is starting. It is as good as out, except that
-    /// nobody is elected uncleanly over its head.
+    /// Fenced but sending heartbeats, so it is starting up. Treated like `Out`, except that unclean
+    /// elections wait for it.
     Returning,
     /// Fenced and silent, unknown, or its directory is offline.
     Out,
@@ -42,21 +43,21 @@ pub enum Policy {
     Clean,
     /// Yes: records may be lost.
     Unclean,
-    /// Yes, and an operator asks for it: all of them may be.
+    /// Yes, at an operator's request: all records may be lost.
     ByHand,
 }
 
-/// What is in force for a partition when its leader is elected.
+/// The settings that govern a partition's leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Terms {
-    /// What may be done when nobody in ISR ∪ ELR can lead.
+    /// What to do when no member of ISR ∪ ELR can lead.
     pub policy: Policy,
     /// `min.insync.replicas`, but never more than there are replicas.
     pub min_isr: usize,
 }
 
 impl Terms {
-    /// What is in force now.
+    /// Returns the current settings for a partition.
     pub fn of(image: &MetadataImage, topic: &TopicImage, partition: &PartitionImage) -> Self {
         Self {
             policy: policy_of(image, topic),
@@ -69,7 +70,7 @@ impl Terms {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Elected {
-    /// `None` when nobody may lead.
+    /// `None` if no replica is eligible.
     pub leader: Option<BrokerId>,
     /// The ISR under that leader.
     pub isr: Vec<BrokerId>,
@@ -79,7 +80,7 @@ pub struct Elected {
     pub unclean: bool,
 }
 
-/// Elects the leader of a partition. The first of these that there is, each time in assignment
+/// Elects the leader of a partition. Takes the first match below, breaking ties by assignment
 /// order:
 ///
 /// 1. the present leader, if it still may lead;
@@ -162,7 +163,8 @@ pub fn elect(
     unchanged(None)
 }
 
-/// A leader that is only suspected stays as it is; one that is shutting down does not.
+/// Whether a leader that is not active keeps its leadership: a suspect one does, one that is
+/// shutting down does not.
 #[cfg_attr(feature = "mutations", without(
     LeavingKeepsLeading if leader == Standing::Leaving => true
 ))]
@@ -170,8 +172,8 @@ fn is_left_in_office(leader: Standing) -> bool {
     leader == Standing::Suspect
 }
 
-/// A leader that is shutting down and has no successor goes on alone: with members that are out in
-/// its ISR nobody else could ever join, and take over.
+/// Returns the ISR for a leader that is shutting down without a successor. Unavailable members are
+/// removed, because otherwise no other replica could join the ISR and take over.
 #[cfg_attr(feature = "mutations", without(LeavingLeaderKeepsTheDead => partition.isr.clone()))]
 fn isr_of_leaving_leader(
     partition: &PartitionImage,
@@ -183,10 +185,12 @@ fn isr_of_leaving_leader(
     isr
 }
 
-/// Who leads when nobody who has all records can: the last to lose its place among those that had,
-/// if it is active, or else the first replica. One whose log began with nothing would make the
-/// others cut theirs: the setting alone elects it only if that is so of all replicas, an operator
-/// if whoever may have more is out.
+/// Picks the leader for an unclean election: the replica that most recently lost its complete
+/// status, if it is active, or else the first replica.
+///
+/// A replica that restarted with an empty log would make the others truncate theirs. An automatic
+/// election picks one only if all replicas are in that state, and a manual election only if every
+/// replica that may have more data is unavailable.
 pub fn heir(
     partition: &PartitionImage,
     standing: impl Fn(BrokerId) -> Standing,
@@ -221,7 +225,7 @@ fn has_filled_log(partition: &PartitionImage, replica: BrokerId) -> bool {
     !partition.log_state(replica).has_nothing()
 }
 
-/// Whom an operator's unclean election would choose, by what every controller knows.
+/// Returns the replica that a manual unclean election would choose, based on the image alone.
 pub fn heir_by_hand(image: &MetadataImage, partition: &PartitionImage) -> Option<BrokerId> {
     let standing = |replica| match image.broker(replica) {
         Some(broker) if broker.is_active() && broker.draining => Standing::Draining,
@@ -232,7 +236,8 @@ pub fn heir_by_hand(image: &MetadataImage, partition: &PartitionImage) -> Option
     heir(partition, standing, Policy::ByHand)
 }
 
-/// The ISR and ELR once somebody of them leads: who is out or leaving loses its place in the ISR.
+/// Computes the ISR and ELR under `leader`. Members that are unavailable or shutting down leave the
+/// ISR.
 fn under_leader(
     partition: &PartitionImage,
     leader: BrokerId,
@@ -257,9 +262,9 @@ fn under_leader(
     }
 }
 
-/// The ELR beside a new ISR (KIP-966): nobody once enough are in sync, since from then on the high
-/// watermark moves without the others; before that everybody who was in the ISR or ELR, in
-/// assignment order.
+/// Computes the ELR for a new ISR (KIP-966). It is empty if the ISR has at least `min_isr` members,
+/// because the high watermark then advances without the other replicas. Otherwise it holds the
+/// previous ISR and ELR members outside the new ISR, in assignment order.
 pub fn elr_beside(partition: &PartitionImage, isr: &[BrokerId], min_isr: usize) -> Vec<BrokerId> {
     if isr.len() >= min_isr {
         return Vec::new();
@@ -274,7 +279,7 @@ pub fn elr_beside(partition: &PartitionImage, isr: &[BrokerId], min_isr: usize) 
         .collect()
 }
 
-/// The record that turns a partition as it is into what was elected; `None` if that is how it is.
+/// Returns the record that applies an election result, or `None` if nothing changes.
 ///
 /// A change of leader raises the leader epoch, leaderless or not; every change raises the partition
 /// epoch.
@@ -306,7 +311,7 @@ pub fn change(
             index,
             partition.partition_epoch.next(),
             match elected.unclean {
-                // Nobody asked for it but the topic's setting.
+                // The election was triggered by the topic config, not by an operator.
                 true if cause != UNCLEAN_ELECTION => {
                     format!("{UNCLEAN_ELECTION}, which the topic allows: {cause}")
                 }
@@ -316,8 +321,8 @@ pub fn change(
     })
 }
 
-/// Brings the partitions in line with who may lead now: the one path by which leaders and ISRs
-/// follow the brokers. With `of`, only those of which that broker has a replica.
+/// Updates leaders and ISRs to match the brokers' current state. All broker state changes reach
+/// partitions through this function. If `of` is set, only that broker's partitions are considered.
 pub fn reconcile(
     image: &MetadataImage,
     standing: impl Fn(BrokerId) -> Standing,
@@ -340,8 +345,8 @@ pub fn reconcile(
     records
 }
 
-/// The same for one partition; a replica in a directory that is offline is out whatever its broker
-/// says.
+/// Reconciles one partition. A replica in an offline directory is unavailable regardless of its
+/// broker's state.
 pub fn reconcile_partition(
     image: &MetadataImage,
     topic: &TopicImage,
@@ -368,7 +373,7 @@ pub fn reconcile_partition(
     change(topic.id, index, partition, &elected, cause)
 }
 
-/// A broker's standing for one of its replicas: with the directory offline it is out.
+/// Returns a replica's standing: that of its broker, or `Out` if its directory is offline.
 pub fn standing_of_replica(
     image: &MetadataImage,
     partition: &PartitionImage,
@@ -381,7 +386,7 @@ pub fn standing_of_replica(
     }
 }
 
-/// The policy a topic's configuration asks for, as of now.
+/// Returns the election policy set by the topic's current config.
 #[cfg_attr(feature = "mutations", without(UncleanWhateverThePolicy => Policy::Unclean))]
 pub fn policy_of(image: &MetadataImage, topic: &TopicImage) -> Policy {
     if image.unclean_election_allowed(&topic.name) {

@@ -1,5 +1,7 @@
-//! What the whole cluster has agreed to understand, and how that is changed (KIP-584).
-//! Law: nothing that a controller or a registered broker does not understand is ever agreed on.
+//! Finalized feature levels and their updates (KIP-584).
+//!
+//! Invariant: a level is finalized only if every controller and every registered broker supports
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +12,13 @@ use super::{Decision, Refusal};
 use crate::image::{KUORUM_VERSION, METADATA_VERSION, MetadataImage, TRANSACTION_VERSION};
 use crate::record::MetadataRecord;
 
-/// A feature, and the levels of it that this build understands.
+/// A feature and the range of levels this build supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feature {
-    /// Kafka's name of it.
+    /// The feature name.
     pub name: &'static str,
     pub least: i16,
-    /// New clusters begin with it.
+    /// The highest supported level. New clusters start at this level.
     pub most: i16,
 }
 
@@ -28,8 +30,8 @@ pub const FEATURES: [Feature; 3] = [
         least: 25,
         most: 25,
     },
-    // From 2 on every transaction has an epoch of its own (KIP-890). A cluster of an earlier
-    // version is at 0.
+    // From level 2, every transaction has its own producer epoch (KIP-890). Clusters created by
+    // earlier versions are at 0.
     Feature {
         name: TRANSACTION_VERSION,
         least: 0,
@@ -54,9 +56,8 @@ pub fn understood() -> BTreeMap<String, i16> {
         .collect()
 }
 
-/// The first feature that the cluster has finalized at a level which is above what somebody
-/// understands. A broker of an earlier version says nothing of itself and understands only
-/// `metadata.version`.
+/// Returns the first feature finalized at a level above the one in `understood`. Older brokers
+/// report no features and support only `metadata.version`.
 pub fn beyond<'a>(
     image: &'a MetadataImage,
     understood: &BTreeMap<String, i16>,
@@ -118,7 +119,8 @@ pub fn check_controllers(
     Ok(())
 }
 
-/// UpdateFeatures: changes all levels, or none if one is refused. Below 1 a feature is taken away.
+/// Handles UpdateFeatures atomically: one rejected update fails all. A level below 1 disables the
+/// feature.
 pub fn update(image: &MetadataImage, request: &UpdateFeatures) -> Decision<Outcome> {
     let changes = request.updates.iter();
     let changes: Result<Vec<_>, _> = changes.map(|update| change(image, update)).collect();
@@ -132,7 +134,7 @@ pub fn update(image: &MetadataImage, request: &UpdateFeatures) -> Decision<Outco
     }
 }
 
-/// The record that brings a feature to its level, if it is not there yet.
+/// Validates an update and returns its record, or `None` if the feature is already at that level.
 fn change(
     image: &MetadataImage,
     update: &FeatureUpdate,

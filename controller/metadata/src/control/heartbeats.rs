@@ -1,7 +1,9 @@
-//! Who has been heard from: the soft state of the active controller.
-//! Law: nothing here is recorded. A controller that takes office begins with a full session for
-//! every unfenced broker, so that a change of controllers fences nobody, and a broker that died
-//! with its controller is still noticed: soon if its host says so, else when that session is over.
+//! Broker liveness tracking: the active controller's in-memory (soft) state.
+//!
+//! Invariant: nothing here is persisted. A newly active controller grants every unfenced broker a
+//! full session, so a failover fences no broker. A broker that died together with the old
+//! controller is detected early if its address refuses connections, and otherwise when that session
+//! expires.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,21 +14,22 @@ use super::election::Standing;
 use crate::image::MetadataImage;
 use crate::rpc::HeartbeatRequest;
 
-/// How long a stream must have been broken before its broker is fenced even though nobody listens
-/// at its address: whoever was killed together with it is noticed first, so that none of the dead
-/// is elected and none leaves the ISR.
+/// Minimum delay between a broken stream and fencing, even if the broker's address refuses
+/// connections. It lets the controller notice all brokers that died together, so that none of them
+/// is elected or removed from the ISR.
 const SETTLE: Duration = Duration::from_millis(50);
 
-/// The session of a broker that has not told this controller its heartbeat interval. It is an older
-/// program, or it is still looking for the active controller.
+/// Session timeout for a broker that has not reported its heartbeat interval to this controller,
+/// because it runs an older version or is still looking for the active controller.
 pub(crate) const UNTOLD_SESSION: Duration = Duration::from_secs(9);
 
-/// The session of a broker with this heartbeat interval, unless `broker.session.timeout.ms` is set.
+/// Returns the session timeout for a heartbeat interval, used unless `broker.session.timeout.ms` is
+/// set.
 pub(crate) fn default_session(heartbeat_interval: Duration) -> Duration {
     (3 * heartbeat_interval).max(Duration::from_secs(2))
 }
 
-/// How long silence is forgiven.
+/// Broker liveness timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timings {
     /// `broker.session.timeout.ms`, if it is set.
@@ -44,61 +47,63 @@ impl Default for Timings {
     }
 }
 
-/// One streaming session request, so that the end of an old one is not taken for the end of its
-/// successor.
+/// Identifies one session stream, so that the end of an old stream is not mistaken for the end of
+/// its successor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SessionId(u64);
 
-/// What the active controller knows of each broker's life.
+/// The active controller's view of broker liveness.
 #[derive(Clone, Debug, Default)]
 pub struct Heartbeats {
     timings: Timings,
     brokers: BTreeMap<BrokerId, Contact>,
     sessions_opened: u64,
-    /// The latest moment anything was heard from anybody.
+    /// The time of the most recent contact with any broker.
     latest: Monotonic,
 }
 
 #[derive(Clone, Debug)]
 struct Contact {
     epoch: BrokerEpoch,
-    /// When it was last heard from, or when this controller took office.
+    /// The time of the last contact, or when this controller became active.
     last_heard: Monotonic,
-    /// Whether it was heard from since this controller took office.
+    /// Whether the broker has contacted this controller since it became active.
     heard: bool,
-    /// How far its image has come; −1 before the first heartbeat.
+    /// The metadata offset the broker has applied, or −1 before its first heartbeat.
     metadata_offset: i64,
-    /// How often it sends heartbeats, if it has said so.
+    /// The broker's heartbeat interval, if reported.
     interval: Option<Duration>,
     stream: Stream,
-    /// With a controlled shutdown: the offset every active broker must have applied before it may
-    /// go.
+    /// During controlled shutdown, the offset every active broker must apply before this broker may
+    /// stop.
     shutdown_offset: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stream {
-    /// None was opened here, or the end of one is forgiven: only the session timeout counts.
+    /// No stream was opened to this controller, or a broken one was cleared. Only the session
+    /// timeout applies.
     None,
     Open {
         session: u64,
-        /// It said goodbye: the end that follows is no death.
+        /// The broker announced that it will close the stream, so the close is not a failure.
         goodbye: bool,
     },
-    /// It ended without a goodbye.
+    /// The stream ended without a goodbye message.
     Broken {
         at: Monotonic,
-        /// Its own address refuses connections besides: its process is gone.
+        /// The broker's address also refuses connections, so its process is gone.
         refused: bool,
     },
-    /// None was opened here, and its own address refuses connections: its process is gone.
+    /// No stream was opened to this controller and the broker's address refuses connections, so its
+    /// process is gone.
     Refused { at: Monotonic },
-    /// It ended after a goodbye: only the session timeout fences, but nobody holds the broker's id
-    /// any more.
+    /// The stream ended after a goodbye message. Only the session timeout fences the broker, but
+    /// its id is free to register again.
     Left,
 }
 
-/// Why a broker is taken for dead.
+/// Why a broker is considered dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Silence {
     /// Not heard from for `broker.session.timeout.ms`.
@@ -112,7 +117,7 @@ pub enum Silence {
 }
 
 impl Silence {
-    /// For events and logs.
+    /// Returns the cause shown in events and logs.
     pub fn cause(self) -> &'static str {
         match self {
             Self::SessionExpired => "broker fenced: session expired",
@@ -166,7 +171,7 @@ impl Contact {
 }
 
 impl Heartbeats {
-    /// Knows nobody yet.
+    /// Creates a tracker with no brokers.
     pub fn new(timings: Timings) -> Self {
         Self {
             timings,
@@ -174,8 +179,8 @@ impl Heartbeats {
         }
     }
 
-    /// Forgets everything and gives every unfenced broker a full session. To be called when this
-    /// controller's own ControllerEpoch record has been applied, and never before.
+    /// Resets all state and grants every unfenced broker a full session. Call this only after this
+    /// controller's own `ControllerEpoch` record has been applied.
     #[cfg_attr(feature = "mutations", without(DeadBrokersForgotten => self.brokers.clear()))]
     pub fn take_office(&mut self, image: &MetadataImage, now: Now) {
         self.brokers = image
@@ -185,13 +190,14 @@ impl Heartbeats {
             .collect();
     }
 
-    /// A broker's registration was applied: it was heard from, in a new incarnation or not.
+    /// Records an applied registration as contact with the broker, whether or not the incarnation
+    /// is new.
     pub fn registered(&mut self, broker: BrokerId, epoch: BrokerEpoch, now: Now) {
         self.contact(broker, epoch, now);
     }
 
-    /// A heartbeat arrived. To be called on arrival, so that a busy controller does not take a
-    /// queue for silence. Heartbeats of an older incarnation are ignored.
+    /// Records a heartbeat. Call this on arrival, so that queueing delay in a busy controller does
+    /// not expire sessions. Heartbeats of an older incarnation are ignored.
     pub fn heard(&mut self, heartbeat: &HeartbeatRequest, now: Now) {
         if let Some(contact) = self.contact(heartbeat.broker_id, heartbeat.broker_epoch, now) {
             contact.metadata_offset = contact.metadata_offset.max(heartbeat.metadata_offset);
@@ -201,7 +207,8 @@ impl Heartbeats {
         }
     }
 
-    /// This controller could take no heartbeats for so long, which is no broker's silence.
+    /// Extends all sessions by `stall`, the time during which this controller could not receive
+    /// heartbeats.
     pub fn stalled(&mut self, stall: Duration, now: Now) {
         for contact in self.brokers.values_mut() {
             contact.last_heard = (contact.last_heard + stall).min(now.monotonic);
@@ -221,7 +228,7 @@ impl Heartbeats {
         SessionId(session)
     }
 
-    /// A broker will close its session stream on purpose.
+    /// Records that a broker is about to close its session stream deliberately.
     pub fn goodbye(&mut self, broker: BrokerId, epoch: BrokerEpoch) {
         if let Some(contact) = self.brokers.get_mut(&broker)
             && contact.epoch == epoch
@@ -231,7 +238,7 @@ impl Heartbeats {
         }
     }
 
-    /// A session stream ended. Only the end of the newest one says anything.
+    /// Records the end of a session stream. Ignored unless it is the broker's newest stream.
     pub fn session_closed(&mut self, broker: BrokerId, closed: SessionId, now: Now) {
         if let Some(contact) = self.brokers.get_mut(&broker)
             && let Stream::Open { session, goodbye } = contact.stream
@@ -248,9 +255,9 @@ impl Heartbeats {
         }
     }
 
-    /// The unfenced brokers, and their incarnations, whose stream broke, and those that have not
-    /// come to this controller. Whoever died, be it together with the controller before, is among
-    /// them; so is who is slow. To be asked of their hosts: does anybody listen there?
+    /// Returns the unfenced brokers, with their epochs, whose stream broke or that have not
+    /// contacted this controller. They may be dead or just slow, so the caller should probe their
+    /// addresses.
     pub fn missing(&self, image: &MetadataImage) -> Vec<(BrokerId, BrokerEpoch)> {
         self.deadlines(image)
             .filter_map(|(id, _, _)| Some((id, self.brokers.get(&id)?)))
@@ -263,9 +270,9 @@ impl Heartbeats {
             .collect()
     }
 
-    /// For how long an unfenced broker has been silent that should have been heard from: its stream
-    /// broke, it has not come to this controller, or half a session has gone by. It may be dead,
-    /// and is not taken for dead yet.
+    /// Returns how long an unfenced broker has been silent, if it is overdue: its stream broke, it
+    /// has not contacted this controller, or half its session has elapsed. Such a broker is not
+    /// considered dead yet.
     pub fn silent_for(
         &self,
         image: &MetadataImage,
@@ -286,9 +293,9 @@ impl Heartbeats {
         Some(now.monotonic.since(since)).filter(|silence| *silence >= forgiven)
     }
 
-    /// The host of a missing broker answers that nobody listens at the broker's address. Of one
-    /// that never came here, its first sign of life makes this forgotten; of one whose stream
-    /// broke, only another stream does.
+    /// Records that a missing broker's address refuses connections. For a broker that never
+    /// contacted this controller, any contact clears this. For one whose stream broke, only a new
+    /// stream does.
     pub fn refused(&mut self, broker: BrokerId, epoch: BrokerEpoch, now: Now) {
         if let Some(contact) = self.brokers.get_mut(&broker)
             && contact.epoch == epoch
@@ -303,12 +310,12 @@ impl Heartbeats {
         }
     }
 
-    /// A broker was forgotten.
+    /// Removes an unregistered broker.
     pub fn forget(&mut self, broker: BrokerId) {
         self.brokers.remove(&broker);
     }
 
-    /// The unfenced broker that has been silent for longest beyond what is forgiven, if any.
+    /// Returns the unfenced broker whose deadline expired first, if any.
     pub fn expired(&self, image: &MetadataImage, now: Now) -> Option<(BrokerId, Silence)> {
         self.deadlines(image)
             .filter(|(_, deadline, _)| *deadline <= now.monotonic)
@@ -316,13 +323,13 @@ impl Heartbeats {
             .map(|(id, _, silence)| (id, silence))
     }
 
-    /// Whether an unfenced broker has been silent beyond what is forgiven: it will be fenced next.
+    /// Whether an unfenced broker's deadline has expired, so that it is about to be fenced.
     pub fn is_due(&self, image: &MetadataImage, broker: BrokerId, now: Now) -> bool {
         self.deadlines(image)
             .any(|(id, deadline, _)| id == broker && deadline <= now.monotonic)
     }
 
-    /// When the next unfenced broker will be taken for dead if nothing is heard.
+    /// Returns the earliest deadline of any unfenced broker.
     pub fn next_deadline(&self, image: &MetadataImage) -> Option<Monotonic> {
         self.deadlines(image).map(|(_, deadline, _)| deadline).min()
     }
@@ -334,14 +341,14 @@ impl Heartbeats {
         })
     }
 
-    /// Whether some process holds this broker's id and its session stream is open: it lives, or its
-    /// host died so suddenly that nothing closed its connections.
+    /// Whether the broker has a valid session with an open stream. It is either alive, or its host
+    /// died without closing its connections.
     pub fn has_open_session(&self, broker: BrokerId, now: Now) -> bool {
         let stream = self.brokers.get(&broker).map(|contact| contact.stream);
         matches!(stream, Some(Stream::Open { .. })) && self.has_valid_session(broker, now)
     }
 
-    /// What a broker may do in an election, from its registration and from what has been heard.
+    /// Returns a broker's election standing, based on its registration and liveness.
     pub fn standing(&self, image: &MetadataImage, id: BrokerId) -> Standing {
         let Some(broker) = image.broker(id) else {
             return Standing::Out;
@@ -364,16 +371,17 @@ impl Heartbeats {
         }
     }
 
-    /// Whether a broker was heard from within a session of the latest sign of life of anybody.
+    /// Whether the broker's last contact is within one session of the latest contact with any
+    /// broker.
     fn is_recent(&self, broker: BrokerId) -> bool {
         self.brokers.get(&broker).is_some_and(|contact| {
             self.latest < contact.last_heard + contact.session(&self.timings)
         })
     }
 
-    /// Whether its stream broke just now and nobody listens at its address: a heartbeat of it was
-    /// under way when it died. Not for longer than `broker.disconnect.grace.ms`, since a broker may
-    /// live and not know that its stream broke.
+    /// Whether the broker's stream just broke and its address refuses connections, so a heartbeat
+    /// arriving now was sent before it died. Holds for at most `broker.disconnect.grace.ms`, since
+    /// a live broker may not know that its stream broke.
     pub(crate) fn is_gone(&self, broker: BrokerId, now: Now) -> bool {
         let grace = self.timings.disconnect_grace;
         self.brokers.get(&broker).is_some_and(|contact| {
@@ -381,8 +389,8 @@ impl Heartbeats {
         })
     }
 
-    /// A broker is about to be unfenced because it was heard from: that its stream once broke is
-    /// forgiven. Until it opens another only the session timeout counts.
+    /// Clears the broken-stream state of a broker that is about to be unfenced. Only the session
+    /// timeout applies until it opens a new stream.
     pub(crate) fn forgive(&mut self, broker: BrokerId) {
         if let Some(contact) = self.brokers.get_mut(&broker)
             && matches!(contact.stream, Stream::Broken { .. })
@@ -391,22 +399,22 @@ impl Heartbeats {
         }
     }
 
-    /// How far a broker's image has come, −1 if it has not said.
+    /// Returns the metadata offset a broker has applied, or −1 if it has reported none.
     pub fn metadata_offset(&self, broker: BrokerId) -> i64 {
         self.brokers
             .get(&broker)
             .map_or(-1, |contact| contact.metadata_offset)
     }
 
-    /// The brokers that this controller has heard from: when last, and how far their images had
-    /// come then.
+    /// Returns each broker that has contacted this controller, with its last contact time and
+    /// metadata offset.
     pub fn heard_from(&self) -> impl Iterator<Item = (BrokerId, Monotonic, i64)> + '_ {
         let heard = self.brokers.iter().filter(|(_, contact)| contact.heard);
         heard.map(|(id, contact)| (*id, contact.last_heard, contact.metadata_offset))
     }
 
-    /// Notes that a broker leads nothing any more as of `offset`, unless noted before; returns what
-    /// is noted.
+    /// Records `offset` as the point from which the broker leads no partition, unless one is
+    /// already recorded. Returns the recorded offset.
     pub(crate) fn shutdown_offset(&mut self, broker: BrokerId, offset: i64) -> i64 {
         self.brokers.get_mut(&broker).map_or(offset, |contact| {
             *contact.shutdown_offset.get_or_insert(offset)

@@ -1,8 +1,9 @@
-//! A leader's request to change its ISR (KIP-497, KIP-841, KIP-903).
-//! Law: the order of the checks is the contract: a leader tells from the error whether its change
-//! may still be applied. A member that is not who the leader heard from never joins. Who leaves
-//! while fewer than min.insync.replicas stay goes to the ELR, and the answer says so: the leader's
-//! high watermark stands still until the ELR is empty again.
+//! AlterPartition: a leader's request to change its ISR (KIP-497, KIP-841, KIP-903).
+//!
+//! Invariant: the order of the checks is part of the protocol, because the leader infers from the
+//! error whether its change may still be applied. A replica joins only with the broker epoch the
+//! leader saw. A replica that leaves an ISR smaller than `min.insync.replicas` moves to the ELR.
+//! The response includes the ELR, and the leader holds its high watermark until the ELR is empty.
 
 use std::collections::BTreeSet;
 
@@ -17,9 +18,8 @@ use crate::rpc::{
     AlterPartition, AlterPartitionReply, AlterPartitionRequest, AlterPartitionResult,
 };
 
-/// Decides a leader's proposals, each for itself. An accepted one raises the partition epoch by one
-/// and leaves the leader epoch as it is; one that changes nothing is answered with the state as it
-/// is.
+/// Handles each proposed ISR change independently. An accepted change increments the partition
+/// epoch and keeps the leader epoch. A no-op returns the current state.
 pub fn alter_partition(
     image: &MetadataImage,
     request: &AlterPartitionRequest,
@@ -47,7 +47,7 @@ pub fn alter_partition(
                 let partition = after.partition(proposal.topic_id, proposal.partition);
                 match partition.and_then(|partition| partition.leader) {
                     Some(leader) if leader == request.broker_id => ErrorCode::None,
-                    // What was proposed is decided, and somebody else leads: both.
+                    // The change was accepted and also caused a leader change.
                     _ => ErrorCode::NewLeaderElected,
                 }
             }
@@ -103,7 +103,7 @@ fn check(
     partition: &PartitionImage,
     proposal: &AlterPartition,
 ) -> Result<(), ErrorCode> {
-    // A leader that knows more than this controller: it is this controller that is out of date.
+    // If the leader has a newer epoch, this controller is out of date.
     if proposal.leader_epoch > partition.leader_epoch
         || proposal.partition_epoch > partition.partition_epoch
     {
@@ -141,10 +141,10 @@ fn check(
     Ok(())
 }
 
-/// Whether a replica may be in the ISR: its broker is registered, unfenced, not shutting down
-/// unless it is the leader, its directory is online, and it is the incarnation the leader heard
-/// from. Only a present member may be one the leader has not heard from yet: had it restarted, it
-/// would have left and raised the partition epoch.
+/// Whether a replica may be in the ISR: its broker is registered, unfenced and not shutting down
+/// (unless it is the leader), its directory is online, and its broker epoch matches the one the
+/// leader saw. An unknown epoch is allowed only for a current member, since a restart would have
+/// removed it and bumped the partition epoch.
 fn is_eligible(
     image: &MetadataImage,
     partition: &PartitionImage,
@@ -164,7 +164,8 @@ fn is_eligible(
     same_incarnation && standing_of_replica(image, partition, member, standing) == Standing::Active
 }
 
-/// A leader that is shutting down still counts: it must be able to take in its successor.
+/// Whether a broker may be in an ISR. A leader that is shutting down may, because it must be able
+/// to add its successor.
 #[cfg_attr(feature = "mutations", without(LeavingMayJoin => true))]
 #[cfg_attr(feature = "mutations", without(LeavingLeaderKeepsTheDead => broker.is_active()))]
 fn is_in_service(broker: &BrokerImage, leads: bool) -> bool {

@@ -1,6 +1,7 @@
-//! Elections that somebody asks for: back to the preferred leader, or of a leader that may lack
-//! records.
-//! Law: a preferred election never leaves the ISR. An unclean one only ever replaces "nobody".
+//! Preferred and unclean leader elections on request.
+//!
+//! Invariant: a preferred election only picks an ISR member, and an unclean election only applies
+//! to a leaderless partition.
 
 use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
@@ -12,8 +13,8 @@ use super::{Decision, Refusal, topics};
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::record::{MetadataRecord, PartitionChange};
 
-/// Elects the leaders that were asked for. Asked for all partitions, those that need nothing are
-/// not answered.
+/// Handles ElectLeaders. If all partitions are requested, those that need no election are omitted
+/// from the response.
 pub fn elect(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -135,8 +136,8 @@ fn unclean(
     })
 }
 
-/// Gives leadership back where somebody else leads although the preferred leader could, in at most
-/// `limit` partitions; answers how many.
+/// Moves leadership back to eligible preferred leaders in at most `limit` partitions. The response
+/// is the number moved.
 pub fn rebalance(image: &MetadataImage, soft: &Heartbeats, limit: usize) -> Decision<usize> {
     let records: Vec<MetadataRecord> = image
         .partitions()

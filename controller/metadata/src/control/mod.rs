@@ -1,8 +1,8 @@
-//! The rules for changing what the cluster has agreed on. Each takes an image and what is known of
-//! the moment (who has been heard from, what time it is) and returns the records that say what was
-//! decided, and the answer.
-//! Law: a decision changes nothing but the soft state it is handed. What its answer promises is
-//! true once the records are applied, and not before.
+//! The controller's decision logic. Each function takes a metadata image plus transient inputs
+//! (broker liveness, the time) and returns the records to append and a response.
+//!
+//! Invariant: a decision mutates only the soft state passed to it. Its response is valid only after
+//! its records are applied.
 
 pub mod command;
 
@@ -36,22 +36,21 @@ use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 use crate::rpc::RpcError;
 
-/// What was decided: the records to propose, and what to answer once they are applied.
+/// The records to propose, and the response to send once they are applied.
 ///
-/// A batch that registers a broker must be the last decision of its entry of the log: a broker
-/// epoch is the offset of its entry, and two registrations of one broker in one entry would get the
-/// same.
+/// A broker registration must be the last decision in its log entry. The broker epoch is the
+/// entry's offset, so two registrations of one broker in one entry would get the same epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "a decision that is not proposed never happens"]
 pub struct Decision<R> {
     /// Empty when nothing needs to change.
     pub records: Vec<MetadataRecord>,
-    /// For the one who asked.
+    /// The response for the caller.
     pub response: R,
 }
 
 impl<R> Decision<R> {
-    /// Nothing to record.
+    /// Creates a decision with no records.
     pub fn unchanged(response: R) -> Self {
         Self {
             records: Vec::new(),
@@ -59,24 +58,24 @@ impl<R> Decision<R> {
         }
     }
 
-    /// Whether the answer may be given at once.
+    /// Whether there are no records, so the response can be sent immediately.
     pub fn is_unchanged(&self) -> bool {
         self.records.is_empty()
     }
 }
 
-/// Why something was not decided: Kafka's error code, and a sentence for people.
+/// A rejected request: a Kafka error code and a human-readable message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Refusal {
     /// The code as it goes over the wire.
     pub code: ErrorCode,
-    /// What was wrong and, where one knows, what to do.
+    /// What was wrong and, if known, how to fix it.
     pub message: String,
 }
 
 impl Refusal {
-    /// A refusal with its sentence.
+    /// Creates a refusal from an error code and a message.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -144,8 +143,8 @@ pub fn decide(
     }
 }
 
-/// Adds what changed settings mean for the partitions, in the same batch: leaders where unclean
-/// election is now allowed, and no ELR where the minimum is now met.
+/// Adds the partition changes that follow from a config change to the same batch: elects leaders
+/// where unclean election is now allowed, and clears the ELR where the minimum ISR is now met.
 fn with_consequences<R>(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -166,7 +165,7 @@ fn with_consequences<R>(
 }
 
 impl<R> Decision<R> {
-    /// The same records with another form of the answer.
+    /// Maps the response and keeps the records.
     pub fn map<S>(self, form: impl FnOnce(R) -> S) -> Decision<S> {
         Decision {
             records: self.records,

@@ -1,6 +1,8 @@
-//! A controller takes office: the first batch of its epoch.
-//! Law: the epoch is the image's plus one, so of two that try at once the log's order lets one
-//! through; the other's batch is skipped, and it learns that it is not the controller.
+//! Controller activation: the first batch of a new controller epoch.
+//!
+//! Invariant: the new epoch is the image's epoch plus one. If two controllers activate
+//! concurrently, the first batch in the log wins. The other is skipped, which shows its controller
+//! that it is not active.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +12,12 @@ use super::features::{self, ControllerFeatures, FEATURES, Feature};
 use crate::image::{METADATA_VERSION, MetadataImage};
 use crate::record::{ConfigResource, MetadataRecord, RecordBatch};
 
-/// The batch by which a controller takes office: in a new cluster first the levels of all features,
-/// then its epoch, then what its file says of values the whole cluster shares, where that differs
-/// from what is recorded. A quorum that has no id yet gets `new_quorum_id`.
+/// Builds a controller's activation batch: the initial feature levels (new clusters only), the new
+/// controller epoch, and the cluster-wide values from its config file that differ from the recorded
+/// ones. A quorum without an id gets `new_quorum_id`.
 ///
 /// `file` is [`crate::config_def::ControllerConfig::recorded_values`]. `controllers` matters only
-/// in a new cluster. Whoever proposes the batch notes the time in it.
+/// in a new cluster. The caller sets the batch's timestamp.
 #[must_use = "a batch that is not proposed never happens"]
 pub fn take_office(
     image: &MetadataImage,
@@ -49,20 +51,18 @@ pub fn take_office(
     }
 }
 
-/// A value the whole cluster shares, of which a process's file says something else than what is
-/// recorded.
+/// A cluster-wide config whose value in a config file differs from the recorded value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     /// The key.
     pub name: String,
-    /// What the file says, if anything.
+    /// The value in the file, if any.
     pub file: Option<String>,
-    /// What the active controller has recorded of its own file, if anything.
+    /// The value recorded from the active controller's file, if any.
     pub recorded: Option<String>,
 }
 
-/// Where a file and what is recorded differ. `file` is what it says of values that the whole
-/// cluster shares.
+/// Compares the cluster-wide values of a config file with the recorded ones.
 pub fn differences(image: &MetadataImage, file: &BTreeMap<String, String>) -> Vec<Difference> {
     let recorded = image.configs_of(&ConfigResource::ControllerFile);
     let recorded = |name: &str| recorded.and_then(|recorded| recorded.get(name)).cloned();
@@ -86,7 +86,7 @@ pub fn differences(image: &MetadataImage, file: &BTreeMap<String, String>) -> Ve
     differences
 }
 
-/// Whether this build understands what the cluster has finalized; if not, the sentence to stop
+/// Checks that this build supports the finalized feature levels. The error is the message to exit
 /// with.
 pub fn check_understood(image: &MetadataImage) -> Result<(), String> {
     let level = |feature: &Feature| image.feature(feature.name);

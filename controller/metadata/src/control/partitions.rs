@@ -1,7 +1,8 @@
-//! A topic gets more partitions.
-//! Law: never fewer, and the ones there are stay where they are. That keys move to other partitions
-//! is the caller's to say; the coordinators' own topics keep their number, because their keys would
-//! not be found again.
+//! CreatePartitions: adds partitions to a topic.
+//!
+//! Invariant: the partition count never decreases, and existing partitions do not move. Warning
+//! that keys will map to other partitions is up to the caller. Coordinator topics cannot grow,
+//! because existing keys would no longer be found.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex};
@@ -14,7 +15,7 @@ use super::topics::{
 use super::{Decision, Random, Refusal};
 use crate::image::{MetadataImage, TopicImage, is_internal_topic};
 
-/// Adds partitions. Every topic asked for is answered.
+/// Adds partitions and returns one result per requested topic.
 pub fn create(
     image: &MetadataImage,
     request: &CreatePartitions,

@@ -1,8 +1,9 @@
-//! Where the replicas of new partitions go.
-//! Law: deterministic given the image and the seed. No two replicas of a partition share a broker;
-//! they share a rack only when there are more replicas than racks; brokers that are fenced or
-//! leaving are a last resort and never lead. No broker gets more replicas than it said that it can
-//! carry, but for the coordinators' topics: without them no consumer group works.
+//! Replica placement for new partitions.
+//!
+//! Invariant: placement is deterministic given the image and the seed. Replicas of a partition
+//! never share a broker, and share a rack only if there are more replicas than racks. Brokers that
+//! are fenced or shutting down are a last resort and never lead. No broker exceeds its reported
+//! replica limit, except for coordinator topics, which consumer groups cannot work without.
 
 use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
@@ -10,24 +11,25 @@ use kuorum_protocol::error_code::ErrorCode;
 use super::{Random, Refusal};
 use crate::image::{BrokerImage, MetadataImage, is_internal_topic};
 
-/// So many brokers are named by a refusal.
+/// Maximum number of brokers listed in an error message.
 const NAMED: usize = 5;
 
-/// How much every broker holds, kept up as new partitions are placed.
+/// Places new partitions and tracks the resulting load of each broker.
 #[derive(Clone, Debug)]
 pub struct Placer {
     brokers: Vec<Candidate>,
     room: Room,
 }
 
-/// What the brokers' limits mean to whoever places.
+/// How placement treats the brokers' replica limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Room {
-    /// Nothing.
+    /// Limits are ignored.
     Unlimited,
-    /// Who is full gets no more.
+    /// Full brokers are skipped.
     Limited,
-    /// The same, and who has most room comes first: if there is a placement at all, this is one.
+    /// Full brokers are skipped, and those with the most free capacity come first. Finds a
+    /// placement if one exists.
     Scarce,
 }
 
@@ -40,7 +42,7 @@ struct Candidate {
     leads: usize,
     /// Partitions of which it has a replica.
     holds: usize,
-    /// The same before anything was placed here.
+    /// The value of `holds` before this placer added any replicas.
     held: usize,
     limit: Option<u32>,
 }
@@ -62,7 +64,8 @@ fn has_room(holds: usize, limit: Option<u32>) -> bool {
 }
 
 impl Placer {
-    /// Begins with what the brokers hold. Equals are taken in an order drawn from `random`.
+    /// Creates a placer from the current broker load. Ties are broken in an order drawn from
+    /// `random`.
     pub fn new(image: &MetadataImage, random: &mut Random) -> Self {
         let mut brokers: Vec<Candidate> = image
             .brokers()
@@ -88,7 +91,8 @@ impl Placer {
         }
     }
 
-    /// A copy to place one topic with, so that one that is refused half-way does not count as load.
+    /// Returns a copy for placing one topic, so that a topic rejected halfway does not count as
+    /// load.
     #[must_use]
     pub fn trial(&self, topic: &str) -> Self {
         let room = match is_internal_topic(topic) {
@@ -101,7 +105,7 @@ impl Placer {
         }
     }
 
-    /// Places so many partitions, or none.
+    /// Places all `partitions`, or none on error.
     pub fn place_all(
         &mut self,
         partitions: usize,
@@ -118,7 +122,7 @@ impl Placer {
             placed.map(|placed| (placed, trial))
         };
         let (placed, after) = match place(self.room) {
-            // The even way may fill the wrong ones first.
+            // Even placement may fill the wrong brokers first, so retry by free capacity.
             Err(refusal) if refusal.code == ErrorCode::PolicyViolation => place(Room::Scarce)?,
             done => done?,
         };
@@ -126,8 +130,8 @@ impl Placer {
         Ok(placed)
     }
 
-    /// Places one partition: the leader where fewest are led, the others in other racks where
-    /// fewest are held.
+    /// Places one partition: the leader on the broker with the fewest leaderships, the followers on
+    /// the least loaded brokers in other racks.
     fn place(&mut self, replication_factor: usize) -> Result<Vec<BrokerId>, Refusal> {
         let registered = self.brokers.len();
         if replication_factor > registered {
@@ -160,8 +164,8 @@ impl Placer {
         let Some(leader) = leader else {
             return Err(self.no_room());
         };
-        // Which follower comes first must change from one partition of a leader to the next: it
-        // inherits the leadership.
+        // Rotate the first follower across a leader's partitions, because it takes over on
+        // failover.
         let turn = self.brokers[leader].leads;
         let mut chosen = vec![leader];
         while chosen.len() < replication_factor {
@@ -186,7 +190,7 @@ impl Placer {
             .collect())
     }
 
-    /// Takes note of one partition that the client has placed.
+    /// Accounts for a partition with a manual assignment.
     pub fn take(&mut self, replicas: &[BrokerId]) -> Result<(), Refusal> {
         for broker in &mut self.brokers {
             if !replicas.contains(&broker.id) {
@@ -212,8 +216,8 @@ impl Placer {
         )
     }
 
-    /// The smaller, the sooner: alive, in a rack of its own, with little to hold, and then by
-    /// turns.
+    /// Returns a follower candidate's sort key, lowest first: active, in an unused rack, least
+    /// loaded, then round-robin.
     fn preference(
         &self,
         place: usize,
@@ -250,7 +254,7 @@ pub(super) fn check_room(image: &MetadataImage, added: &[BrokerId]) -> Result<()
     }
 }
 
-/// Says who is full: id, replicas held, limit.
+/// Builds the error that lists the full brokers, given as (id, replica count, limit).
 fn no_room(brokers: impl Iterator<Item = (BrokerId, usize, Option<u32>)>) -> Refusal {
     let mut told: Vec<String> = brokers
         .map(|(id, holds, limit)| {

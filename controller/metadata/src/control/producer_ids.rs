@@ -1,6 +1,7 @@
-//! Blocks of producer ids: no id is ever handed out twice, by whichever broker, after whichever
-//! failure.
-//! Law: the record moves the beginning of the next block before any id of this one is used.
+//! Allocation of producer id blocks.
+//!
+//! Invariant: no id is allocated twice, even across failures. The start of the next block is
+//! recorded before any id of the current block is used.
 
 use kuorum_protocol::ProducerId;
 use kuorum_protocol::error_code::ErrorCode;

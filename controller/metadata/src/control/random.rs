@@ -1,5 +1,6 @@
-//! Chance as pure code sees it: a seed that is handed in, and numbers that follow from it.
-//! Law: the same seed gives the same numbers on every machine and in every version.
+//! Seeded random numbers for deterministic code.
+//!
+//! Invariant: a seed yields the same sequence on every machine and in every version.
 
 use uuid::Uuid;
 
@@ -10,8 +11,8 @@ pub struct Random {
 }
 
 impl Random {
-    /// The stream of a seed. The shell takes the seed from the operating system, a simulation from
-    /// its own.
+    /// Creates a generator. Production code takes the seed from the operating system, and
+    /// simulations derive it from their own seed.
     pub fn new(seed: u64) -> Self {
         Self { state: seed }
     }
@@ -29,7 +30,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`; 0 if there is none.
+    /// Returns a number below `bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: usize) -> usize {
         if bound == 0 {
             return 0;

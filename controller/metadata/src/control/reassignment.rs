@@ -1,8 +1,8 @@
-//! Replicas move from broker to broker: begun, replaced, completed, cancelled, and planned
-//! (KIP-455).
-//! Law: what is new is added first, and what is old leaves when all that is to stay is in sync. A
-//! set that shrinks raises the leader epoch, so that who has left counts no more. Without an
-//! unclean policy the last complete replica never goes.
+//! Partition reassignment: start, replace, complete, cancel and plan (KIP-455).
+//!
+//! Invariant: new replicas are added first, and old ones are removed once all target replicas are
+//! in sync. Removing replicas bumps the leader epoch so that they no longer count. The last
+//! complete replica is never removed unless unclean election is allowed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
 /// The replicas that are throttled where they are fetched.
 pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
-/// Begins, replaces and cancels. Every partition asked for is answered.
+/// Starts, replaces or cancels reassignments. Returns one result per requested partition.
 pub fn reassign(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -153,11 +153,11 @@ fn check_target(
     Ok(())
 }
 
-/// The first step of a move, or of another one instead of what is running; `None` if that is how it
-/// is already.
+/// Returns the change that starts a reassignment or replaces the ongoing one, or `None` if the
+/// target is unchanged.
 ///
-/// What the running one added and the new one does not want is among what leaves: it may be the
-/// only complete replica.
+/// Replicas that the ongoing reassignment added but the new target omits are marked as removing
+/// instead of being dropped, since one of them may be the only complete replica.
 fn begin(
     image: &MetadataImage,
     topic: &TopicImage,
@@ -195,8 +195,8 @@ fn begin(
     Some(change)
 }
 
-/// Takes a move back. Refused where that would give up the last complete replica, unless the topic
-/// prefers to be available.
+/// Cancels a reassignment. Fails if that would remove the last complete replica, unless the topic
+/// allows unclean election.
 fn cancel(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -219,7 +219,7 @@ fn cancel(
             format!("replicas: {message}"),
         ))
     };
-    // The election below would find nobody either; this says why.
+    // The election below would fail too, but this gives a clearer error.
     if !complete && terms.policy == Policy::Clean {
         return refuse(
             "none of the original ones is in sync, so going back would lose records; let the move complete, or wait for one of them",
@@ -246,9 +246,9 @@ fn cancel(
     Ok(change)
 }
 
-/// Completes a reassignment within `change` if, with it, every replica that is to stay is in sync:
-/// the others leave in the same record, and if the leader is one of them another one leads. Answers
-/// whether it did.
+/// Extends `change` to complete the reassignment if it brings all target replicas in sync. The
+/// other replicas are removed in the same record, and a new leader is elected if the current one is
+/// among them. Returns whether it completed.
 pub(super) fn complete(
     image: &MetadataImage,
     topic: &TopicImage,
@@ -293,7 +293,7 @@ fn all_in_sync(partition: &PartitionImage, replicas: &[BrokerId]) -> bool {
         .all(|replica| partition.isr.contains(replica))
 }
 
-/// Completes every reassignment that can be; answers how many.
+/// Completes every reassignment that is ready. The response is the number completed.
 pub(super) fn complete_all(image: &MetadataImage) -> Decision<usize> {
     let mut after = image.clone();
     let mut records = Vec::new();
@@ -321,7 +321,8 @@ pub(super) fn complete_all(image: &MetadataImage) -> Decision<usize> {
     }
 }
 
-/// The replicas before the running reassignment, or as they are.
+/// Returns the replicas from before the ongoing reassignment, or the current replicas if there is
+/// none.
 fn originals(partition: &PartitionImage) -> Vec<BrokerId> {
     if !partition.original_replicas.is_empty() {
         return partition.original_replicas.clone();
@@ -330,7 +331,7 @@ fn originals(partition: &PartitionImage) -> Vec<BrokerId> {
     partition.replicas.iter().filter(is_old).copied().collect()
 }
 
-/// The partition with no other replicas than `to`, and nothing running.
+/// Returns the partition restricted to the replicas in `to`, with no ongoing reassignment.
 fn narrowed(partition: &PartitionImage, to: Vec<BrokerId>) -> PartitionImage {
     let mut kept = partition.clone();
     kept.directories = directories(partition, &to);
@@ -349,7 +350,7 @@ fn narrowed(partition: &PartitionImage, to: Vec<BrokerId>) -> PartitionImage {
     kept
 }
 
-/// Writes into `change` what turns `partition` into `kept` under who was elected.
+/// Fills in `change` so that it turns `partition` into `kept` with the given election result.
 fn settle(
     partition: &PartitionImage,
     kept: &PartitionImage,
@@ -376,7 +377,7 @@ fn settle(
     change.original_replicas = Some(Vec::new());
 }
 
-/// Whether a replica leaves, which ends the leader epoch that counted on it.
+/// Whether a replica is removed, which requires a new leader epoch.
 #[cfg_attr(feature = "mutations", without(MoveKeepsLeaderEpoch => false))]
 fn loses_replicas(partition: &PartitionImage, kept: &PartitionImage) -> bool {
     let mut replicas = partition.replicas.iter();
@@ -392,7 +393,8 @@ fn directories(partition: &PartitionImage, replicas: &[BrokerId]) -> Vec<Directo
         .collect()
 }
 
-/// Names the replicas of a move in the topic's throttled lists, and sets the rate of every broker.
+/// Adds the replicas of a reassignment to the topic's throttled replica lists and sets the rate for
+/// all brokers.
 fn throttle(
     image: &MetadataImage,
     id: TopicId,
@@ -406,7 +408,8 @@ fn throttle(
         return Vec::new();
     };
     let mut records = Vec::new();
-    // Whoever leads on the way serves; whoever is added fetches. `*` names them already.
+    // Any replica may lead during the move, but only added replicas need a follower throttle. `*`
+    // already covers them all.
     let lists = [
         (LEADER_REPLICAS, &partition.replicas),
         (FOLLOWER_REPLICAS, &partition.adding_replicas),
@@ -445,8 +448,8 @@ fn throttle(
     records
 }
 
-/// Takes a partition that is no longer moving off its topic's throttled lists; once nothing is
-/// listed anywhere, the rate that all brokers share goes too. `*`, which an operator wrote, stays.
+/// Removes a partition from its topic's throttled replica lists after its reassignment. Also
+/// removes the cluster-wide rates once no topic lists a replica. An operator's `*` is kept.
 pub(super) fn unthrottle(
     image: &MetadataImage,
     id: TopicId,
@@ -476,7 +479,7 @@ pub(super) fn unthrottle(
     records
 }
 
-/// The same for topics that `records` delete.
+/// Removes the cluster-wide throttle rates if `records` delete the last throttled topics.
 pub(super) fn forget_throttled(
     image: &MetadataImage,
     deleted: &BTreeSet<TopicId>,
@@ -524,8 +527,8 @@ fn listed(image: &MetadataImage, topic: &str, name: &str) -> Vec<String> {
         .unwrap_or_default()
 }
 
-/// Whether a topic's throttled list (`partition:broker`, or `*`) names a replica. What is not of
-/// that form names none.
+/// Whether a throttled replica list (`partition:broker` items, or `*`) includes a replica.
+/// Malformed items match nothing.
 pub fn is_listed(list: &str, index: PartitionIndex, replica: BrokerId) -> bool {
     items(list).any(|item| {
         item == "*"
@@ -535,20 +538,20 @@ pub fn is_listed(list: &str, index: PartitionIndex, replica: BrokerId) -> bool {
     })
 }
 
-/// One partition's share of a plan.
+/// The planned assignment of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Planned {
     pub topic: String,
     pub partition: PartitionIndex,
-    /// As it is, or is becoming.
+    /// The current replicas, or the target of the ongoing reassignment.
     pub now: Vec<BrokerId>,
     /// As proposed, the preferred leader first.
     pub replicas: Vec<BrokerId>,
 }
 
-/// Proposes where the replicas of some topics go if they are to lie on these brokers and no others:
-/// as many on each as on any other, no two of a partition in one rack if there are racks enough,
-/// leaderships spread likewise, and what lies well stays. Deterministic; nothing is decided by it.
+/// Proposes an assignment of `topics` to exactly these brokers. Replicas and leaderships are spread
+/// evenly, a partition's replicas use distinct racks if there are enough, and well-placed replicas
+/// stay. The plan is deterministic and is not applied.
 ///
 /// # Errors
 /// Unknown topics and brokers, a broker named twice, and fewer brokers than a partition has
@@ -615,12 +618,12 @@ pub fn plan(
         .collect())
 }
 
-/// How much of a plan each broker has got so far.
+/// The replicas and leaderships assigned to each broker so far in a plan.
 struct Shares {
     racks: BTreeMap<BrokerId, Option<String>>,
     holds: BTreeMap<BrokerId, usize>,
     leads: BTreeMap<BrokerId, usize>,
-    /// No broker keeps more than this.
+    /// Maximum number of existing replicas a broker keeps.
     most: usize,
     rack_count: usize,
 }
@@ -639,7 +642,7 @@ impl Shares {
         }
     }
 
-    /// How many of `replicas` stand in the rack of `broker`.
+    /// Counts the `replicas` in the same rack as `broker`.
     fn beside(&self, broker: BrokerId, replicas: &[BrokerId]) -> usize {
         let rack = self.racks.get(&broker).and_then(Option::as_ref);
         let same = |other: &&BrokerId| {
@@ -648,7 +651,7 @@ impl Shares {
         replicas.iter().filter(same).count()
     }
 
-    /// What of a partition may stay where it is.
+    /// Returns the replicas of a partition that can stay on their brokers.
     fn keep(&mut self, now: &[BrokerId]) -> Vec<BrokerId> {
         let allowed = now.len().div_ceil(self.rack_count.max(1)).max(1);
         let mut stay = Vec::new();
@@ -665,7 +668,8 @@ impl Shares {
         stay
     }
 
-    /// Adds what is missing: in other racks, where least is held, and then by turns.
+    /// Adds replicas up to `factor`, preferring other racks, then the least loaded brokers, then
+    /// round-robin.
     fn fill(&mut self, mut replicas: Vec<BrokerId>, factor: usize, turn: usize) -> Vec<BrokerId> {
         while replicas.len() < factor {
             let count = self.holds.len();
@@ -686,7 +690,8 @@ impl Shares {
         replicas
     }
 
-    /// Puts the preferred leader first: the present one if its share allows, else who leads least.
+    /// Puts the preferred leader first: the current one if it is below its quota, otherwise the
+    /// replica with the fewest leaderships.
     fn lead(
         &mut self,
         mut replicas: Vec<BrokerId>,

@@ -1,6 +1,7 @@
-//! What brokers report to be remembered: truncations and the like.
-//! Law: an event with a number is recorded once, however often it is sent; of the image it changes
-//! only how far the broker's reports have come.
+//! Events that brokers report for the event history, such as truncations.
+//!
+//! Invariant: a numbered event is recorded once, even if it is resent. Its only effect on the image
+//! is to advance the broker's last reported event number.
 
 use kuorum_protocol::error_code::ErrorCode;
 
@@ -11,7 +12,7 @@ use crate::record::{
 };
 use crate::rpc::{REPORTED_EVENTS_MOST, ReportEventsRequest, ReportedEvent};
 
-/// Records what is new in a report. A report with anything wrong in it is refused whole.
+/// Records the new events of a report. One invalid item rejects the whole report.
 ///
 /// # Errors
 /// STALE_BROKER_EPOCH or BROKER_ID_NOT_REGISTERED if another incarnation is registered, or none;
@@ -119,7 +120,7 @@ fn check_fenced(producers: &[FencedProducer]) -> Result<(), Refusal> {
     }
 }
 
-/// The longest words of an event, in bytes.
+/// Maximum length of a text field in an event, in bytes.
 pub const WORDS_MOST: usize = 256;
 
 fn check(events: &[ReportedEvent]) -> Result<(), Refusal> {

@@ -1,7 +1,8 @@
-//! Replays of salvaged items: who writes them, how far they are, and that each is done once.
-//! Law: one producer id for each pair of item and target, for ever; it is in the log before its
-//! first record is written. A replay that is over stays over, until a holder with more of the item
-//! comes back.
+//! Tracks replays of salvaged items, so that each is written exactly once.
+//!
+//! Invariant: each pair of item and target has one permanent producer id, which is in the metadata
+//! log before the first record is produced. A finished replay reopens only if a broker with more
+//! records of the item returns.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerEpoch, BrokerId, PartitionIndex, ProducerId, Timestamp, TopicId};
@@ -10,10 +11,11 @@ use super::{Decision, Refusal};
 use crate::image::{MetadataImage, SalvageReplayImage, SalvageReplayedImage, is_internal_topic};
 use crate::record::{MetadataRecord, SalvageHistory};
 
-/// Keeps a producer id for the replay of `item`, which has so many records of this history, into a
-/// partition of `target`. Answers with the name the replay is kept under. Asked again, answers with
-/// what is there; a replay that was given up goes on, and so does one that is over and did not have
-/// all of this.
+/// Reserves a producer id for replaying `item` into a partition of `target`, and returns the replay
+/// with the name it is stored under. `records` and `history` describe the item.
+///
+/// A repeated call returns the existing replay. It resumes a stopped replay, and a finished one
+/// that did not cover all these records.
 ///
 /// # Errors
 /// UNKNOWN_TOPIC_ID, INVALID_PARTITIONS if the target has no such partition,
@@ -113,7 +115,7 @@ fn is_replay_of(replay: &SalvageReplayImage, history: &SalvageHistory) -> bool {
     replay.history.agrees_with(history)
 }
 
-/// So many records of a replay are in the target, and stay there.
+/// Records that `acknowledged` records of a replay are durably in the target.
 ///
 /// # Errors
 /// RESOURCE_NOT_FOUND if there is no such replay: its target is gone.
@@ -137,7 +139,7 @@ pub fn acknowledge(
     })
 }
 
-/// A replay is given up until somebody asks for it again; so many records are in the target.
+/// Stops a replay until it is requested again, with `acknowledged` records in the target.
 ///
 /// # Errors
 /// RESOURCE_NOT_FOUND if there is no such replay: its target is gone.
@@ -162,7 +164,7 @@ pub fn stop(
     })
 }
 
-/// The record of a replay that is not over.
+/// Builds the metadata record for an unfinished replay.
 fn record_of(item: &str, target: TopicId, replay: &SalvageReplayImage) -> MetadataRecord {
     MetadataRecord::SalvageReplay {
         item: item.to_owned(),
@@ -176,11 +178,11 @@ fn record_of(item: &str, target: TopicId, replay: &SalvageReplayImage) -> Metada
     }
 }
 
-/// All records of a replay are in the target. The first one who says so is right.
+/// Marks a replay as finished. Later calls return the result of the first.
 ///
 /// # Errors
-/// RESOURCE_NOT_FOUND if there is no such replay: its target is gone. INVALID_REQUEST if more were
-/// asked for.
+/// RESOURCE_NOT_FOUND if there is no such replay because its target was deleted. INVALID_REQUEST if
+/// the replay was reserved for more than `records`.
 pub fn finish(
     image: &MetadataImage,
     item: &str,

@@ -1,6 +1,7 @@
-//! What time itself asks for.
-//! Law: one broker is fenced per decision, so that each sees what the one before meant for the
-//! partitions; who is about to be fenced as well is given nothing.
+//! Periodic controller work: fencing, reconciliation and completing reassignments.
+//!
+//! Invariant: each decision fences at most one broker, so it sees the partition changes of the
+//! previous one. Brokers that are also about to be fenced are not elected.
 
 use kuorum_protocol::{BrokerId, Now};
 
@@ -13,10 +14,9 @@ use crate::image::MetadataImage;
 pub enum Ticked {
     /// A silent broker was fenced.
     Fenced(BrokerId, Silence),
-    /// So many partitions were brought in line with who is alive: leaders found, fenced members
-    /// gone.
+    /// This many partitions had their leader or ISR updated to match broker liveness.
     Reconciled(usize),
-    /// So many reassignments have come to their end.
+    /// This many reassignments completed.
     Moved(usize),
 }
 
@@ -30,11 +30,11 @@ impl std::fmt::Display for Ticked {
     }
 }
 
-/// The next thing to decide, to be called until there is none: first the silent brokers, the
-/// longest silent first; then partitions for which something has become possible: a leader where
-/// there was none because its stream is back, because this controller has now heard from it, or
-/// because unclean election was allowed; last the reassignments that nothing keeps from their end
-/// any more.
+/// Returns the next periodic decision. Call it until it returns `None`.
+///
+/// Expired brokers are fenced first, in deadline order. Next, partitions are reconciled: a leader
+/// may have become available because a broker reconnected or first contacted this controller, or
+/// because unclean election was enabled. Finally, reassignments that are ready are completed.
 pub fn tick(image: &MetadataImage, soft: &Heartbeats, now: Now) -> Option<Decision<Ticked>> {
     if let Some((broker, silence)) = soft.expired(image, now) {
         let fenced = brokers::fence(image, soft, broker, silence, now);

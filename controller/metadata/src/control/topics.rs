@@ -1,5 +1,7 @@
-//! Topics are created and deleted.
-//! Law: every topic asked for has its own answer, and one that is refused stops none of the others.
+//! Topic creation and deletion.
+//!
+//! Invariant: each requested topic gets its own result, and a rejected topic does not affect the
+//! others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,12 +20,11 @@ use crate::image::configs::{CONSUMER_OFFSETS, TRANSACTION_STATE, replication_fac
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::record::{CLUSTER_METADATA, ConfigResource, MetadataRecord, PartitionRecord};
 
-/// The longest name: a directory is named after topic and partition, and file systems end at 255
-/// bytes.
+/// Maximum topic name length. Directory names consist of topic and partition, and file systems
+/// limit them to 255 bytes.
 const NAME_LIMIT: usize = 249;
 
-/// The most records one command may lead to; beyond it the controller would be busy for everybody
-/// else.
+/// Maximum number of records per command, so that one command cannot monopolize the controller.
 pub const MAX_RECORDS_PER_COMMAND: usize = 10_000;
 
 /// Creates topics. New partitions have their active replicas in sync, and the first of them leads.
@@ -155,7 +156,7 @@ fn first_configs(
     configs::topic_values(image, &topic.name, &given)
 }
 
-/// What the coordinators' topics need whatever anybody says.
+/// Returns the configs that a coordinator topic requires, regardless of the request.
 fn internal_configs(image: &MetadataImage, name: &str) -> BTreeMap<String, String> {
     let shared = |key: &str| image.cluster_value(key).unwrap_or_default();
     let configs = match name {
@@ -186,7 +187,7 @@ fn internal_configs(image: &MetadataImage, name: &str) -> BTreeMap<String, Strin
     named.collect()
 }
 
-/// What says how many partitions a topic is made with if nobody else does.
+/// Returns the config key that holds a topic's default partition count.
 pub(super) fn partitions_key(topic: &str) -> &'static str {
     match topic {
         CONSUMER_OFFSETS => "offsets.topic.num.partitions",
@@ -288,8 +289,8 @@ fn manual(
     Ok(replicas)
 }
 
-/// Whether a list of replicas can be: so many as the others, registered, none twice, one of them
-/// alive.
+/// Validates a manual assignment: it needs `factor` distinct, registered brokers, at least one of
+/// them active.
 pub(super) fn check_assignment(
     image: &MetadataImage,
     replicas: &[BrokerId],
@@ -318,7 +319,7 @@ pub(super) fn check_assignment(
     Ok(())
 }
 
-/// The partition of a topic by the topic's name.
+/// Looks up a partition by topic name and index.
 pub(super) fn partition<'a>(
     image: &'a MetadataImage,
     name: &str,
@@ -335,9 +336,12 @@ pub(super) fn partition<'a>(
         })
 }
 
-/// A new partition's record: its active replicas are in sync, the first of them leads. Where they
-/// lie is for the brokers to tell, also if they have one directory: a replica that is known to lie
-/// somewhere and is not there counts as lost, and until it is told of it may never have been made.
+/// Builds the record for a new partition. Its active replicas form the ISR, and the first of them
+/// leads.
+///
+/// Directories stay unassigned until the brokers report them, even for brokers with a single
+/// directory. A replica missing from its assigned directory counts as lost, and an unreported
+/// replica may not have been created yet.
 pub(super) fn new_partition(
     image: &MetadataImage,
     topic_id: TopicId,
@@ -386,7 +390,7 @@ fn refused(topic: &NewTopic, refusal: Refusal) -> CreateTopicResult {
     }
 }
 
-/// The names that are in use, and how each looks where `.` and `_` are the same.
+/// The topic names in use, for detecting duplicates and collisions between `.` and `_`.
 struct Names<'a> {
     image: &'a MetadataImage,
     new: BTreeSet<String>,
@@ -430,7 +434,7 @@ impl<'a> Names<'a> {
     }
 }
 
-/// Whether a topic may be called so.
+/// Validates a topic name.
 pub fn check_name(name: &str) -> Result<(), Refusal> {
     let refuse = |message: String| Err(Refusal::new(ErrorCode::InvalidTopicException, message));
     if name.is_empty() {
@@ -481,7 +485,7 @@ pub fn delete(image: &MetadataImage, request: &DeleteTopics) -> Decision<Vec<Del
             )
             .into(),
             None => missing(selector).into(),
-            // Who says a thing twice may have meant something else once.
+            // A duplicate may be a typo for another topic, so reject it.
             Some(topic) if named[&topic.id] > 1 => Refusal::new(
                 ErrorCode::InvalidRequest,
                 format!("the request names topic {} twice", topic.name),

@@ -1,6 +1,6 @@
-//! From the records of one entry to its events.
-//! Law: one walk, record by record, over an image that takes each of them in; nothing else is
-//! looked at.
+//! Derives events from the records of one log entry.
+//!
+//! The records are applied one by one to a copy of the image. There is no other input.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,8 +32,8 @@ pub fn derive(
         created: BTreeMap::new(),
         grown: BTreeMap::new(),
     };
-    // What only tells is written down apart from the rest, so where it stood among them is not
-    // known everywhere.
+    // Informational records are stored separately, so not every node knows their original position.
+    // Always process them last.
     let (told, decided): (Vec<_>, Vec<_>) = records.iter().partition(|record| record.only_tells());
     for record in decided.into_iter().chain(told) {
         derivation.step(record);
@@ -115,14 +115,15 @@ impl Found {
     }
 }
 
-/// The walk through one entry.
+/// State for deriving the events of one entry.
 struct Derivation {
-    /// The image before the record at hand.
+    /// The image before the current record.
     image: MetadataImage,
     delta: MetadataDelta,
     offset: i64,
     found: Vec<Found>,
-    /// Where in `found` the topics are that this entry creates, and those it adds partitions to.
+    /// Index in `found` of each topic this entry creates. `grown` does the same for topics that
+    /// gain partitions.
     created: BTreeMap<TopicId, usize>,
     grown: BTreeMap<TopicId, usize>,
 }
@@ -286,7 +287,7 @@ impl Derivation {
         self.image.apply(self.offset, record, &mut self.delta);
     }
 
-    /// A new partition belongs to the event of its topic's creation, or of its growth.
+    /// Counts a new partition in its topic's `TopicCreated` or `PartitionsAdded` event.
     fn partition(&mut self, topic_id: TopicId, replicas: usize) {
         let Some(topic) = self.image.topic_by_id(topic_id) else {
             return;
@@ -319,7 +320,8 @@ impl Derivation {
         }
     }
 
-    /// What a topic is created with belongs to its creation.
+    /// Handles a config record. The initial configs of a new topic become part of its
+    /// `TopicCreated` event.
     fn config(&mut self, resource: &ConfigResource, name: &str, value: Option<&String>) {
         let topic = match resource {
             ConfigResource::Topic(topic) => Some(topic),
@@ -466,7 +468,8 @@ impl Derivation {
         }
     }
 
-    /// Told from the partition before and after, whatever the record states.
+    /// Derives events by comparing the partition before and after the change, not from the record's
+    /// fields.
     fn partition_change(&mut self, change: &PartitionChange) {
         let (id, index) = (change.topic_id, change.partition);
         let before = self.image.partition(id, index).map(Arc::clone);
@@ -482,7 +485,8 @@ impl Derivation {
     }
 }
 
-/// Why retention deleted records. Of old ones with an eye on the usual mistake.
+/// Describes why retention deleted records, with a hint if their timestamps appear to use the wrong
+/// unit.
 fn why_deleted(deletion: &DeletedRecords) -> String {
     match deletion.reason {
         DeletionReason::Time => match deletion.newest.and_then(Timestamp::wrong_unit) {

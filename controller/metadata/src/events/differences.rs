@@ -1,5 +1,5 @@
-//! What happened to a partition between two images of it.
-//! Law: told from what it was and what it is, whatever the record between them states.
+//! Derives partition events by comparing two states of a partition, independently of the record
+//! that changed it.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::{EventKind, IsrChange};
 use crate::image::PartitionImage;
 use crate::record::LeaderRecoveryState;
 
-/// What happened to a partition between two images of it.
+/// Returns the events that describe the change from `before` to `after`.
 pub(super) fn differences(before: &PartitionImage, after: &PartitionImage) -> Vec<EventKind> {
     let mut kinds = Vec::new();
     let moved = |partition: &PartitionImage| {

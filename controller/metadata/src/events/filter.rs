@@ -1,5 +1,4 @@
-//! Which events somebody wants to see.
-//! Law: a gap is always told.
+//! Event filtering. Gap events pass every filter.
 
 use std::collections::BTreeSet;
 
@@ -7,23 +6,23 @@ use kuorum_protocol::{BrokerId, PartitionIndex, Timestamp};
 
 use super::{Event, EventKind};
 
-/// Which events somebody wants to see; what is left empty excludes nothing.
+/// Selects events. An empty field matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventFilter {
     /// Names of kinds.
     pub kinds: BTreeSet<String>,
     pub topic: Option<String>,
     pub partition: Option<PartitionIndex>,
-    /// Events about this broker, and those it had a part in: it led, joined, left.
+    /// Matches events about this broker or involving it, such as leadership and ISR changes.
     pub broker: Option<BrokerId>,
     /// Events of this consumer group.
     pub group: Option<String>,
-    /// Not before this moment.
+    /// Matches events at or after this time.
     pub since: Option<Timestamp>,
 }
 
 impl EventFilter {
-    /// Whether an event is wanted. A gap is always told.
+    /// Whether an event passes the filter. Gap events always do.
     pub fn matches(&self, event: &Event) -> bool {
         if matches!(event.what, EventKind::Gap { .. }) {
             return true;

@@ -1,6 +1,7 @@
-//! The events of late, bounded.
-//! Law: what is pushed again is passed over, and what is dropped is dropped from the beginning, so
-//! that a reader is either told every event after the one it knows, or told that some are gone.
+//! A bounded buffer of recent events.
+//!
+//! Invariant: duplicates are ignored and the oldest events are evicted first, so a reader gets
+//! either every event after its position or an overrun error.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{Event, EventFilter, EventId};
 use crate::snapshot::{self, SnapshotError};
 
-/// The events of late. A clone costs a pointer an event.
+/// Recent events. Cloning copies one pointer per event.
 #[derive(Clone, Debug)]
 pub struct History {
     events: VecDeque<(Arc<Event>, usize)>,
@@ -21,11 +22,11 @@ pub struct History {
     end: EventId,
     /// How many events are kept.
     max_events: usize,
-    /// How many bytes of JSON they may be.
+    /// Maximum total size of the events as JSON, in bytes.
     max_bytes: usize,
 }
 
-/// The events asked for are not all at hand any more.
+/// Some of the requested events have been evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overrun {
     /// Events up to this one are gone.
@@ -40,7 +41,7 @@ struct Head {
 }
 
 impl History {
-    /// Holds nothing yet, and never more than so much.
+    /// Creates an empty history with the given limits.
     pub fn new(max_events: usize, max_bytes: usize) -> Self {
         Self {
             events: VecDeque::new(),
@@ -52,7 +53,7 @@ impl History {
         }
     }
 
-    /// Takes events in the order of their ids; those it knows already are passed over.
+    /// Appends events in id order, skipping those already pushed.
     pub fn push(&mut self, events: impl IntoIterator<Item = Event>) {
         for event in events {
             if event.id <= self.end {
@@ -76,10 +77,10 @@ impl History {
         }
     }
 
-    /// The events after one, oldest first.
+    /// Returns the events after `id`, oldest first.
     ///
     /// # Errors
-    /// If some of them are gone. After [`Overrun::floor`] none is.
+    /// Fails if some of them were evicted. Reading after [`Overrun::floor`] succeeds.
     pub fn after(
         &self,
         id: EventId,
@@ -91,12 +92,12 @@ impl History {
         Ok(self.events.range(begin..).map(|(event, _)| event))
     }
 
-    /// All that is at hand, oldest first.
+    /// Returns all retained events, oldest first.
     pub fn events(&self) -> impl DoubleEndedIterator<Item = &Arc<Event>> {
         self.events.iter().map(|(event, _)| event)
     }
 
-    /// Up to `most` wanted events after one, and the last event that was looked at.
+    /// Returns up to `most` matching events after `id`, and the id of the last event scanned.
     ///
     /// # Errors
     /// As [`History::after`].
@@ -130,12 +131,12 @@ impl History {
         self.floor
     }
 
-    /// How many events are at hand.
+    /// Returns the number of retained events.
     pub fn len(&self) -> usize {
         self.events.len()
     }
 
-    /// Whether there is none.
+    /// Whether no events are retained.
     pub fn is_empty(&self) -> bool {
         self.events.is_empty()
     }
@@ -152,8 +153,8 @@ impl History {
         snapshot::seal_history(self.end.offset(), &text)
     }
 
-    /// Reads what [`History::encode`] wrote, and keeps of it what the bounds of this build allow.
-    /// No bytes are no events.
+    /// Decodes the output of [`History::encode`], keeping as many events as the limits allow. Empty
+    /// input yields an empty history.
     ///
     /// # Errors
     /// If the bytes are damaged, or a newer version wrote them.
@@ -174,8 +175,7 @@ impl History {
         let head: Head = serde_json::from_slice(lines.next().unwrap_or_default()).map_err(wrong)?;
         history.floor = head.floor;
         for line in lines {
-            // A newer build may know more kinds; whatever else could be wrong the checksum has
-            // excluded.
+            // Skip event kinds from newer versions. The checksum has already ruled out corruption.
             let Ok(event) = serde_json::from_slice(line) else {
                 continue;
             };

@@ -1,5 +1,6 @@
-//! The kinds of events, each with what is special to it.
-//! Law: a name, once told, means the same for ever.
+//! Event kinds and their details.
+//!
+//! Invariant: the meaning of a published kind name never changes.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::record::{ConfigResource, DeletionReason};
 
-/// The kinds of events, each with what is special to it.
+/// The kind of an event, with its details.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", content = "details", rename_all = "snake_case")]
 pub enum EventKind {
-    /// Another controller took office.
+    /// Another controller became active.
     ControllerChanged {
         controller_id: u64,
         controller_epoch: ControllerEpoch,
@@ -27,25 +28,25 @@ pub enum EventKind {
         level: i16,
         previous_level: i16,
     },
-    /// A broker process introduced itself.
+    /// A broker registered.
     BrokerRegistered {
         broker_epoch: BrokerEpoch,
         incarnation_id: IncarnationId,
-        /// That of its predecessor, if it was known.
+        /// The epoch of the previous incarnation, if one was registered.
         previous_broker_epoch: Option<BrokerEpoch>,
         version: String,
     },
-    /// A broker was forgotten.
+    /// A broker was unregistered.
     BrokerUnregistered { broker_epoch: BrokerEpoch },
-    /// A broker leads nothing from here on, and leaves the ISRs of live leaders.
+    /// A broker was fenced. It loses all leaderships and leaves the ISRs of live leaders.
     BrokerFenced { broker_epoch: BrokerEpoch },
     /// A broker may lead again.
     BrokerUnfenced { broker_epoch: BrokerEpoch },
     /// A broker hands over its leaderships before it stops.
     ControlledShutdownStarted { broker_epoch: BrokerEpoch },
-    /// An operator takes a broker's leaderships away and keeps them away.
+    /// An operator started draining leadership from a broker.
     DrainStarted,
-    /// A broker may lead again as the assignment has it.
+    /// Draining ended, so the broker may lead again.
     DrainEnded,
     /// Log directories of a broker have failed.
     LogDirectoriesOffline {
@@ -80,7 +81,7 @@ pub enum EventKind {
         leader_epoch: LeaderEpoch,
         previous_leader_epoch: LeaderEpoch,
         partition_epoch: PartitionEpoch,
-        /// It may lack acknowledged records.
+        /// Whether the new leader may lack acknowledged records.
         unclean: bool,
     },
     /// The leader may lack acknowledged records: none of those known to have them could lead.
@@ -88,11 +89,12 @@ pub enum EventKind {
     UncleanElection {
         leader: BrokerId,
         leader_epoch: LeaderEpoch,
-        /// Who was in sync: what only they have is lost unless they come back and it is salvaged.
+        /// The previous ISR. Records that only these replicas have are lost, unless the replicas
+        /// return and the records are salvaged.
         lost_isr: Vec<BrokerId>,
         lost_elr: Vec<BrokerId>,
     },
-    /// A leader elected uncleanly has put its log in order.
+    /// An uncleanly elected leader finished recovering its log.
     LeaderRecovered { leader_epoch: LeaderEpoch },
     /// Replicas left the ISR.
     IsrShrunk(IsrChange),
@@ -100,7 +102,7 @@ pub enum EventKind {
     IsrExpanded(IsrChange),
     /// Some replicas left the ISR and others joined it.
     IsrChanged(IsrChange),
-    /// Other replicas than before are eligible to lead without being in the ISR (KIP-966).
+    /// The set of eligible leader replicas (ELR) changed (KIP-966).
     ElrChanged {
         elr: Vec<BrokerId>,
         previous_elr: Vec<BrokerId>,
@@ -116,12 +118,12 @@ pub enum EventKind {
         replicas: Vec<BrokerId>,
         previous_replicas: Vec<BrokerId>,
     },
-    /// Replicas will not move after all.
+    /// A reassignment was cancelled.
     ReassignmentCancelled {
         replicas: Vec<BrokerId>,
         previous_replicas: Vec<BrokerId>,
     },
-    /// A follower cut off the end of its log; [`crate::record::BrokerEventKind::ReplicaTruncated`].
+    /// A follower truncated its log. See [`crate::record::BrokerEventKind::ReplicaTruncated`].
     ReplicaTruncated {
         from: Offset,
         to: Offset,
@@ -132,7 +134,8 @@ pub enum EventKind {
         /// By the broker's clock.
         happened_at_ms: Timestamp,
     },
-    /// A follower began its log anew; [`crate::record::BrokerEventKind::ReplicaRestarted`].
+    /// A follower discarded its log and restarted at a new offset. See
+    /// [`crate::record::BrokerEventKind::ReplicaRestarted`].
     ReplicaRestarted {
         from: Offset,
         to: Offset,
@@ -140,7 +143,7 @@ pub enum EventKind {
         /// By the broker's clock.
         happened_at_ms: Timestamp,
     },
-    /// What an unclean election made a replica cut off was set aside first;
+    /// A replica salvaged the records it had to truncate after an unclean election. See
     /// [`crate::record::BrokerEventKind::SalvageSetAside`].
     SalvageSetAside {
         item: String,
@@ -151,7 +154,7 @@ pub enum EventKind {
         /// By the broker's clock.
         happened_at_ms: Timestamp,
     },
-    /// What a replica cut off could not be set aside;
+    /// A replica failed to salvage truncated records. See
     /// [`crate::record::BrokerEventKind::SalvageFailed`].
     SalvageFailed {
         /// By the broker's clock.
@@ -170,7 +173,7 @@ pub enum EventKind {
         end_offset: Offset,
         bytes: u64,
         reason: DeletionReason,
-        /// The newest time of a record that is gone, if any had one.
+        /// The largest timestamp among the deleted records, if any had one.
         newest_timestamp_ms: Option<Timestamp>,
         /// By the broker's clock.
         happened_at_ms: Timestamp,
@@ -203,7 +206,7 @@ pub enum EventKind {
     },
     /// A salvaged item is being replayed into a topic.
     SalvageReplayStarted { item: String },
-    /// All records of a salvaged item are in that topic, once.
+    /// All records of a salvaged item were replayed into the topic exactly once.
     SalvageReplayed { item: String, records: u64 },
     /// One entry had more events than an id can count.
     Gap { missing: usize },
@@ -312,7 +315,7 @@ impl EventKind {
         }
     }
 
-    /// Whether a broker had a part in it beyond being what the event is about.
+    /// Whether a broker is involved in the event other than as its subject.
     pub(super) fn involves(&self, broker: BrokerId) -> bool {
         let differs =
             |one: &[BrokerId], other: &[BrokerId]| one.contains(&broker) != other.contains(&broker);

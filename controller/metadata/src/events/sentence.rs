@@ -1,5 +1,4 @@
-//! An event as one sentence for people.
-//! Law: it says what happened and to whom; why is told beside it.
+//! Formats an event as one human-readable sentence. The cause is displayed separately.
 
 use std::fmt;
 
@@ -251,7 +250,7 @@ impl fmt::Display for Counted {
     }
 }
 
-/// Milliseconds as people say them: `55 years`, `8 days`, `3 hours`, `90 seconds`.
+/// Formats milliseconds as a rough duration: `55 years`, `8 days`, `3 hours`, `90 seconds`.
 struct Age(i64);
 
 impl fmt::Display for Age {

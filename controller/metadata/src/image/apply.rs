@@ -1,6 +1,7 @@
-//! How a record changes the image.
-//! Law: total. There is no error: what names nothing known is passed over, on every node alike. The
-//! single condition is the controller epoch a batch was decided under.
+//! Applies metadata records to the image.
+//!
+//! Invariant: applying never fails. Every node ignores records that refer to unknown entities. The
+//! only check is on the batch's controller epoch.
 
 use std::sync::Arc;
 
@@ -17,31 +18,31 @@ use crate::record::{
     RegisterBroker,
 };
 
-/// Why a partition that was just made has a leader.
+/// The leader change cause for a newly created partition.
 const CREATED: &str = "partition created";
 
 /// How many deleted topics are remembered. A broker that misses more deletions than this keeps the
 /// logs of the older ones as strays.
 const MAX_DELETED_TOPICS: usize = 10_000;
 
-/// What became of a batch.
+/// The result of applying a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Applied {
     /// All its records were applied.
     Done(MetadataDelta),
-    /// It was decided by a controller that is no longer in office; nothing changed.
+    /// The batch came from a deposed controller and changed nothing.
     Skipped {
-        /// The epoch in office.
+        /// The current controller epoch.
         current: ControllerEpoch,
     },
 }
 
 impl MetadataImage {
-    /// Applies one committed entry of the metadata log, unless its controller has left office.
+    /// Applies one committed entry of the metadata log, unless it came from a deposed controller.
     ///
-    /// A batch is accepted if it was decided under the epoch in office, or if it opens a later one
-    /// itself: of two that would open the same epoch, the first in the log does.
+    /// A batch is accepted if it has the current controller epoch or starts a later one. If two
+    /// batches start the same epoch, the first in the log wins.
     pub fn apply_batch(&mut self, offset: i64, batch: &RecordBatch) -> Applied {
         let current = self.controller_epoch;
         if !Self::accepts(current, batch) {
@@ -60,7 +61,7 @@ impl MetadataImage {
         }
     }
 
-    /// Applies the records of one entry that is known to count, as the feed delivers them.
+    /// Applies the records of an already accepted entry, as delivered by the metadata feed.
     pub fn apply_records(&mut self, offset: i64, records: &[MetadataRecord]) -> MetadataDelta {
         let mut delta = MetadataDelta::default();
         for record in records {
@@ -272,7 +273,7 @@ impl MetadataImage {
         }
     }
 
-    /// A partition has these replicas from now on.
+    /// Adds a partition's replicas to the per-broker load counts.
     fn load_with(&mut self, replicas: &[BrokerId]) {
         for (place, replica) in replicas.iter().enumerate() {
             let load = self.loads.entry(*replica).or_default();
@@ -281,7 +282,7 @@ impl MetadataImage {
         }
     }
 
-    /// A partition does not have these replicas any more.
+    /// Removes a partition's replicas from the per-broker load counts.
     fn unload(&mut self, replicas: &[BrokerId]) {
         for (place, replica) in replicas.iter().enumerate() {
             let load = self.loads.entry(*replica).or_default();
@@ -293,7 +294,7 @@ impl MetadataImage {
         }
     }
 
-    /// A topic that is gone holds nothing that was replayed into it.
+    /// Removes the salvage replays that target a deleted topic.
     fn forget_replays_into(&mut self, topic_id: TopicId) {
         let gone: Vec<(String, TopicId)> = self
             .salvage_replays

@@ -1,7 +1,8 @@
-//! The state of the cluster as of one offset of the metadata log.
-//! Law: an image is the fold of its records. Applying is total and deterministic: the same records
-//! give the same image on every node, a record that names nothing known changes nothing, and a
-//! clone costs a few pointers.
+//! The metadata image: the cluster's state at one offset of the metadata log.
+//!
+//! Invariant: applying records is deterministic and never fails, so the same records produce the
+//! same image on every node. Records that refer to unknown entities are ignored. Cloning an image
+//! copies only a few pointers.
 
 mod apply;
 pub mod configs;
@@ -27,13 +28,13 @@ use crate::record::{
 
 /// The feature whose level says which record types may be written.
 pub const METADATA_VERSION: &str = "metadata.version";
-/// The feature whose level says how transactions are told apart.
+/// The feature whose level selects the transaction protocol.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// The feature that gates Kuorum's own stored formats. At level 0 nothing is written that the last
 /// release without this feature cannot read, so an upgrade can be rolled back.
 pub const KUORUM_VERSION: &str = "kuorum.version";
 
-/// Everything the cluster has agreed on, as of [`MetadataImage::offset`].
+/// The cluster's metadata as of [`MetadataImage::offset`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetadataImage {
     /// The last offset applied, −1 before the first.
@@ -43,7 +44,7 @@ pub struct MetadataImage {
     pub(crate) features: OrdMap<String, i16>,
     pub(crate) brokers: OrdMap<BrokerId, Arc<BrokerImage>>,
     pub(crate) topics: OrdMap<TopicId, Arc<TopicImage>>,
-    /// What the topics' partitions come to; who has none is not in it.
+    /// Replica counts per broker, derived from `topics`. Brokers without replicas have no entry.
     pub(crate) loads: OrdMap<BrokerId, BrokerLoad>,
     pub(crate) topic_ids: OrdMap<String, TopicId>,
     /// The most recently deleted topics, oldest first.
@@ -62,7 +63,7 @@ pub struct BrokerImage {
     /// The offset of its registration.
     pub epoch: BrokerEpoch,
     pub listeners: Vec<Listener>,
-    /// host:port of its health and metrics.
+    /// The `host:port` of the broker's health and metrics endpoints.
     pub http: String,
     pub rack: Option<String>,
     /// Its online log directories.
@@ -70,14 +71,14 @@ pub struct BrokerImage {
     /// A fenced broker leads nothing and is in no ISR that has a leader.
     pub fenced: bool,
     pub in_controlled_shutdown: bool,
-    /// Leadership is taken from it and not given to it, until somebody says otherwise; restarts do
-    /// not end it.
+    /// Whether leadership is being drained from this broker. Persists across restarts until the
+    /// broker is undrained.
     pub draining: bool,
     pub version: String,
     /// The number of the last [`crate::record::BrokerEvent`] that this incarnation reported, 0
     /// before the first.
     pub last_report: u64,
-    /// How many replicas it can carry, if it said so.
+    /// The maximum number of replicas, if the broker reported one.
     pub replica_limit: Option<u32>,
     /// The highest level of each feature that it understands.
     pub features: BTreeMap<String, i16>,
@@ -96,7 +97,7 @@ pub struct TopicImage {
 pub struct PartitionImage {
     /// In assignment order; the first is the preferred leader.
     pub replicas: Vec<BrokerId>,
-    /// In the order of `replicas`; zero where the broker has not told yet.
+    /// The directory of each replica, in the order of `replicas`. Zero until the broker reports it.
     pub directories: Vec<DirectoryId>,
     pub isr: Vec<BrokerId>,
     pub leader: Option<BrokerId>,
@@ -116,12 +117,12 @@ pub struct PartitionImage {
     pub original_replicas: Vec<BrokerId>,
 }
 
-/// How much a broker was given to hold.
+/// The number of replicas assigned to a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BrokerLoad {
     /// Partitions of which it has a replica.
     pub replicas: usize,
-    /// Those of them of which it is the preferred leader.
+    /// Partitions for which the broker is the preferred leader.
     pub preferred: usize,
 }
 
@@ -138,15 +139,16 @@ pub struct ProducerIdsImage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SalvageReplayImage {
     pub partition: PartitionIndex,
-    /// Who writes; its sequence is the record's index.
+    /// The producer id used for the replay. A record's sequence number is its index in the item.
     pub producer_id: ProducerId,
-    /// So many records the item had when it was asked for: a shorter copy is not all of it.
+    /// The item's record count when the replay was requested. A copy with fewer records is
+    /// incomplete.
     pub records: u64,
-    /// Which ones.
+    /// Identifies the records by offset and leader epoch.
     pub history: SalvageHistory,
-    /// So many records are known to be in the target.
+    /// The number of records known to be in the target.
     pub acknowledged: u64,
-    /// It was given up, and goes on when it is asked for again.
+    /// Whether the replay was stopped. It resumes when requested again.
     pub stopped: bool,
     /// How it ended, if it has.
     pub replayed: Option<SalvageReplayedImage>,
@@ -184,12 +186,12 @@ impl MetadataImage {
         self.offset
     }
 
-    /// The epoch of the controller in office, 0 before the first.
+    /// Returns the current controller epoch, or 0 before the first controller becomes active.
     pub fn controller_epoch(&self) -> ControllerEpoch {
         self.controller_epoch
     }
 
-    /// The node id of the controller that took office last.
+    /// Returns the node id of the most recently activated controller.
     pub fn controller_id(&self) -> Option<u64> {
         self.controller_id
     }
@@ -228,7 +230,7 @@ impl MetadataImage {
         self.brokers.get(&id)
     }
 
-    /// How much a broker was given to hold.
+    /// Returns the replica counts of a broker.
     pub fn load(&self, id: BrokerId) -> BrokerLoad {
         self.loads.get(&id).copied().unwrap_or_default()
     }
@@ -243,8 +245,8 @@ impl MetadataImage {
         self.topic_ids.values().filter_map(|id| self.topics.get(id))
     }
 
-    /// The names of topics that `earlier` had, and that nothing or another topic has now. Costs
-    /// what changed between the two.
+    /// Returns the names of topics in `earlier` that have since been deleted or recreated. The cost
+    /// is proportional to the difference between the images.
     pub fn topics_gone_since(&self, earlier: &Self) -> BTreeSet<String> {
         let changes = earlier.topic_ids.diff(&self.topic_ids);
         let gone = changes.filter_map(|change| match change {
@@ -287,7 +289,7 @@ impl MetadataImage {
         })
     }
 
-    /// What a replica has, as far as the cluster knows.
+    /// Returns a replica's log state according to the metadata, including offline directories.
     pub fn log_state(&self, partition: &PartitionImage, replica: BrokerId) -> LogState {
         let is_offline = |directory| {
             let broker = self.broker(replica);
@@ -306,8 +308,8 @@ impl MetadataImage {
             .cloned()
     }
 
-    /// Every replay of what was ever salvaged under an item's id: the name it is kept under, and
-    /// its target. Histories that part have names of their own, `{id}.{epoch}`.
+    /// Returns all replays of an item, each with its name and target topic. Diverging histories of
+    /// one item are stored as `{id}.{epoch}`.
     pub fn salvage_replays(
         &self,
         item: &str,
@@ -322,7 +324,7 @@ impl MetadataImage {
             .map(|((name, target), replay)| (name.as_str(), *target, replay))
     }
 
-    /// Every replay that the controller in office has to carry on: neither over nor given up.
+    /// Returns the replays that the active controller must run: those neither finished nor stopped.
     pub fn running_replays(&self) -> impl Iterator<Item = (&str, TopicId, SalvageReplayImage)> {
         self.salvage_replays
             .iter()
@@ -357,8 +359,8 @@ impl TopicImage {
 }
 
 impl PartitionImage {
-    /// The directory in which a replica lives; `None` if the broker holds no replica or has not
-    /// told yet.
+    /// Returns a replica's log directory, or `None` if the broker has no replica or has not
+    /// reported it yet.
     pub fn directory(&self, broker: BrokerId) -> Option<DirectoryId> {
         let place = self
             .replicas
@@ -370,7 +372,7 @@ impl PartitionImage {
             .filter(|directory| !directory.is_zero())
     }
 
-    /// What a replica has, wherever it lies: the one reading of `isr`, `elr` and `unfilled`.
+    /// Derives a replica's log state from `isr`, `elr` and `unfilled`, regardless of its directory.
     pub fn log_state(&self, replica: BrokerId) -> LogState {
         if self.isr.contains(&replica) || self.elr.contains(&replica) {
             LogState::Intact
@@ -381,20 +383,19 @@ impl PartitionImage {
         }
     }
 
-    /// Whether replicas are on their way to other brokers (KIP-455).
+    /// Whether a reassignment is in progress (KIP-455).
     pub fn is_reassigning(&self) -> bool {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
-    /// The replicas as they are to be: those there are, without the ones that leave, in assignment
-    /// order.
+    /// Returns the current replicas minus those being removed, in assignment order.
     pub fn target_replicas(&self) -> Vec<BrokerId> {
         let leaves = |replica: &BrokerId| self.removing_replicas.contains(replica);
         let replicas = self.replicas.iter().copied();
         replicas.filter(|replica| !leaves(replica)).collect()
     }
 
-    /// How many replicas the partition is to have; what min.insync.replicas is held against.
+    /// Returns the number of target replicas, which caps `min.insync.replicas`.
     pub fn replication_factor(&self) -> usize {
         let leaves = |replica: &&BrokerId| self.removing_replicas.contains(replica);
         self.replicas

@@ -1,6 +1,7 @@
-//! An image as records again: what a snapshot holds, and what proves two nodes equal.
-//! Law: `from_records(to_records())` is the same image, and the order is fixed, so equal images
-//! give equal bytes.
+//! Converts an image to and from records, for snapshots and for comparing nodes.
+//!
+//! Invariant: `from_records(to_records())` yields the same image. The record order is fixed, so
+//! equal images encode to equal bytes.
 
 use std::sync::Arc;
 
@@ -99,7 +100,8 @@ impl MetadataImage {
         image
     }
 
-    /// What is different between two images, for a reader that jumped over the entries in between.
+    /// Computes the delta from `earlier` to this image, for a reader that skipped the entries in
+    /// between.
     pub fn changed_since(&self, earlier: &Self) -> MetadataDelta {
         let mut delta = MetadataDelta {
             features_changed: self.features != earlier.features,
