@@ -1,8 +1,9 @@
-//! The controller in office: it decides, proposes, and answers when what it decided has been
+//! The active controller: makes decisions, proposes their records, and responds once they are
 //! applied.
-//! Law: one decider at a time, and the next decision sees the records of the one before (in
-//! `ahead`). Nothing is decided before this controller's own ControllerEpoch record is applied; on
-//! loss of office all that waits fails NOT_CONTROLLER.
+//!
+//! Invariant: decisions are serialized, and each sees the records of the previous ones (in
+//! `ahead`). Nothing is decided before this controller's own `ControllerEpoch` record is applied.
+//! On loss of leadership, all pending requests fail with NOT_CONTROLLER.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -42,30 +43,30 @@ use crate::foreign_brokers::ForeignBrokers;
 use crate::office_metrics::{Elections, OfficeMetrics};
 use crate::quorum::{Outcome, ProposeError, Quorum, Term};
 
-/// Decisions of at most this many records share an entry: about 64 KiB of JSON.
+/// Decisions are batched into one entry up to this many records, about 64 KiB of JSON.
 const GROUP_RECORDS: usize = 160;
-/// Entries on their way at once.
+/// Maximum number of entries in flight.
 const IN_FLIGHT: usize = 2;
-/// Decisions that may wait for their entry; one more is refused as busy.
+/// Maximum number of pending decisions. Further requests are rejected as busy.
 const WAITING: usize = 8_192;
-/// How long an answer may wait for a majority.
+/// How long a request waits for its records to be committed.
 const COMMIT_DEADLINE: Duration = Duration::from_secs(20);
-/// How long taking office may wait for a majority each time it needs one.
+/// Timeout for each activation step that needs a majority.
 const OFFICE_DEADLINE: Duration = Duration::from_secs(5);
-/// After an attempt at taking office that failed: peers that refuse connections would make it a
-/// busy loop.
+/// Backoff after a failed activation. Without it, peers that refuse connections would cause a busy
+/// loop.
 const OFFICE_REST: Duration = Duration::from_millis(50);
-/// How often leaderless partitions and the like are looked for; each time all partitions are.
+/// How often to scan all partitions for missing leaders and other pending changes.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// A longer time between two ticks is a stall: this process stood still, or had no quorum.
+/// A longer gap between ticks counts as a stall: the process was paused or had no quorum.
 const LONGEST_TICK: Duration = Duration::from_millis(250);
 /// How many partitions get their preferred leader back at once.
 const REBALANCE_PARTITIONS: usize = 1_000;
-/// Things that time asks for are decided at most this many at once.
+/// Maximum number of decisions per tick.
 const TICK_DECISIONS: usize = 64;
 
-/// The active controller's desk. Every controller has one; it is occupied on one of them. Clones
-/// share it.
+/// Handle to the active controller role. Every controller has one, but only the active controller's
+/// handle accepts requests. Clones share state.
 #[derive(Clone)]
 pub struct Active {
     inner: Arc<Inner>,
@@ -83,20 +84,20 @@ struct Inner {
     quorum: Quorum,
     clock: Clock,
     timings: Timings,
-    /// The topic and cluster keys of this controller's file, recorded on taking office.
+    /// The topic and cluster configs from this controller's file, recorded on activation.
     file: BTreeMap<String, String>,
     desk: Mutex<Option<Desk>>,
-    /// Told of each session stream that ends.
+    /// Notified whenever a session stream ends.
     stream_ended: Notify,
     office: watch::Sender<Option<ControllerEpoch>>,
     metrics: OfficeMetrics,
     demand: Demand,
     foreign_brokers: ForeignBrokers,
-    /// Set when this process is going down: it takes no office any more.
+    /// Set at shutdown to prevent further activation.
     retired: Mutex<bool>,
 }
 
-/// What exists only while this controller is in office.
+/// State that exists only while this controller is active.
 struct Desk {
     term: Term,
     epoch: ControllerEpoch,
@@ -105,12 +106,12 @@ struct Desk {
     heartbeats: Heartbeats,
     /// Entries that have been proposed, oldest first.
     flying: VecDeque<Group>,
-    /// Entries that will be.
+    /// Entries waiting to be proposed.
     queued: VecDeque<Group>,
     /// The offset the next new entry will get.
     next_offset: i64,
     waiting: usize,
-    /// When what time asks for was last looked at.
+    /// When the last periodic scan ran.
     looked: Monotonic,
     ticked: Monotonic,
     wake: Arc<Notify>,
@@ -119,15 +120,16 @@ struct Desk {
 
 /// The decisions that share one entry.
 struct Group {
-    /// The entry's offset, foreseen.
+    /// The predicted offset of the entry.
     offset: i64,
     /// When the first of them was taken.
     decided_at: Timestamp,
-    /// The same moment by the clock that does not jump.
+    /// `decided_at` on the monotonic clock.
     decided: Monotonic,
     elections: Elections,
     records: Vec<MetadataRecord>,
-    /// A registration is the last decision of its entry: its offset is the broker's epoch.
+    /// Set after a broker registration, which must end its entry because the offset becomes the
+    /// broker epoch.
     closed: bool,
     waiters: Vec<oneshot::Sender<i64>>,
 }
@@ -143,7 +145,7 @@ struct Decided<R> {
 /// Why a decision was not taken or not applied.
 enum Failed {
     NotInOffice,
-    /// Another controller may have confirmed what this one decided.
+    /// Leadership was lost while waiting. Another controller may have committed the decision.
     LeftOffice,
     Busy,
     Refused(Refusal),
@@ -151,7 +153,7 @@ enum Failed {
 }
 
 impl Active {
-    /// The desk of a controller; [`Active::run`] occupies it.
+    /// Creates an inactive handle. [`Active::run`] activates it once this controller is elected.
     pub fn new(
         quorum: Quorum,
         clock: Clock,
@@ -175,28 +177,29 @@ impl Active {
         }
     }
 
-    /// The epoch under which this controller is in office, if it is.
+    /// Returns the controller epoch if this controller is active.
     pub fn office(&self) -> Option<ControllerEpoch> {
         *self.inner.office.borrow()
     }
 
-    /// Changes when this controller takes or leaves office.
+    /// Subscribes to this controller's activation and deactivation.
     pub fn watch(&self) -> watch::Receiver<Option<ControllerEpoch>> {
         self.inner.office.subscribe()
     }
 
-    /// Whether this controller may decide now: in office, and heard by a majority of late.
+    /// Whether this controller is active and has recently been acknowledged by a majority.
     pub fn may_decide(&self) -> bool {
         self.office().is_some() && self.inner.quorum.heard_of_late()
     }
 
-    /// The refusal of a controller that is not in office.
+    /// Returns a NOT_CONTROLLER error that names the current leader, if known.
     pub fn not_controller(&self) -> RpcError {
         let me = self.inner.quorum.identity().controller_id;
         RpcError::not_controller(self.inner.quorum.leader().filter(|leader| *leader != me))
     }
 
-    /// Takes and leaves office as the quorum elects. Ends with the quorum.
+    /// Activates and deactivates this controller as quorum leadership changes. Returns when the
+    /// quorum shuts down.
     pub async fn run(self) {
         let mut changes = self.inner.quorum.changes();
         let mut compared = ControllerEpoch(0);
@@ -223,7 +226,8 @@ impl Active {
         }
     }
 
-    /// Says once for each controller that takes office where its file and this one's differ.
+    /// Logs how this controller's config file differs from the active controller's, once per
+    /// controller epoch.
     fn compare_file(&self, compared: &mut ControllerEpoch) {
         let image = self.inner.quorum.image();
         let epoch = image.controller_epoch();
@@ -241,17 +245,17 @@ impl Active {
         }
     }
 
-    /// Leaves office for good: the process is going down.
+    /// Deactivates this controller permanently for shutdown.
     pub fn retire(&self) {
         *self.inner.retired.lock() = true;
         self.leave("the process is going down");
     }
 
-    /// Takes office for a term, unless it has passed by then. If it did not succeed it is called
-    /// again, after a rest and with the next news of the quorum.
+    /// Tries to become the active controller for `term`, unless the term has ended. On failure, the
+    /// caller retries after a backoff and the next quorum change.
     async fn take_office(&self, term: Term) -> bool {
         let quorum = &self.inner.quorum;
-        // Everything of the leaders before must be applied here, to know which epoch comes next.
+        // Apply all entries of earlier leaders first, to learn the next controller epoch.
         let barrier = self.while_leading(term, quorum.read_barrier());
         if !matches!(barrier.await, Some(Ok(()))) || quorum.leading() != Some(term) {
             return false;
@@ -317,9 +321,9 @@ impl Active {
         true
     }
 
-    /// Waits for a majority, for a while and as long as this controller leads in the term. openraft
-    /// never answers a proposal whose entry went out with all that a snapshot of the next leader
-    /// replaced.
+    /// Awaits `answer` until it times out or this controller stops leading in `term`. This is
+    /// needed because openraft never completes a proposal whose entry was replaced by the next
+    /// leader's snapshot.
     async fn while_leading<R>(&self, term: Term, answer: impl Future<Output = R>) -> Option<R> {
         let mut changes = self.inner.quorum.changes();
         let deposed = async { while changes.leading() == Some(term) && changes.changed().await {} };
@@ -334,7 +338,7 @@ impl Active {
         let desk = self.inner.desk.lock().take();
         if let Some(desk) = desk {
             self.inner.office.send_replace(None);
-            // Dropping the desk drops every waiter, and that is their answer.
+            // Dropping the state drops all waiters, which fails their requests.
             desk.wake.notify_one();
             tracing::info!(controller_epoch = %desk.epoch, "left office: {why}");
         }
@@ -352,7 +356,7 @@ impl Active {
         }
     }
 
-    /// Proposes what is queued, a few entries at once, in order.
+    /// Proposes queued entries in order, keeping up to `IN_FLIGHT` in flight.
     async fn pump(self, term: Term, wake: Arc<Notify>) {
         let mut flying = FuturesOrdered::new();
         loop {
@@ -393,7 +397,7 @@ impl Active {
         Some(batch)
     }
 
-    /// The oldest entry on its way has been applied, or will not be.
+    /// Handles the result of the oldest in-flight entry.
     fn settle(&self, term: Term, result: Result<Outcome, ProposeError>) -> Result<(), String> {
         let outcome = result.map_err(|error| error.to_string())?;
         if outcome.skipped {
@@ -408,8 +412,8 @@ impl Active {
         };
         desk.waiting -= group.waiters.len();
         if outcome.offset != group.offset {
-            // An entry of the quorum's own came in between: the epochs foreseen for what follows
-            // were wrong.
+            // An internal Raft entry took the predicted offset, so the broker epochs predicted for
+            // later entries are wrong.
             desk.foresee_again(&self.inner.quorum.image(), outcome.offset + 1);
         } else if desk.flying.is_empty() && desk.queued.is_empty() {
             desk.ahead = MetadataImage::clone(&self.inner.quorum.image());
@@ -418,14 +422,14 @@ impl Active {
         self.inner.metrics.applied(group.elections, took);
         tell(&self.inner.quorum.image(), desk.epoch, &group.records);
         for waiter in group.waiters {
-            // Whoever waited may have given up.
+            // The waiter may have timed out.
             let _ = waiter.send(outcome.offset);
         }
         Ok(())
     }
 
-    /// Decides, and waits until what was decided has been applied. The closure runs under the lock
-    /// of the desk.
+    /// Runs a decision and waits until its records are applied. The closure runs with the `desk`
+    /// lock held.
     async fn decide<R>(
         &self,
         decide: impl FnOnce(
@@ -504,7 +508,7 @@ impl Active {
         })
     }
 
-    /// What time it is, for sessions and for decisions.
+    /// Returns the current time used for sessions and decisions.
     #[cfg_attr(feature = "mutations", without(
         SessionsByWallClock => {
             let now = self.inner.clock.now();
@@ -515,7 +519,8 @@ impl Active {
         self.inner.clock.now()
     }
 
-    /// Decides what time asks for: expired sessions, and leaders that have become possible.
+    /// Runs periodic work: fences brokers with expired sessions and elects leaders that have become
+    /// available.
     pub(crate) fn tick(&self) {
         self.with_desk(|desk, now| {
             let before = std::mem::replace(&mut desk.ticked, desk.clock.now().monotonic);
@@ -550,7 +555,7 @@ impl Active {
                         tracing::info!(partitions, "reassignments completed");
                     }
                 }
-                // Nobody waits for it.
+                // No request is waiting for this decision.
                 drop(desk.record(decision.records));
             }
             desk.looked = now.monotonic;
@@ -588,12 +593,13 @@ impl Active {
         }
     }
 
-    /// Returns when a session stream has ended since it was last asked.
+    /// Waits until a session stream has ended since the previous call.
     pub(crate) async fn stream_ended(&self) {
         self.inner.stream_ended.notified().await;
     }
 
-    /// The brokers that are out of this controller's sight, and where they listen for each other.
+    /// Returns the brokers this controller has no contact with, with their internal listener
+    /// addresses.
     pub(crate) fn missing(&self) -> Vec<(BrokerId, BrokerEpoch, String)> {
         let mut missing = Vec::new();
         self.with_desk(|desk, _| {
@@ -610,8 +616,8 @@ impl Active {
         missing
     }
 
-    /// The brokers that count as alive and have been silent for longer than they should, with for
-    /// how long.
+    /// Returns the unfenced brokers whose heartbeats are overdue, with how long each has been
+    /// silent.
     pub(crate) fn silent(&self) -> BTreeMap<BrokerId, Duration> {
         let mut silent = BTreeMap::new();
         self.with_desk(|desk, now| {
@@ -626,15 +632,15 @@ impl Active {
         silent
     }
 
-    /// Nobody listens at a missing broker's address.
+    /// Records that a missing broker's address refuses connections.
     pub(crate) fn refused(&self, broker: BrokerId, epoch: BrokerEpoch) {
         self.with_desk(|desk, now| desk.heartbeats.refused(broker, epoch, now));
     }
 
-    /// Answers a broker that introduces itself.
+    /// Handles a broker registration.
     ///
     /// # Errors
-    /// As the decision, or NOT_CONTROLLER.
+    /// Returns the decision's error, or NOT_CONTROLLER.
     pub async fn register(&self, request: RegisterRequest) -> Result<RegisterReply, RpcError> {
         self.decide(|image, heartbeats, now, _| {
             control::brokers::register(image, heartbeats, &request, now)
@@ -663,10 +669,10 @@ impl Active {
         })
     }
 
-    /// Answers a heartbeat.
+    /// Handles a broker heartbeat.
     ///
     /// # Errors
-    /// As the decision, or NOT_CONTROLLER.
+    /// Returns the decision's error, or NOT_CONTROLLER.
     pub async fn heartbeat(&self, request: HeartbeatRequest) -> Result<HeartbeatReply, RpcError> {
         let decided = self
             .decide(|image, heartbeats, now, _| {
@@ -712,7 +718,7 @@ impl Active {
         }
     }
 
-    /// A broker will close its session stream on purpose.
+    /// Records that a broker is about to close its session stream deliberately.
     ///
     /// # Errors
     /// NOT_CONTROLLER.
@@ -726,10 +732,10 @@ impl Active {
         Ok(())
     }
 
-    /// Answers a leader that wants to change ISRs.
+    /// Handles a leader's request to change ISRs.
     ///
     /// # Errors
-    /// As the decision, or NOT_CONTROLLER.
+    /// Returns the decision's error, or NOT_CONTROLLER.
     pub async fn alter_partition(
         &self,
         request: AlterPartitionRequest,
@@ -740,10 +746,10 @@ impl Active {
         Ok(decided.response)
     }
 
-    /// Notes where a broker has placed its replicas.
+    /// Records the log directories of a broker's replicas.
     ///
     /// # Errors
-    /// As the decision, or NOT_CONTROLLER.
+    /// Returns the decision's error, or NOT_CONTROLLER.
     pub async fn assign_directories(
         &self,
         request: AssignDirectoriesRequest,
@@ -755,20 +761,20 @@ impl Active {
         Ok(())
     }
 
-    /// Records what a broker reports, to be remembered.
+    /// Records a broker's events in the event history.
     ///
     /// # Errors
-    /// As the decision, or NOT_CONTROLLER.
+    /// Returns the decision's error, or NOT_CONTROLLER.
     pub async fn report_events(&self, request: ReportEventsRequest) -> Result<(), RpcError> {
         self.decide(|image, _, _, _| control::reports::report(image, &request))
             .await?;
         Ok(())
     }
 
-    /// Hands out a block of producer ids.
+    /// Allocates a block of producer ids.
     ///
     /// # Errors
-    /// As the decision, or NOT_CONTROLLER.
+    /// Returns the decision's error, or NOT_CONTROLLER.
     pub async fn allocate_producer_ids(
         &self,
         request: AllocateProducerIdsRequest,
@@ -779,11 +785,11 @@ impl Active {
         Ok(decided.response)
     }
 
-    /// Keeps a producer id for the replay of a salvaged item of so many records into a topic.
-    /// Answers with the name it is kept under, too.
+    /// Reserves a producer id for replaying a salvaged item into a topic. Returns the replay and
+    /// the name it is stored under.
     ///
     /// # Errors
-    /// As the decision, or NOT_CONTROLLER.
+    /// Returns the decision's error, or NOT_CONTROLLER.
     pub async fn reserve_replay(
         &self,
         item: &str,
@@ -800,10 +806,10 @@ impl Active {
         Ok(decided.response)
     }
 
-    /// Takes note of how far a replay is.
+    /// Records the progress of a replay.
     ///
     /// # Errors
-    /// As the decision, or NOT_CONTROLLER.
+    /// Returns the decision's error, or NOT_CONTROLLER.
     pub async fn acknowledge_replay(
         &self,
         item: &str,
@@ -817,10 +823,10 @@ impl Active {
         Ok(())
     }
 
-    /// Takes note that a replay is given up until it is asked for again.
+    /// Stops a replay until it is requested again.
     ///
     /// # Errors
-    /// As the decision, or NOT_CONTROLLER.
+    /// Returns the decision's error, or NOT_CONTROLLER.
     pub async fn stop_replay(
         &self,
         item: &str,
@@ -832,10 +838,10 @@ impl Active {
         Ok(())
     }
 
-    /// Takes note that a replay is over; the first note counts.
+    /// Marks a replay as finished. Later calls return the result of the first.
     ///
     /// # Errors
-    /// As the decision, or NOT_CONTROLLER.
+    /// Returns the decision's error, or NOT_CONTROLLER.
     pub async fn finish_replay(
         &self,
         item: &str,
@@ -850,7 +856,7 @@ impl Active {
         Ok(decided.response)
     }
 
-    /// The quorum, and who follows its log.
+    /// Describes the quorum's voters and observers.
     ///
     /// # Errors
     /// NOT_CONTROLLER.
@@ -862,7 +868,7 @@ impl Active {
             return Err(self.not_controller());
         };
         let end = status.log.1 as i64;
-        // Of who lags nobody notes since when.
+        // The last caught-up time of a lagging replica is not tracked.
         let caught_up_at = |end_there: i64| match end_there >= end {
             true => now.wall,
             false => Timestamp::NONE,
@@ -899,7 +905,7 @@ impl Active {
         })
     }
 
-    /// Decides what a client asked for. Also returns the offset of the records, if there are any.
+    /// Executes an admin command. Returns the reply and the offset of its records, if any.
     ///
     /// # Errors
     /// NOT_CONTROLLER, busy, or no majority.
@@ -970,7 +976,7 @@ impl Active {
 }
 
 impl Active {
-    /// What this controller has counted while it was active.
+    /// Returns the metrics collected while this controller was active.
     pub fn metrics(&self) -> &OfficeMetrics {
         &self.inner.metrics
     }
@@ -982,7 +988,7 @@ impl Active {
 }
 
 impl Desk {
-    /// Takes note of a decision's records; the receiver learns the offset once they are applied.
+    /// Queues a decision's records. The receiver gets their offset once they are applied.
     fn record(&mut self, records: Vec<MetadataRecord>) -> oneshot::Receiver<i64> {
         let registers = records
             .iter()
@@ -1021,8 +1027,8 @@ impl Desk {
         receiver
     }
 
-    /// Waits for what has been decided so far: an answer may rest on it. `None` if all of it is
-    /// applied.
+    /// Returns a receiver that completes when all pending decisions are applied, since a response
+    /// may depend on them. Returns `None` if none are pending.
     fn wait_for_last(&mut self) -> Option<oneshot::Receiver<i64>> {
         let group = self.queued.back_mut().or(self.flying.back_mut())?;
         let (sender, receiver) = oneshot::channel();
@@ -1031,7 +1037,7 @@ impl Desk {
         Some(receiver)
     }
 
-    /// Builds `ahead` anew from what is applied, with the right offsets for what is not.
+    /// Rebuilds `ahead` from the applied image, with corrected offsets for the pending entries.
     fn foresee_again(&mut self, applied: &MetadataImage, next_offset: i64) {
         self.ahead = applied.clone();
         self.next_offset = next_offset;
@@ -1046,7 +1052,7 @@ impl Desk {
     }
 }
 
-/// Says in the log what has been applied, one line for each thing an operator may look for.
+/// Logs the applied records that matter to operators, one line each.
 fn tell(image: &MetadataImage, controller_epoch: ControllerEpoch, records: &[MetadataRecord]) {
     for record in records {
         match record {
@@ -1088,7 +1094,7 @@ fn tell(image: &MetadataImage, controller_epoch: ControllerEpoch, records: &[Met
                 };
                 let isr: Vec<i32> = now.isr.iter().map(|broker| broker.0).collect();
                 let elr: Vec<i32> = now.elr.iter().map(|broker| broker.0).collect();
-                // Of the process that leads: which of its lives this is.
+                // The broker epoch identifies the leader's incarnation.
                 let leader = now.leader.and_then(|leader| image.broker(leader));
                 let broker_epoch = leader.map(|broker| broker.epoch.0);
                 tracing::info!(
@@ -1117,12 +1123,12 @@ fn tell(image: &MetadataImage, controller_epoch: ControllerEpoch, records: &[Met
     }
 }
 
-/// An open session stream. Dropping it is how its end is noticed.
+/// An open session stream. Dropping it records the end of the stream.
 #[derive(Debug)]
 pub struct Session {
     active: Active,
     broker: BrokerId,
-    /// The office it was opened under; a later one knows nothing of it.
+    /// The controller epoch in which the session was opened. Later epochs do not track it.
     epoch: ControllerEpoch,
     id: SessionId,
 }

@@ -1,6 +1,7 @@
-//! One controller process: which rooms there are and how they are joined.
-//! Law: wiring only. Tasks are owned here, and there is one way down: leave office, end the
-//! servers, stop the quorum.
+//! Starts a controller process and wires its components together.
+//!
+//! This module owns all tasks. Shutdown always runs in one order: deactivate, stop the servers,
+//! stop the quorum.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,14 +23,15 @@ use crate::replay::Replays;
 use crate::rpc::{self, Rpc};
 use crate::ticker;
 
-/// Connections to the quorum listener: three controllers and every broker, several each.
+/// Connection limit of the quorum listener, sized for several connections from each controller and
+/// broker.
 const RPC_CONNECTIONS: usize = 2_048;
 /// Connections to the admin listener.
 const ADMIN_CONNECTIONS: usize = 512;
-/// How long after it was told to go down a controller may still answer.
+/// How long in-flight requests may run after shutdown begins.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// Why a controller did not start. The sentence says what to do.
+/// Why a controller failed to start. Each message says how to fix it.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(transparent)]
@@ -40,8 +42,7 @@ pub enum StartError {
     Listen {
         key: &'static str,
         address: ListenAddress,
-        // Not its `source`: the sentence says it already, and whoever prints the causes behind it
-        // would say it twice.
+        // Not a `source`, because the message includes it and error chains would print it twice.
         cause: io::Error,
     },
     #[error(
@@ -62,7 +63,7 @@ pub struct Controller {
     supervisor: Supervisor,
     rpc_address: SocketAddr,
     admin_address: SocketAddr,
-    /// Held to the end.
+    /// Holds the directory lock until the controller is dropped.
     _home: Home,
 }
 
@@ -85,7 +86,7 @@ impl Controller {
             home.dir.clone(),
             home.identity.clone(),
             quorum_config(&config),
-            // Of its own: connections live on the threads that opened them.
+            // Raft gets its own client, because connections run on the threads that opened them.
             Arc::new(http_client()?),
             clock.clone(),
             supervisor.clone(),
@@ -130,7 +131,7 @@ impl Controller {
             clock: clock.clone(),
             going_down: going_down.clone(),
         };
-        // Peers pass admin requests on over the quorum's listener, which only members can use.
+        // Peers forward admin requests over the quorum listener, which only members can use.
         let rpc_router = rpc::router(rpc, admin::relayed(admin.clone()));
         let admin_router = admin::router(admin);
         for (what, listener, connections, router) in [
@@ -156,7 +157,7 @@ impl Controller {
             );
             supervisor.spawn(what, serving);
         }
-        // Ends with the quorum, which says so itself.
+        // This task ends when the quorum stops, which the quorum reports itself.
         supervisor.spawn_errand("active controller's loop", active.clone().run());
         let founder = quorum.clone();
         supervisor.spawn_errand("founder of the quorum", async move {
@@ -190,7 +191,7 @@ impl Controller {
         &self.quorum
     }
 
-    /// Its desk.
+    /// Returns the handle to the active controller role.
     pub fn active(&self) -> &Active {
         &self.active
     }
@@ -210,9 +211,10 @@ impl Controller {
         self.supervisor.reported().await
     }
 
-    /// The one way down.
+    /// Shuts the controller down gracefully.
     pub async fn stop(self) {
-        // First out of office, so that a session that ends now is not taken for a broker's death.
+        // Deactivate first, so that sessions closed by the shutdown are not mistaken for broker
+        // failures.
         self.active.retire();
         self.supervisor.go_down();
         self.quorum.shut_down().await;

@@ -1,6 +1,7 @@
 //! Detects a cluster with too few brokers for `__consumer_offsets` or `__transaction_state`.
-//! Law: that is a note until a client needs the topic. While clients wait for it, the cluster is
-//! unhealthy.
+//!
+//! This is only a health note until a client needs the topic. While clients wait for it, the
+//! cluster is unhealthy.
 
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
-//! The history of events as people see it: each as the admin API says it, and all of them as an
-//! endless stream (`text/event-stream`).
-//! Law: a stream is pulled by its reader and holds no more than one chunk, so a slow reader slows
-//! nobody; one that was so slow that events were dropped meanwhile is told so. A controller that
-//! has lost sight of the quorum ends its streams.
+//! Converts events to their admin API form and serves them as server-sent events
+//! (`text/event-stream`).
+//!
+//! Invariant: a stream is pull-based and buffers at most one chunk, so a slow reader blocks nothing
+//! else. A reader that misses evicted events gets a reset. A controller that loses contact with the
+//! quorum ends its streams.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -25,11 +26,11 @@ use crate::quorum::Published;
 const STREAMS: usize = 64;
 /// How many events one chunk of a stream holds.
 const CHUNK: usize = 100;
-/// The longest silence on a stream.
+/// Maximum idle time before a stream sends a keep-alive comment.
 const HEARTBEAT: Duration = Duration::from_secs(15);
-/// How often a silent stream looks whether there is still a quorum.
+/// How often an idle stream checks that the quorum is still reachable.
 const LOOK: Duration = Duration::from_secs(1);
-/// What a reader that lost its stream is asked to wait, in milliseconds.
+/// The reconnect delay suggested to clients, in milliseconds.
 const RETRY_MS: u64 = 1_000;
 
 /// The permits for [`frames`].
@@ -37,7 +38,7 @@ pub fn streams() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(STREAMS))
 }
 
-/// An event as the admin API says it.
+/// Converts an event to its admin API form.
 pub fn view(event: &Event) -> kuorum_admin_api::Event {
     let kind = serde_json::to_value(&event.what).expect("events hold nothing JSON cannot say");
     let details = match kind {
@@ -62,7 +63,8 @@ pub fn view(event: &Event) -> kuorum_admin_api::Event {
     }
 }
 
-/// The wanted events after `from`, for ever. `permit` is held as long as somebody reads.
+/// Streams the matching events after `from` indefinitely. `permit` is held until the stream is
+/// dropped.
 pub fn frames(
     published: Arc<Published>,
     in_sight: impl Fn() -> bool + Send + 'static,
@@ -78,7 +80,7 @@ pub fn frames(
         let mut at = from;
         let begun = clock.now().monotonic;
         let (mut sighted, mut said) = (begun, begun);
-        // The id tells a reader that sees nothing before it loses its stream where to go on.
+        // Send an id first, so that a client can resume even if it disconnects before any event.
         yield Ok(Bytes::from(format!("id: {at}\nretry: {RETRY_MS}\n\n")));
         loop {
             applied.mark_unchanged();
@@ -105,7 +107,7 @@ pub fn frames(
                 if at.offset() < end || end == 0 {
                     sighted = now;
                 } else if now.since(sighted) >= BLIND {
-                    // The reader has seen what never happened here: the cluster was set up anew.
+                    // The client's position is ahead of this history, so the cluster was recreated.
                     let end = published.with_history(|history| history.end());
                     yield Ok(reset(at, end));
                     (at, said, sighted) = (end, now, now);
@@ -137,7 +139,7 @@ fn frame(event: &Event) -> String {
     format!("id: {}\ndata: {json}\n\n", event.id)
 }
 
-/// Events between `asked` and the next one sent are not to be had any more.
+/// Builds the `reset` frame, which signals that events after `asked` are no longer available.
 fn reset(asked: EventId, floor: EventId) -> Bytes {
     let text = format!(
         "id: {floor}\nevent: reset\ndata: {{\"asked_after\":{asked},\"dropped_through\":{floor}}}\n\n"

@@ -1,7 +1,8 @@
-//! The metadata log as brokers follow it: committed, applied, in order, resumable by offset.
-//! Law: any controller serves it; an offset that is no longer at hand gets the whole image. A
-//! controller that has lost sight of the quorum ends its feeds, so that a broker does not follow
-//! into the past.
+//! The metadata feed: streams applied log entries to brokers, in order and resumable by offset.
+//!
+//! Invariant: any controller serves the feed. A reader whose offset is no longer retained gets the
+//! full image. A controller that loses contact with the quorum ends its feeds, so that brokers do
+//! not follow stale metadata.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -15,9 +16,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::quorum::{Next, Quorum};
 
-/// The longest silence on a feed.
+/// Maximum time between two lines of a feed.
 const IDLE: Duration = Duration::from_secs(1);
-/// How much is written before others get their turn.
+/// Bytes to send before yielding to other tasks.
 const CHUNK_BYTES: usize = 256 * 1024;
 /// How long a controller may be without a leader, or a leader without a majority, before its feeds
 /// end.
@@ -49,7 +50,8 @@ pub fn lines(
                 Next::Entries(entries, end) => {
                     let more = !entries.is_empty();
                     for (offset, records) in entries {
-                        // Brokers have no use for what only tells, and older ones do not know it.
+                        // Brokers do not need informational records, and older brokers cannot parse
+                        // them.
                         let records = records.iter().filter(|record| !record.only_tells());
                         let records = records.cloned().collect();
                         yield Ok(line(&FeedLine::Entry { offset, records }));
@@ -65,7 +67,7 @@ pub fn lines(
                 }
             }
             if !told_all && next >= quorum.published().applied_end() {
-                // A broker that starts waits for the word that there is no more.
+                // A starting broker waits for an `Idle` line to learn that it has caught up.
                 told_all = true;
                 yield Ok(line(&FeedLine::Idle { offset: next - 1 }));
             }
@@ -91,8 +93,8 @@ pub fn lines(
     }
 }
 
-/// Whether this controller knows what the quorum agrees on: it leads a majority, or follows
-/// somebody.
+/// Whether this controller is in contact with the quorum, as a leader with a majority or as a
+/// follower of a known leader.
 pub(crate) fn in_sight(quorum: &Quorum) -> bool {
     if quorum.leading().is_some() {
         quorum.heard_of_late()

@@ -1,6 +1,7 @@
-//! What controllers do not know themselves, asked of the brokers that do.
-//! Law: one request a broker, one second; what is missing is missing, and the answer says which
-//! broker did not answer.
+//! Queries brokers for runtime state that is not in the metadata.
+//!
+//! Queries send one request per broker, by default with a one-second timeout. Results may be
+//! partial and list the brokers that did not respond.
 
 mod coordinated;
 mod groups;
@@ -28,11 +29,11 @@ pub use coordinated::{Coordinated, Told};
 pub use hanging::Hanging;
 pub use salvage::{Held, ProducerReport, SalvageSurvey, history_of};
 
-/// How long a broker has to answer.
+/// Default timeout for a broker request.
 const DEADLINE: Duration = Duration::from_secs(1);
-/// The largest answer taken.
+/// Maximum response size.
 const ANSWER_BYTES: usize = 8 * 1024 * 1024;
-/// How many partitions' last known values are remembered, for when nobody leads them.
+/// Maximum number of cached partition reports. The cache is used when a partition has no leader.
 const REMEMBERED: usize = 20_000;
 
 /// What a broker serves at `GET /internal/v1/partitions?topic=`, an array of these.
@@ -41,7 +42,7 @@ pub struct PartitionReport {
     pub topic: String,
     pub partition: PartitionIndex,
     pub leader_epoch: i32,
-    /// Where the log ended when its leader took over.
+    /// The log end offset when the current leader took over.
     #[serde(default)]
     pub leader_epoch_start_offset: Option<i64>,
     #[serde(default)]
@@ -55,19 +56,20 @@ pub struct PartitionReport {
     /// Bytes of the leader's log.
     #[serde(default)]
     pub size_bytes: Option<u64>,
-    /// What compaction could look at and has not yet, and which part that is of all that it could.
+    /// Bytes of the compactable log that are not compacted yet. `dirty_ratio` is their share of the
+    /// compactable log.
     #[serde(default)]
     pub dirty_bytes: Option<u64>,
     #[serde(default)]
     pub dirty_ratio: Option<f64>,
-    /// Where the leader's disk does not hold what was written.
+    /// The offset at which the leader's log is corrupt, if known.
     #[serde(default)]
     pub damaged_offset: Option<i64>,
-    /// The time that records of late have, if any.
+    /// The timestamp of recently written records, if any.
     #[serde(default)]
     pub latest_timestamp: Option<Timestamp>,
-    /// Open ones whose producers have written nothing for a minute, by where they begin: they hold
-    /// back consumers of committed records.
+    /// Open transactions whose producers have been idle for a minute, ordered by start offset. They
+    /// block `read_committed` consumers.
     #[serde(default)]
     pub silent_transactions: Vec<SilentTransaction>,
     #[serde(default)]
@@ -116,36 +118,36 @@ pub struct EpochStart {
     pub start_offset: i64,
 }
 
-/// What was learned.
+/// The reports gathered from partition leaders.
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
-    /// By partition; with how long ago it was said where it had to be remembered, because nobody
-    /// leads the partition.
+    /// Reports by partition. The duration is the age of a cached report, used when the partition
+    /// has no leader.
     pub reports: BTreeMap<PartitionIndex, (PartitionReport, Option<Duration>)>,
-    /// Who was asked and did not answer.
+    /// The brokers that did not respond.
     pub unreachable: BTreeSet<BrokerId>,
 }
 
 type Remembered = HashMap<(TopicId, PartitionIndex), Known>;
 
-/// What a leader last said of its partition.
+/// The last report from a partition's leader.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Known {
     pub report: PartitionReport,
-    /// When it said so.
+    /// When the report was received.
     pub at: Monotonic,
 }
 
-/// What a broker said.
+/// The result of a broker request.
 enum Answer<T> {
     Said(T),
-    /// It knows nothing of it.
+    /// The broker does not have the resource.
     NotFound,
-    /// It did not answer in time, or with an error.
+    /// The request timed out or failed.
     Nothing,
 }
 
-/// Asks the brokers. Clones share what is remembered.
+/// A client for querying brokers. Clones share the report cache.
 #[derive(Clone, Debug)]
 pub struct Fleet {
     client: reqwest::Client,
@@ -154,7 +156,7 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Has asked nobody yet.
+    /// Creates a client with an empty cache.
     pub fn new(client: reqwest::Client, clock: Clock) -> Self {
         Self {
             client,
@@ -206,7 +208,7 @@ impl Fleet {
         survey
     }
 
-    /// Keeps what was learned, and fills in what was learned before where nobody leads.
+    /// Caches fresh reports and fills in cached ones for leaderless partitions.
     fn remember(
         &self,
         topic_id: TopicId,
@@ -254,18 +256,18 @@ impl Fleet {
         .await
     }
 
-    /// What the last leader of a partition last said, if anybody asked.
+    /// Returns the cached report of a partition's most recent leader, if any.
     pub fn last_known(&self, topic_id: TopicId, index: PartitionIndex) -> Option<Known> {
         self.remembered.lock().get(&(topic_id, index)).cloned()
     }
 
-    /// The partitions whose present leader was last heard to have a damaged log, and where.
+    /// Returns the partitions whose current leader last reported log corruption, with the offset.
     pub fn damaged(&self, image: &MetadataImage) -> Vec<(TopicId, PartitionIndex, i64)> {
         self.of_leaders(image, |report| report.damaged_offset)
     }
 
-    /// The partitions whose records of late have times that cannot be milliseconds, as their
-    /// present leader last said.
+    /// Returns the partitions whose current leader last reported record timestamps that cannot be
+    /// milliseconds.
     pub fn odd_times(&self, image: &MetadataImage) -> Vec<(TopicId, PartitionIndex, Timestamp)> {
         let odd = |time: &Timestamp| time.wrong_unit().is_some();
         self.of_leaders(image, |report| report.latest_timestamp.filter(odd))
@@ -286,7 +288,8 @@ impl Fleet {
         found.collect()
     }
 
-    /// Asks every broker in service about all that it leads, for the day when nobody leads it.
+    /// Refreshes the cache from all unfenced brokers, so that reports are available if a partition
+    /// loses its leader.
     pub async fn look_around(&self, image: &MetadataImage) {
         let brokers = image.brokers().filter(|broker| !broker.fenced);
         let questions = brokers.map(|broker| self.ask(&broker.http, None));
@@ -308,7 +311,7 @@ impl Fleet {
         }
     }
 
-    /// Of one topic, or of all that it leads.
+    /// Fetches a broker's partition reports for one topic, or for all partitions it leads.
     async fn ask(&self, http: &str, topic: Option<&str>) -> Option<Vec<PartitionReport>> {
         self.get(match topic {
             // A topic's name needs no escaping: letters, digits, dot, dash and underscore.
@@ -325,7 +328,7 @@ impl Fleet {
         }
     }
 
-    /// One question to each of these brokers; an empty answer is JSON's null.
+    /// Sends one request to each broker. An empty response body is parsed as JSON `null`.
     async fn ask_these<T: DeserializeOwned>(
         &self,
         brokers: impl Iterator<Item = &Arc<BrokerImage>>,

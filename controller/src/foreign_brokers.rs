@@ -1,6 +1,7 @@
-//! The brokers that keep asking this controller although their logs belong to another quorum.
-//! Law: kept in memory only. Such brokers retry every few seconds, so a restarted controller soon
-//! knows them again, and one that has stopped is forgotten.
+//! Tracks brokers that contact this controller although their logs belong to another quorum.
+//!
+//! The list is in memory only. Such brokers retry every few seconds, so a restarted controller soon
+//! sees them again, and stopped brokers expire.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

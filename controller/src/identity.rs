@@ -1,6 +1,7 @@
-//! Whose directory this is: `format` gives a directory its identity, `run` insists on it.
-//! Law: a directory without an identity, or with another one, is never written to; a process holds
-//! its directory alone.
+//! The identity of the metadata directory: `format` writes it and `run` verifies it.
+//!
+//! Invariant: a controller never writes to a directory that is unformatted or belongs to another
+//! node, and it locks its directory exclusively.
 
 use std::io;
 use std::path::Path;
@@ -17,7 +18,7 @@ const META_PROPERTIES: &str = "meta.properties";
 /// The lock that a running process holds.
 const LOCK: &str = ".lock";
 
-/// Why a directory cannot be formatted or used. The sentence says what to do.
+/// Why a directory cannot be formatted or used. Each message says how to fix it.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     #[error(
@@ -58,7 +59,7 @@ pub enum IdentityError {
 pub struct Home {
     /// The directory.
     pub dir: RealDir,
-    /// Who lives in it.
+    /// The cluster, controller and directory ids.
     pub identity: Identity,
     /// Released when the process ends, however it ends.
     _lock: <RealDir as Dir>::Lock,
@@ -85,7 +86,7 @@ pub fn generate_cluster_id() -> String {
 /// nothing.
 ///
 /// # Errors
-/// If it belongs to somebody else or cannot be written.
+/// If the directory belongs to another controller or cluster, or cannot be written.
 pub fn format(
     path: &Path,
     cluster_id: &str,
@@ -121,10 +122,10 @@ pub fn format(
     }
 }
 
-/// Opens a formatted directory for a controller, and holds it.
+/// Opens and locks a controller's formatted directory.
 ///
 /// # Errors
-/// If it is not formatted, belongs to somebody else, is in use, or cannot be written.
+/// If the directory is unformatted, belongs to another controller, is in use, or cannot be written.
 pub fn open(path: &Path, node: ControllerId) -> Result<Home, IdentityError> {
     let dir = RealDir::new(path);
     let failed = |source| IdentityError::Io {

@@ -1,6 +1,8 @@
-//! The controller's shell: a quorum of processes that agrees on the metadata log, and what brokers
-//! and operators ask of it.
-//! Law: decisions are pure and live in `kuorum_metadata`; here they meet time, disk and network.
+//! The controller process: the Raft quorum that replicates the metadata log, and the APIs for
+//! brokers and operators.
+//!
+//! The decision logic is in `kuorum_metadata` and does no I/O. This crate connects it to the clock,
+//! disk and network.
 
 #[cfg(feature = "mutations")]
 #[macro_use(without)]

@@ -1,7 +1,8 @@
-//! `kuorum-controller format` gives a directory its identity, `kuorum-controller run` is a
-//! controller.
-//! Law: each problem is reported in one line that says what to do; SIGTERM and SIGINT are the
-//! one way down.
+//! The controller binary. `kuorum-controller format` initializes the metadata directory, and
+//! `kuorum-controller run` starts the controller.
+//!
+//! Each error is reported in one line that says how to fix it. SIGTERM and SIGINT trigger a
+//! graceful shutdown.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -28,7 +29,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Give this controller's directory its identity, once, before it first runs.
+    /// Initialize this controller's metadata directory. Run once before the first start.
     Format(Format),
     /// Run the controller.
     Run {
@@ -46,7 +47,7 @@ struct Format {
     /// The cluster's id, the same for every controller and broker.
     #[arg(long, value_name = "ID", required_unless_present = "generate")]
     cluster_id: Option<String>,
-    /// Make up a cluster id; give the other processes the one that is printed.
+    /// Generate and print a cluster id. Use it to format the other controllers and brokers.
     #[arg(long, conflicts_with = "cluster_id")]
     generate: bool,
 }
@@ -66,7 +67,7 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // One line: the causes stand behind each other.
+            // `:#` prints the whole error chain on one line.
             #[allow(clippy::print_stderr)] // nothing else may be set up yet
             {
                 eprintln!("kuorum-controller: {error:#}");
@@ -113,7 +114,7 @@ fn run(path: &Path) -> Result<()> {
         .build()
         .context("cannot start the runtime")?;
     let result = runtime.block_on(serve(config));
-    // What had to end has ended; what hangs keeps no process.
+    // Shutdown is complete, so do not let a stuck task keep the process alive.
     runtime.shutdown_background();
     result
 }
@@ -134,7 +135,7 @@ async fn serve(config: ControllerConfig) -> Result<()> {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
         ended = controller.failed() => {
-            // What is in memory may not be what is on disk: nothing more is written.
+            // Memory and disk may disagree, so exit without writing anything more.
             match ended.starts_anew {
                 true => return Err(start_anew(&ended.what)),
                 false => bail!("{}; repair the cause and start this controller again", ended.what),
@@ -147,8 +148,7 @@ async fn serve(config: ControllerConfig) -> Result<()> {
     Ok(())
 }
 
-/// Puts a new process in the place of this one, with all it was given; comes back only if that
-/// fails.
+/// Re-executes this process with the same arguments. Returns only on failure.
 fn start_anew(why: &str) -> anyhow::Error {
     tracing::warn!("starting anew, as nothing is wrong with the directory");
     logging::flush();

@@ -1,7 +1,7 @@
-//! What the active controller counts while it decides: elections of leaders, and how long decisions
-//! take.
-//! Law: counting costs a few atomic additions for each entry; only what has been applied counts.
-//! Other controllers count nothing, so that a sum over the controllers counts everything once.
+//! Metrics of the active controller: leader elections and decision latency.
+//!
+//! Only applied entries count, at the cost of a few atomic additions each. Standby controllers
+//! count nothing, so summing over all controllers counts each event once.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-/// The numbers. Clones are the same numbers.
+/// The counters and histograms. Clones share them.
 #[derive(Clone, Debug)]
 pub struct OfficeMetrics {
     elections: Counter,
@@ -24,14 +24,14 @@ pub struct OfficeMetrics {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Elections {
     leaders: u64,
-    /// Of them: from the ELR (KIP-966).
+    /// Elections from the ELR (KIP-966).
     eligible: u64,
-    /// Of them: of a replica that was not known to have everything.
+    /// Unclean elections.
     unclean: u64,
 }
 
 impl Elections {
-    /// Counts `record` if it elects somebody, judged by the state before it.
+    /// Counts `record` if it elects a new leader compared with the image `before`.
     pub(crate) fn count(&mut self, before: &MetadataImage, record: &MetadataRecord) {
         let MetadataRecord::PartitionChange(change) = record else {
             return;
@@ -69,7 +69,7 @@ impl Default for OfficeMetrics {
 }
 
 impl OfficeMetrics {
-    /// An entry with these elections has been applied, so long after the first decision in it.
+    /// Records an applied entry with its elections. `after` is the time since its first decision.
     pub(crate) fn applied(&self, elections: Elections, after: Duration) {
         let seconds = after.as_secs_f64();
         self.commit_seconds.observe(seconds);
@@ -81,7 +81,7 @@ impl OfficeMetrics {
         self.unclean_elections.inc_by(elections.unclean);
     }
 
-    /// Shows them in `registry`.
+    /// Registers the metrics with `registry`.
     pub fn register(&self, registry: &mut Registry) {
         const STATS: &str = "kafka_controller_controllerstats";
         let counters = [

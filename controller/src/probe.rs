@@ -1,8 +1,9 @@
-//! Whether the brokers whose session stream broke, and those that do not come to a new controller,
-//! are still there.
-//! Law: only a refused connection says something: a host that is up and a process that is not.
-//! Silence stays silence, and costs the session timeout; what a refusal means is decided in
-//! `control::heartbeats`.
+//! Probes the addresses of brokers whose session stream broke or that have not contacted a new
+//! controller.
+//!
+//! Invariant: only a refused connection counts, because it shows that the host is up and the
+//! process is not. An unresponsive broker is left to the session timeout. `control::heartbeats`
+//! acts on the result.
 
 use std::io;
 use std::time::Duration;
@@ -11,20 +12,20 @@ use kuorum_transport::{Clock, tcp};
 
 use crate::active::Active;
 
-/// Between two looks. A frozen broker's backlog takes in a connection each time.
+/// Time between probes. Each probe adds a connection to a frozen broker's accept backlog.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// Looks at once when a stream breaks, each after so long: a process that ends closes one thing
-/// after the other.
+/// Delays between the quick probes after a stream breaks. An exiting process closes its sockets one
+/// by one, so the first probe may still connect.
 const AT_ONCE: [Duration; 4] = [
     Duration::ZERO,
     Duration::from_millis(10),
     Duration::from_millis(20),
     Duration::from_millis(40),
 ];
-/// A host that is up refuses at once.
+/// Connect timeout. A live host refuses a connection immediately.
 const PATIENCE: Duration = Duration::from_millis(250);
 
-/// Looks for missing brokers while this controller is in office. Runs until it is dropped.
+/// Probes missing brokers while this controller is active. Runs until dropped.
 pub async fn run(active: Active, clock: Clock) {
     let mut office = active.watch();
     loop {
@@ -41,8 +42,8 @@ pub async fn run(active: Active, clock: Clock) {
     }
 }
 
-/// Each look goes on by itself: one host that does not answer keeps no other broker from being
-/// looked at.
+/// Probes each missing broker in its own task, so that an unresponsive host does not delay the
+/// others.
 fn look(active: &Active) {
     for (broker, epoch, address) in active.missing() {
         let active = active.clone();

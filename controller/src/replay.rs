@@ -1,9 +1,9 @@
-//! Replays of salvaged items: the active controller carries their records from a holder to the
-//! leader of the target.
-//! Law: one page in memory at a time, a deadline on every step. The record's index is its sequence,
-//! so the leader's log says how far a replay is, whoever carried it so far; what two carriers send
-//! at once comes into the log once. A replay that the metadata log calls neither done nor stopped
-//! is carried by whoever is in office.
+//! Replays salvaged items: the active controller copies their records from a broker that holds them
+//! to the target partition's leader.
+//!
+//! Invariant: a record's index is its producer sequence number, so the leader's log shows the
+//! progress and deduplicates concurrent replays. The active controller resumes every replay that is
+//! neither finished nor stopped. A replay holds one page in memory, and every step has a timeout.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,23 +24,23 @@ use crate::active::Active;
 use crate::fleet::{Fleet, Held};
 use crate::quorum::Quorum;
 
-/// Replays at the same time.
+/// Maximum number of concurrent replays.
 const AT_ONCE: usize = 4;
 /// The largest page, in bytes before compression.
 const PAGE_BYTES: usize = 512 * 1024;
-/// After so many records the metadata log takes note of how far a replay is.
+/// Progress is recorded in the metadata log after this many records.
 const NOTED_EVERY: u64 = 10_000;
-/// Without a single record acknowledged, or a holder found, for so long a replay is given up; asked
-/// for again it goes on.
+/// A replay stops after this long without an acknowledged record or an available holder. It resumes
+/// when requested again.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long a leader has to answer.
+/// Timeout for a produce request.
 const PRODUCE_DEADLINE: Duration = Duration::from_secs(10);
-/// How long to wait after something did not work.
+/// Backoff before retrying a failed step.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Produce by topic id: nothing goes into another topic of the same name.
+/// This version addresses topics by id, so records cannot go to a recreated topic of the same name.
 const PRODUCE_VERSION: i16 = 13;
 const CLIENT_ID: &str = "kuorum-salvage-replay";
-/// All in sync.
+/// `acks=all`.
 const ACKS: i16 = -1;
 
 /// The name that a replay is kept under, and the topic it goes into.
@@ -49,11 +49,12 @@ type Key = (String, TopicId);
 /// How far a replay is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// So many records are in the target.
+    /// In progress, with this many records in the target.
     Running(u64),
-    /// All of them.
+    /// Finished, with this many records replayed.
     Done(u64),
-    /// Given up, and why; asked for again it goes on, unless the target takes no more of it.
+    /// Stopped for the reason `why`. It resumes when requested again, unless the target rejects the
+    /// records.
     Stopped {
         replayed: u64,
         why: String,
@@ -78,14 +79,14 @@ pub struct TooMany;
 
 /// Why a step did not work.
 enum Trouble {
-    /// Another try may help.
+    /// A retriable failure.
     Passing(String),
-    /// It would not.
+    /// A permanent failure.
     Lasting(String),
 }
 
 impl Replays {
-    /// None runs yet.
+    /// Creates an empty set of replays.
     pub fn new(active: Active, quorum: Quorum, fleet: Fleet, clock: Clock) -> Self {
         Self {
             active,
@@ -138,7 +139,7 @@ impl Replays {
         Ok(progress)
     }
 
-    /// How many records are in the target of a replay that this controller carries.
+    /// Returns the number of records replayed so far, if this controller is running the replay.
     pub fn carried(&self, name: &str, target: TopicId) -> Option<u64> {
         let running = self.running.lock();
         match *running.get(&(name.to_owned(), target))?.borrow() {
@@ -147,9 +148,8 @@ impl Replays {
         }
     }
 
-    /// Carries on, one after another, what was begun and neither ended nor given up: when this
-    /// controller takes office what another had begun, and later what lost whoever carried it. Runs
-    /// until it is dropped.
+    /// Resumes unfinished replays one at a time: those of a previous controller on activation, and
+    /// later any that lost their task. Runs until dropped.
     pub async fn take_over(self) {
         let mut office = self.active.watch();
         loop {
@@ -170,12 +170,12 @@ impl Replays {
         }
     }
 
-    /// Returns when the replay has ended, or this controller cannot carry it.
+    /// Resumes one replay. Returns when it ends or this controller cannot continue it.
     async fn carry_on(&self, name: &str, target: TopicId) {
         let began = self.clock.now().monotonic;
         while self.active.office().is_some() {
             let image = self.quorum.image();
-            // It may have been asked for meanwhile, and be over.
+            // A request may have restarted and finished the replay in the meantime.
             let running = image
                 .salvage_replay(name, target)
                 .filter(|known| known.replayed.is_none() && !known.stopped);
@@ -193,7 +193,8 @@ impl Replays {
             };
             let why = match started {
                 Ok(mut progress) => {
-                    // The sender goes with the carrier, whatever it last said.
+                    // The sender is dropped with the replay task, so this returns even without a
+                    // final status.
                     let _ = progress
                         .wait_for(|progress| !matches!(progress, Progress::Running(_)))
                         .await;
@@ -208,17 +209,18 @@ impl Replays {
         }
     }
 
-    /// Takes note that a replay goes on only when it is asked for again.
+    /// Records that a replay is stopped until it is requested again.
     pub async fn give_up(&self, name: &str, target: TopicId, replayed: u64, why: &str) {
         tracing::warn!(item = name, %target, replayed, why, "a replay stopped");
         if let Err(error) = self.active.stop_replay(name, target, replayed).await {
-            // Whoever is in office next carries it on, unless its target is gone.
+            // The next active controller resumes the replay, unless its target was deleted.
             tracing::debug!(item = name, %target, %error.message, "that it stopped could not be noted");
         }
     }
 }
 
-/// What brokers call an item, whose name here may end with the leader epoch of its last record.
+/// Returns the id that brokers store an item under, by stripping any leader epoch suffix from
+/// `name`.
 pub fn stored_as(name: &str) -> &str {
     name.split_once('.').map_or(name, |(id, _)| id)
 }
@@ -236,7 +238,7 @@ impl Drop for Place {
 
 struct Carrier {
     all: Replays,
-    /// What the replay is kept under.
+    /// The name the replay is stored under in the metadata.
     name: String,
     held: Held,
     target: TopicId,
@@ -244,7 +246,7 @@ struct Carrier {
     progress: watch::Sender<Progress>,
 }
 
-/// A leader to write to.
+/// A connection to the target partition's leader.
 struct Desk {
     connection: Connection,
     image: Arc<MetadataImage>,
@@ -306,7 +308,7 @@ impl Carrier {
         self.all.clock.now().monotonic.0
     }
 
-    /// A holder may have gone or come back.
+    /// Refreshes the item's holders, since brokers may have left or returned.
     async fn find_holders(&mut self) {
         let image = self.all.quorum.image();
         let id = &self.held.stored_as;
@@ -315,22 +317,20 @@ impl Carrier {
             return;
         };
         let is_too_short = self.held.item.records < self.asked_for();
-        // A copy that is longer than was asked for is another replay's: this one's number of
-        // records stays as it is.
+        // Switch to a copy of a different length only if the current one is shorter than requested.
         if held.item.records == self.held.item.records || is_too_short {
             self.held = held;
         }
     }
 
-    /// How many records are to be replayed: more than at the beginning if somebody who found a
-    /// longer copy has asked too.
+    /// Returns the number of records to replay. It grows if a later request found a longer copy.
     fn asked_for(&self) -> u64 {
         let image = self.all.quorum.image();
         let known = image.salvage_replay(&self.name, self.target);
         known.map_or(self.replay.records, |known| known.records)
     }
 
-    /// Carries records until all are in the target for good, or something does not work.
+    /// Produces records until all are committed in the target or a step fails.
     async fn carry(&self, replayed: &mut u64, moved: &mut Duration) -> Result<(), Trouble> {
         let records = self.held.item.records;
         let mut desk = self.find_leader().await?;
@@ -425,7 +425,7 @@ impl Carrier {
             .instant(self.all.clock.now().monotonic + patience)
     }
 
-    /// How many records are in the target already, and stay there.
+    /// Returns the number of records already committed in the target.
     async fn reached(&self, desk: &Desk) -> Result<u64, Trouble> {
         let leader = self.leader(&desk.image)?;
         let report = self
@@ -441,7 +441,7 @@ impl Carrier {
             .await
             .ok_or_else(|| Trouble::Passing("the target's leader does not answer".to_owned()))?;
         let Some(last) = report.last_sequence else {
-            // The leader has forgotten, which takes a day, or there is nothing yet.
+            // The producer state has expired (after a day), or nothing was written yet.
             return Ok(self.replay.acknowledged);
         };
         if report
@@ -490,7 +490,8 @@ impl Carrier {
             None => code.name().to_owned(),
         };
         Err(match code {
-            // Somebody else carries the same records: the leader says how far they are.
+            // Another task may be replaying the same records. The retry reads the progress from the
+            // leader.
             ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownTopicId => {
                 Trouble::Passing(words)
             }
@@ -500,7 +501,7 @@ impl Carrier {
     }
 }
 
-/// How many records a page has, if it is what was asked for.
+/// Validates a page from a holder and returns its record count.
 fn checked(page: &[u8], index: u64, producer: ProducerId) -> Result<u64, Trouble> {
     let wrong = |what: &str| Trouble::Passing(format!("a holder's page {what}"));
     let batch = BatchView::parse(page).map_err(|error| wrong(&error.to_string()))?;

@@ -1,6 +1,5 @@
-//! What time asks of the active controller, asked again and again.
-//! Law: it decides nothing itself. It runs on every controller; where nobody is in office it does
-//! nothing.
+//! Timers that drive the active controller's periodic work. They run on every controller and do
+//! nothing on standbys.
 
 use std::time::Duration;
 
@@ -10,16 +9,15 @@ use crate::active::Active;
 use crate::fleet::Fleet;
 use crate::quorum::Quorum;
 
-/// How often: a broken session is acted upon this much after its time has come, at the latest.
+/// The tick interval, which bounds the delay in handling an expired session.
 const INTERVAL: Duration = Duration::from_millis(25);
-/// When more partitions want their preferred leader back than are given at once: how soon the next
-/// get theirs.
+/// Delay between batches of preferred leader elections, when one batch is not enough.
 const NEXT_BATCH: Duration = Duration::from_secs(1);
-/// How often the controller in office asks the brokers how far their partitions have come.
+/// How often the active controller polls brokers for partition offsets.
 const LOOK_AROUND: Duration = Duration::from_secs(5);
 
-/// Runs until it is dropped. `rebalance` is how often leadership goes back to preferred leaders, if
-/// it does; it counts from when this controller took office.
+/// Runs the tick loop until dropped. `rebalance` is the interval of automatic preferred leader
+/// elections, if enabled, counted from this controller's activation.
 pub async fn run(active: Active, clock: Clock, rebalance: Option<Duration>) {
     let mut office = active.office();
     let mut due = rebalance.map(|interval| clock.now().monotonic + interval);
@@ -47,8 +45,8 @@ pub async fn run(active: Active, clock: Clock, rebalance: Option<Duration>) {
     }
 }
 
-/// Keeps what leaders say of their partitions, so that it is known when they are gone. Runs until
-/// it is dropped.
+/// Periodically caches the leaders' partition reports, so that they are available after a leader
+/// fails. Runs until dropped.
 pub async fn look_around(active: Active, quorum: Quorum, fleet: Fleet, clock: Clock) {
     loop {
         clock.sleep(LOOK_AROUND).await;

@@ -1,7 +1,8 @@
-//! What was asked for, known to whatever answers it.
-//! Law: every answer carries the request's id, and every problem the path it was asked by, without
-//! any handler's doing. Whoever asks with `int64=string` gets 64-bit numbers as strings:
-//! JavaScript's end at 2^53.
+//! Per-request context of the admin API.
+//!
+//! Invariant: every response carries the request id, and every problem response the request path,
+//! without help from handlers. With `int64=string`, 64-bit integers are encoded as strings, because
+//! JavaScript numbers are exact only up to 2^53.
 
 use std::io;
 
@@ -25,23 +26,23 @@ tokio::task_local! {
     static ASKED: Asked;
 }
 
-/// A request, before routers cut anything off its path.
+/// The request context, captured before nested routers strip path prefixes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Asked {
     pub(super) uri: Uri,
-    /// The caller's own, or a new one. A request that is passed on keeps it.
+    /// The caller's request id, or a generated one. Forwarded requests keep it.
     pub(super) id: String,
     pub(super) int64_as_string: bool,
 }
 
 impl Asked {
-    /// What is being answered.
+    /// Returns the context of the current request.
     pub(super) fn now() -> Self {
         ASKED.try_with(Clone::clone).unwrap_or_default()
     }
 }
 
-/// Has everything further in know what was asked for.
+/// Middleware that makes the request context available to inner layers and handlers.
 pub(super) async fn remember(
     State(admin): State<Admin>,
     mut request: Request,
@@ -80,7 +81,8 @@ pub(super) async fn remember(
     response
 }
 
-/// Refuses what would be passed over in silence: somebody may have meant `dry_run`.
+/// Rejects input that the handler would silently ignore, since the caller may have meant to set
+/// `dry_run`.
 pub(super) async fn nothing_ignored(request: Request, next: Next) -> Response {
     match ignored(&request) {
         None => next.run(request).await,
@@ -101,8 +103,8 @@ fn ignored(request: &Request) -> Option<Refused> {
     None
 }
 
-/// Takes `int64=string` or `int64=number` out of a query, which is no handler's business. `None` if
-/// it is neither.
+/// Removes the `int64` parameter from the query so that handlers do not see it. Returns whether it
+/// is `string`, or `None` if it is invalid.
 fn take_int64(uri: &mut Uri) -> Option<bool> {
     let query = uri.query().unwrap_or_default();
     let is_ours = |pair: &&str| *pair == "int64" || pair.starts_with("int64=");
@@ -123,14 +125,14 @@ fn take_int64(uri: &mut Uri) -> Option<bool> {
     Some(as_string)
 }
 
-/// An answer in JSON.
+/// A JSON response.
 pub(super) struct Json<T>(pub(super) T);
 
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
         match written(&self.0, Asked::now().int64_as_string) {
             Ok(mut bytes) => {
-                // For people at a terminal.
+                // A trailing newline helps in terminals.
                 bytes.push(b'\n');
                 ([(header::CONTENT_TYPE, "application/json")], bytes).into_response()
             }
@@ -151,7 +153,8 @@ fn written<T: Serialize>(answer: &T, int64_as_string: bool) -> serde_json::Resul
     Ok(bytes)
 }
 
-/// 64-bit numbers in quotes. No answer has a map whose keys are numbers: they would get two pairs.
+/// Writes 64-bit integers as strings. Responses must not contain maps with integer keys, which
+/// would be quoted twice.
 struct Int64AsString;
 
 impl Formatter for Int64AsString {

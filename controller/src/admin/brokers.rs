@@ -18,7 +18,7 @@ use super::page::{filtered, number_key, page};
 use super::problem::Refused;
 use super::{Admin, mismatched};
 
-/// How much of the cluster rests on a broker.
+/// A broker's leader, replica and in-sync replica counts.
 #[derive(Clone, Copy, Debug, Default)]
 struct Load {
     leaders: usize,
@@ -62,8 +62,9 @@ pub(super) async fn get(
     Ok(Json(view(broker, &loads(&image), &admin.active.silent())))
 }
 
-/// Takes leadership from a broker and keeps it away until it is undrained, restarts or not. Leadership only moves within
-/// the ISR: what no other member can lead stays. Answers with the broker as it then is; asking again changes nothing.
+/// Moves leadership away from a broker until it is undrained, even across restarts. Leadership
+/// moves only within the ISR, so the broker keeps partitions that no other member can lead. Returns
+/// the updated broker. Idempotent.
 #[utoipa::path(post, operation_id = "drainBroker", tag = "brokers", path = "/api/v1/brokers/{id}/drain", params(("id" = i32, Path)), responses(
     (status = 200, body = Broker)))]
 pub(super) async fn drain(
@@ -83,7 +84,7 @@ pub(super) async fn undrain(
     set_draining(&admin, id, false).await
 }
 
-/// Forgets a broker that is gone for good. It must be stopped, and hold no replica any more.
+/// Unregisters a decommissioned broker. It must be stopped and have no replicas assigned.
 #[utoipa::path(delete, operation_id = "unregisterBroker", tag = "brokers", path = "/api/v1/brokers/{id}", params(("id" = i32, Path)), responses(
     (status = 204)))]
 pub(super) async fn unregister(
@@ -138,7 +139,7 @@ fn loads(image: &MetadataImage) -> BTreeMap<BrokerId, Load> {
 
 fn state(broker: &BrokerImage) -> BrokerState {
     match (broker.fenced, broker.in_controlled_shutdown) {
-        // Its shutdown has ended: it is gone.
+        // A fenced broker has finished any controlled shutdown.
         (true, _) => BrokerState::Fenced,
         (false, true) => BrokerState::ShuttingDown,
         (false, false) if broker.draining => BrokerState::Draining,

@@ -19,7 +19,7 @@ use super::problem::Refused;
 use super::topics::{config_pointer, unknown};
 use super::{Admin, mismatched};
 
-/// What is in force for a topic.
+/// Lists a topic's effective configs.
 #[utoipa::path(get, operation_id = "getTopicConfigs", tag = "configs", path = "/api/v1/topics/{topic}/configs", params(("topic" = String, Path), NameQuery), responses(
     (status = 200, body = Page<ConfigEntry>)))]
 pub(super) async fn get_topic(
@@ -49,7 +49,7 @@ pub(super) async fn patch_topic(
     entries(&NameQuery::default(), "", values)
 }
 
-/// What topics get that say nothing themselves, and what the controllers decide by.
+/// Lists the cluster-wide configs: topic defaults and controller settings.
 #[utoipa::path(get, operation_id = "getClusterConfigs", tag = "configs", path = "/api/v1/cluster/configs", params(NameQuery), responses(
     (status = 200, body = Page<ConfigEntry>)))]
 pub(super) async fn get_cluster(
@@ -114,15 +114,15 @@ async fn alter(admin: &Admin, resource: ConfigResource, patch: ConfigPatch) -> R
     let is_unset = unset_keys.iter().any(|key| sentence.contains(key.as_str()));
     let set_at_fault = set_keys.iter().any(|key| sentence.contains(key.as_str()));
     Err(refused.in_field(match is_unset && !set_at_fault {
-        // In which order several were named is not kept.
+        // The order of the keys is not preserved, so the index is known only for a single key.
         true if unset_keys.len() == 1 => "/unset/0".to_owned(),
         true => "/unset".to_owned(),
         false => config_pointer("/set", &set_keys, &sentence),
     }))
 }
 
-/// To unset a key that nobody knows changes nothing, and Kafka's clients ask for it by the dozen.
-/// Here somebody typed it.
+/// Rejects unsetting unknown keys. Kafka clients do that routinely and it is a no-op, but in this
+/// API it is probably a typo.
 fn refuse_typos(
     image: &MetadataImage,
     resource: &ConfigResource,
@@ -146,7 +146,7 @@ fn refuse_typos(
     Ok(())
 }
 
-/// A value in force, and what it would be without the override of the resource that was asked for.
+/// An effective value, and the value that would apply without the requested resource's override.
 type WithFallback = (EffectiveValue, Option<String>);
 
 fn of_topic(image: &MetadataImage, name: &str) -> Vec<WithFallback> {
@@ -154,8 +154,8 @@ fn of_topic(image: &MetadataImage, name: &str) -> Vec<WithFallback> {
     let with_fallback = values.map(|value| {
         let fallback = match value.read_only {
             true => value.value.clone(),
-            // No topic has an empty name: it has what those have that say nothing, in the key's own
-            // unit.
+            // No topic has an empty name, so this returns the default for topics without an
+            // override, in the key's own unit.
             false => image.effective_topic_value("", value.key.name),
         };
         (value, fallback)
@@ -184,7 +184,8 @@ fn entries(
     let entries = values.into_iter().map(|(value, fallback)| ConfigEntry {
         name: value.key.name.to_owned(),
         source: source(value.source),
-        // The key's own: the synonyms may count in other units, `log.retention.hours` for one.
+        // Use the key's own default, because synonyms such as `log.retention.hours` have other
+        // units.
         default: value.key.default_value().map(str::to_owned),
         fallback,
         value: value.value,

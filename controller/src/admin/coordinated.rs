@@ -1,5 +1,5 @@
-//! Lists of what coordinators know, groups and transactions, a page at a time.
-//! Law: every coordinator is asked once for a page; the answer says who did not answer.
+//! Paginated lists of groups and transactions, gathered from their coordinators. Each response
+//! lists the brokers that did not respond.
 
 use std::collections::BTreeSet;
 
@@ -10,15 +10,15 @@ use super::page::{after, page};
 use super::problem::{Own, Refused};
 use crate::fleet::Coordinated;
 
-/// A page, and what may be missing in it.
+/// A page, with the brokers and partitions whose items may be missing from it.
 pub(super) struct Listed<T> {
     pub page: Page<T>,
     pub unreachable_brokers: Vec<i32>,
     pub missing_partitions: Vec<i32>,
 }
 
-/// One page of the list `name`. Brokers leave out what their `filter` does not let through, and
-/// this controller what `wanted` does not, if it is given.
+/// Returns one page of the list `name`. Brokers apply `filter`, and this controller applies
+/// `wanted` if given.
 pub(super) async fn list<T: Coordinated>(
     admin: &Admin,
     asked: &PageQuery,
@@ -26,10 +26,10 @@ pub(super) async fn list<T: Coordinated>(
     filter: &str,
     wanted: Option<impl Fn(&T) -> bool>,
 ) -> Result<Listed<T>, Refused> {
-    // The token and the size are judged before anybody is asked.
+    // Validate the token and page size before querying brokers.
     let mut last = after(asked, name)?.unwrap_or_default();
     let size = asked.page_size.unwrap_or(MAX_PAGE_SIZE);
-    // One more than the page shows whether there is another.
+    // Fetch one extra item to detect whether there is a next page.
     let at_once = match wanted {
         Some(_) => MAX_PAGE_SIZE + 1,
         None => size + 1,
@@ -44,7 +44,7 @@ pub(super) async fn list<T: Coordinated>(
         unreachable.extend(told.unreachable);
         missing.extend(told.missing);
         let is_all = told.items.len() < at_once;
-        // What lies beyond may have gaps: each broker stops where its own are enough.
+        // Items beyond `at_once` may have gaps, because each broker stops at that limit.
         for (name, item) in told.items.into_iter().take(at_once) {
             last = name;
             if wanted.as_ref().is_none_or(|wanted| wanted(&item)) {
@@ -64,7 +64,7 @@ pub(super) async fn list<T: Coordinated>(
     })
 }
 
-/// The one of Kafka's names of states that is meant, whatever its capitals.
+/// Matches a state name case-insensitively and returns Kafka's spelling.
 pub(super) fn state(asked: &str, states: &'static [&'static str]) -> Result<&'static str, Refused> {
     let mut known = states.iter();
     let found = known.find(|state| state.eq_ignore_ascii_case(asked));

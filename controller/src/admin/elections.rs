@@ -17,13 +17,14 @@ use super::problem::{Own, Refused};
 use super::{Admin, mismatched};
 use crate::fleet::{Known, PartitionReport};
 
-/// How long the new leaders of an unclean election have to say where they begin.
+/// How long to wait for uncleanly elected leaders to report their epoch start offsets.
 const LOSS_DEADLINE: Duration = Duration::from_secs(2);
-/// How often they are asked.
+/// How often to poll the new leaders.
 const LOSS_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Elects leaders. Answers 200 if anything was elected or nothing needed to be, with what became of each partition. An
-/// unclean election is of one topic, whose name is repeated in `confirm`; the answer says what is known to be lost.
+/// Elects leaders. Returns 200 with per-partition results if any leader was elected or no election
+/// was needed. An unclean election applies to one topic, whose name must be repeated in `confirm`.
+/// Its response reports the known data loss.
 #[utoipa::path(post, operation_id = "electLeaders", tag = "elections", path = "/api/v1/elections", request_body = ElectionRequest, responses(
     (status = 200, body = ElectionReport),
     (status = 404), (status = 409)))]
@@ -58,7 +59,8 @@ pub(super) async fn elect(
     let is_unclean = request.kind == ElectionType::Unclean;
     let mut known = BTreeMap::new();
     if is_unclean {
-        // Asked before anything changes: the new leaders will soon be all there is to remember.
+        // Read the old leaders' last reports first, because the new leaders' reports will replace
+        // them.
         let image = admin.quorum.image();
         for named in request.partitions.iter().flatten() {
             let topic_id = image.topic(&named.topic).map(|topic| topic.id);
@@ -130,7 +132,8 @@ pub(super) async fn elect(
     Ok(Json(ElectionReport { items }))
 }
 
-/// Asks the new leaders where they begin, and holds that against what the leaders before last said.
+/// Estimates data loss by comparing the new leaders' epoch start offsets with the old leaders' last
+/// reports.
 async fn tell_losses(
     admin: &Admin,
     image: &MetadataImage,
@@ -153,7 +156,7 @@ async fn tell_losses(
                 let epoch = topic
                     .partition(index)
                     .map(|partition| partition.leader_epoch.0);
-                // Until the broker has heard of its election it says nothing of the partition.
+                // A broker does not report the partition until it has learned of its election.
                 if epoch.is_some_and(|epoch| report.leader_epoch >= epoch) {
                     starts.extend(report.leader_epoch_start_offset.map(|start| (index, start)));
                 }
@@ -177,8 +180,7 @@ async fn tell_losses(
     }
 }
 
-/// What is known to be lost when a log that ends at `start` takes the place of one of which `known`
-/// is the last report.
+/// Computes the known loss when a log ending at `start` replaces the log last described by `known`.
 fn loss(start: Option<i64>, known: Option<&PartitionReport>, ms_ago: Option<u64>) -> Loss {
     let known_end_offset = known.and_then(|known| known.log_end_offset);
     let known_high_watermark = known.and_then(|known| known.high_watermark);

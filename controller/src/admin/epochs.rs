@@ -1,7 +1,7 @@
-//! `GET /topics/{t}/partitions/{p}/epochs`: who led a partition in which epoch, from where, since
-//! when and why.
-//! Law: who, when and why come from the history of events; where comes from the present leader's
-//! log, and is missing if it does not answer.
+//! `GET /topics/{t}/partitions/{p}/epochs`: the leader epoch history of a partition.
+//!
+//! Leaders, times and causes come from the event history. Offsets come from the current leader's
+//! log and are omitted if it does not respond.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +63,7 @@ pub(super) async fn list(
     }))
 }
 
-/// An epoch of which nothing is known but that there was one.
+/// Creates an epoch entry with only its number set.
 fn bare(epoch: i32) -> Epoch {
     Epoch {
         epoch,
@@ -241,7 +241,7 @@ mod tests {
         }
     }
 
-    /// What it is, the events at hand, the partition now, what the leader says, and what is told.
+    /// Test case: name, retained events, current partition state, leader's report, expected lines.
     type Row<'a> = (
         &'a str,
         &'a [Event],

@@ -1,6 +1,7 @@
-//! `GET /events`: what happened, as a list or as a stream.
-//! Law: a list is asked of the active controller; a stream is served by whichever controller is
-//! asked, as a feed is, for every one knows the same events by the same ids.
+//! `GET /events`: the event history, as a list or a stream.
+//!
+//! The active controller serves lists. Any controller serves streams, because all controllers have
+//! the same events with the same ids.
 
 use axum::body::Body;
 use axum::extract::State;
@@ -40,9 +41,10 @@ pub(super) fn is_stream(path: &str, headers: &HeaderMap) -> bool {
         })
 }
 
-/// What happened, a page at a time; or with `Accept: text/event-stream` as it happens, from `Last-Event-ID`, `after` or
-/// `since` on. A stream sends each event as JSON under its id, a comment at least every 15 seconds, and `event: reset`
-/// when some of the events asked for are no longer kept.
+/// Lists cluster events, one page at a time. With `Accept: text/event-stream`, streams them live,
+/// starting from `Last-Event-ID`, `after` or `since`. A stream sends each event as JSON with its
+/// id, a comment at least every 15 seconds, and `event: reset` if some requested events are no
+/// longer retained.
 #[utoipa::path(get, operation_id = "listEvents", tag = "events", path = "/api/v1/events", params(EventQuery), responses(
     (status = 200, body = EventPage), (status = 429)))]
 pub(super) async fn list(
@@ -152,7 +154,7 @@ fn stream(
         .into_response())
 }
 
-/// A number that sorts as text.
+/// Zero-pads a number so that it sorts correctly as a string.
 fn key(number: i64) -> String {
     format!("{number:020}")
 }

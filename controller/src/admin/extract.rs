@@ -1,6 +1,5 @@
-//! What handlers take out of a request.
-//! Law: what is not as it should be is refused in the words of this API, and names the field at
-//! fault where there is one.
+//! Request extractors. They reject invalid input with this API's problem responses, naming the
+//! offending field where possible.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -16,11 +15,11 @@ use serde_path_to_error::Segment;
 
 use super::problem::{Own, Refused};
 
-/// A JSON body, refused in the words of this API.
+/// Extracts a JSON body, rejecting invalid input with a problem response.
 pub(super) struct Body<T>(pub(super) T);
 
-/// A JSON object and nothing else: by itself serde takes an array for a struct, the fields in their
-/// order, and so `[]` for a request that leaves everything out.
+/// Accepts only a JSON object. By default serde also deserializes a struct from an array, so `[]`
+/// would pass as a request with all fields omitted.
 struct Object<T>(T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
@@ -96,8 +95,8 @@ fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refused> {
     Ok(value)
 }
 
-/// `must be an object, not the string "payments"`: what serde says of a value of the wrong kind,
-/// which names types of this program.
+/// Rewrites serde's type mismatch errors, which mention Rust types, in JSON terms: `must be an
+/// object, not the string "payments"`.
 fn wrong_kind(sentence: &str) -> Option<String> {
     let found = sentence.strip_prefix("invalid type: ");
     let found = found.or(sentence.strip_prefix("invalid value: "))?;
@@ -125,7 +124,8 @@ fn wrong_kind(sentence: &str) -> Option<String> {
     Some(format!("must be {wanted}, not {found}"))
 }
 
-/// The field at fault, as a JSON Pointer; `None` if it is the whole, or no JSON.
+/// Returns a JSON Pointer to the offending field, or `None` if the error concerns the whole body or
+/// its syntax.
 fn pointer_to(error: &serde_path_to_error::Error<serde_json::Error>) -> Option<String> {
     if !error.inner().is_data() {
         return None;
@@ -139,8 +139,8 @@ fn pointer_to(error: &serde_path_to_error::Error<serde_json::Error>) -> Option<S
             Segment::Enum { .. } | Segment::Unknown => None,
         })
         .collect();
-    // What is missing or there twice is known to the object around it only; serde's sentence names
-    // it.
+    // For a missing or duplicate field, the path ends at the enclosing object. Take the field name
+    // from serde's message.
     let sentence = error.inner().to_string();
     let named = sentence.strip_prefix("missing field `");
     let named = named.or(sentence.strip_prefix("duplicate field `"));
@@ -155,7 +155,7 @@ pub(super) fn pointer_part(key: &str) -> String {
     format!("/{}", key.replace('~', "~0").replace('/', "~1"))
 }
 
-/// The parts of a path, refused in the words of this API.
+/// Extracts path parameters, rejecting invalid input with a problem response.
 pub(super) struct Path<T>(pub(super) T);
 
 impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T> {
@@ -169,7 +169,7 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T>
     }
 }
 
-/// The query, refused in the words of this API.
+/// Extracts query parameters, rejecting invalid input with a problem response.
 pub(super) struct Query<T>(pub(super) T);
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
@@ -183,7 +183,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
     }
 }
 
-/// No parameters: one that is unknown is refused here as anywhere.
+/// The query of an endpoint without parameters. Rejects any that are given.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Nothing {}

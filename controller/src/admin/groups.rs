@@ -1,5 +1,6 @@
 //! `GET /groups`, `/groups/{group}`, `PUT /groups/{group}/offsets` and `DELETE /groups/{group}`.
-//! Law: what changes a group is refused while somebody is in it.
+//!
+//! Invariant: a group cannot be modified while it has members.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -16,7 +17,7 @@ use super::page::filtered;
 use super::problem::Refused;
 use super::{Admin, coordinated};
 
-/// Kafka's names of what groups do.
+/// Kafka's group state names.
 const STATES: [&str; 7] = [
     "Empty",
     "PreparingRebalance",
@@ -27,7 +28,8 @@ const STATES: [&str; 7] = [
     "Dead",
 ];
 
-/// Consumer groups, by name, with how much each has left to read and since when that waits. Every broker that coordinates any is asked once.
+/// Lists consumer groups by name, with each group's lag and how long it has been waiting. Each
+/// coordinator is queried once.
 #[utoipa::path(get, operation_id = "listGroups", tag = "groups", path = "/api/v1/groups", params(GroupQuery), responses(
     (status = 200, body = GroupPage)))]
 pub(super) async fn list(
@@ -56,7 +58,7 @@ pub(super) async fn list(
     }))
 }
 
-/// One group: who is in it, what each member reads, and how far the group is in each partition.
+/// Describes a group: its members, their assignments, and its position in each partition.
 #[utoipa::path(get, operation_id = "getGroup", tag = "groups", path = "/api/v1/groups/{group}", params(("group" = String, Path)), responses(
     (status = 200, body = GroupDetail)))]
 pub(super) async fn get(
@@ -69,7 +71,7 @@ pub(super) async fn get(
     found.map(Json).map_err(refused)
 }
 
-/// Has a group without members go on somewhere else. With `dry_run` it only says where.
+/// Resets the offsets of a group without members. With `dry_run`, only returns the new offsets.
 #[utoipa::path(put, operation_id = "resetGroupOffsets", tag = "groups", path = "/api/v1/groups/{group}/offsets", params(("group" = String, Path)),
     request_body = ResetOffsets, responses((status = 200, body = OffsetsReset),
     (status = 409, description = "Somebody is in it: `detail` says who, and nothing was changed")))]
@@ -113,7 +115,7 @@ fn check(reset: &ResetOffsets) -> Result<(), Refused> {
     Err(Refused::kafka(ErrorCode::InvalidRequest, detail).in_field("/value"))
 }
 
-/// Whoever names nothing might think that everything is meant.
+/// Rejects empty topic or partition lists, which the caller might expect to mean "all".
 fn names_something(reset: &ResetOffsets) -> Result<(), Refused> {
     let topics = reset.topics.as_deref();
     if topics.is_some_and(<[_]>::is_empty) {
@@ -132,7 +134,7 @@ fn names_something(reset: &ResetOffsets) -> Result<(), Refused> {
     Ok(())
 }
 
-/// Deletes a group without members, with all that it has committed.
+/// Deletes a group without members, including its committed offsets.
 #[utoipa::path(delete, operation_id = "deleteGroup", tag = "groups", path = "/api/v1/groups/{group}", params(("group" = String, Path)), responses(
     (status = 204, description = "Deleted"),
     (status = 409, description = "Somebody is in it: `detail` says who")))]
@@ -148,7 +150,7 @@ pub(super) async fn delete(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// What a coordinator refuses, in the words of this API.
+/// Converts a coordinator error to a problem response.
 fn refused(error: RpcError) -> Refused {
     let is_topic = error.code == ErrorCode::UnknownTopicOrPartition.code();
     let refused = Refused::from(error);

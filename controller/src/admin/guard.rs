@@ -1,8 +1,7 @@
-//! Who may talk to the admin listener while there is no authentication.
-//! Law: a browser that was lured here is refused: the Host must be this machine's own or the
-//! configured one, and an Origin, if there is one, too (DNS rebinding, cross-site requests). Where
-//! the listener is open to the world by configuration any Host will do, and an Origin must still be
-//! that Host.
+//! Protects the unauthenticated admin listener against DNS rebinding and cross-site requests.
+//!
+//! Invariant: `Host`, and `Origin` if present, must be a loopback address or the configured host.
+//! With `admin.allow.unauthenticated`, any `Host` is accepted, but `Origin` must still match it.
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, header};
@@ -16,8 +15,8 @@ use super::problem::{Own, Refused};
 /// Checks Host and Origin.
 pub(super) async fn check(State(admin): State<Admin>, request: Request, next: Next) -> Response {
     let stranger = match admin.config.admin_allow_unauthenticated {
-        // Whoever opened the listener to the world has answered for it, and not for the pages that
-        // others look at.
+        // The operator chose to expose the listener, but not to allow requests from third-party web
+        // pages.
         true => cross_site(request.headers()),
         false => foreign(request.headers(), &admin.config.admin_listener.host),
     };
@@ -31,7 +30,7 @@ pub(super) async fn check(State(admin): State<Admin>, request: Request, next: Ne
     }
 }
 
-/// The page of another site that asks, if one does.
+/// Returns the `Origin` header if the request is cross-site.
 fn cross_site(headers: &HeaderMap) -> Option<String> {
     let origin = headers.get(header::ORIGIN)?.to_str().unwrap_or_default();
     let host = headers.get(header::HOST)?.to_str().unwrap_or_default();
@@ -39,10 +38,10 @@ fn cross_site(headers: &HeaderMap) -> Option<String> {
     (site != Some(host)).then(|| format!("Origin {origin}"))
 }
 
-/// The header that names somebody else, if one does.
+/// Returns the first `Host` or `Origin` header that names another host.
 fn foreign(headers: &HeaderMap, own: &str) -> Option<String> {
     let is_own = |authority: &str| {
-        // A port is not a name: whatever it is, the connection has arrived here.
+        // Ignore the port, since the connection has already reached this listener.
         let with_port = ListenAddress::parse(authority);
         let address = with_port.or_else(|| ListenAddress::parse(&format!("{authority}:0")));
         address.is_some_and(|address| address.is_loopback() || address.host == own)
@@ -63,7 +62,7 @@ fn foreign(headers: &HeaderMap, own: &str) -> Option<String> {
     Some(format!("Origin {stranger}"))
 }
 
-/// A host's name is the same in capitals.
+/// Lowercases a header value, because host names are case-insensitive.
 fn text(value: &HeaderValue) -> String {
     value.to_str().unwrap_or_default().to_ascii_lowercase()
 }

@@ -1,6 +1,8 @@
-//! `GET /cluster/health`: whether all is well, and if not, why and what to do.
-//! Law: counts are complete, samples are short. What is chosen is a note and makes nothing
-//! unhealthy. A controller that is not active and cannot reach the active one says so itself.
+//! `GET /cluster/health`: the cluster's problems, with causes and remedies.
+//!
+//! Counts are exact, and samples are truncated. Deliberate settings produce notes, which do not
+//! make the cluster unhealthy. A standby controller that cannot reach the active one reports that
+//! itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +23,7 @@ use super::extract::{Nothing, Query};
 use super::{Admin, orphans, voters};
 use crate::fleet::{Hanging, Told};
 
-/// How many things a reason shows.
+/// Maximum number of samples per reason.
 const SAMPLE: usize = 10;
 
 /// The state of the cluster.
@@ -63,7 +65,7 @@ pub(super) async fn get(State(admin): State<Admin>, _: Query<Nothing>) -> Json<H
     })
 }
 
-/// Why there is no quorum before a cluster has been founded.
+/// Returns the message explaining that the quorum has not been bootstrapped yet.
 pub(super) fn unfounded(voters: usize) -> String {
     format!(
         "this controller belongs to no quorum yet: a new cluster is founded when all {voters} controllers are up and \
@@ -71,7 +73,7 @@ pub(super) fn unfounded(voters: usize) -> String {
     )
 }
 
-/// What is wrong with the controllers.
+/// Reports problems with the controller quorum.
 fn of_quorum(
     in_office: bool,
     founded: bool,
@@ -134,7 +136,7 @@ fn of_quorum(
     reasons
 }
 
-/// What the metadata says is wrong.
+/// Reports problems visible in the metadata image.
 fn of_image(image: &MetadataImage) -> Vec<HealthReason> {
     let mut reasons = Vec::new();
     if !image.brokers().any(|broker| broker.is_active()) {
@@ -179,8 +181,7 @@ fn of_image(image: &MetadataImage) -> Vec<HealthReason> {
     reasons
 }
 
-/// What leaders' disks have lost of what was written to them, as far as somebody has tried to read
-/// it.
+/// Reports log damage that leaders have detected while reading.
 fn of_logs(
     image: &MetadataImage,
     damaged: Vec<(TopicId, PartitionIndex, i64)>,
@@ -228,7 +229,7 @@ fn odd_times(
     })
 }
 
-/// The groups that are stuck, if this controller is the one to ask.
+/// Fetches the stuck groups if this controller is active.
 async fn stuck_groups(admin: &Admin, image: &MetadataImage) -> Told<Group> {
     match admin.active.may_decide() {
         true => {
@@ -242,7 +243,7 @@ async fn stuck_groups(admin: &Admin, image: &MetadataImage) -> Told<Group> {
     }
 }
 
-/// The transactions that hang, if this controller is the one to ask.
+/// Fetches the hanging transactions if this controller is active.
 async fn hanging(admin: &Admin, image: &MetadataImage) -> Hanging {
     match admin.active.may_decide() {
         true => admin.fleet.hanging(image).await,
@@ -250,7 +251,7 @@ async fn hanging(admin: &Admin, image: &MetadataImage) -> Hanging {
     }
 }
 
-/// Transactions that nobody will end.
+/// Reports hanging transactions.
 fn of_transactions(hanging: &[HangingTransaction]) -> Option<HealthReason> {
     let found = hanging.iter().map(|open| {
         let (topic, partition, start) = (&open.topic, open.partition, open.start_offset);
@@ -275,8 +276,7 @@ fn of_transactions(hanging: &[HangingTransaction]) -> Option<HealthReason> {
     (found.count > 0).then_some(found)
 }
 
-/// Consumer groups that do not get on. That is their applications' business, and makes no cluster
-/// unhealthy.
+/// Reports stuck consumer groups. They are an application problem, so this is only a note.
 fn of_groups(stuck: Told<Group>) -> Option<HealthNote> {
     let stuck: Vec<String> = stuck
         .items
@@ -295,7 +295,7 @@ fn of_groups(stuck: Told<Group>) -> Option<HealthNote> {
     })
 }
 
-/// What others should know although nothing is wrong.
+/// Returns the notes derived from the metadata. Notes do not make the cluster unhealthy.
 fn notes(image: &MetadataImage) -> Vec<HealthNote> {
     nearly_full(image)
         .into_iter()
@@ -304,8 +304,7 @@ fn notes(image: &MetadataImage) -> Vec<HealthNote> {
         .collect()
 }
 
-/// Features that an earlier version has founded the cluster with, at a level that this version can
-/// raise.
+/// Reports features finalized below the highest level this version supports.
 fn older_features(image: &MetadataImage) -> Option<HealthNote> {
     let older: Vec<&Feature> = FEATURES
         .iter()
@@ -354,7 +353,7 @@ fn nearly_full(image: &MetadataImage) -> Option<HealthNote> {
     })
 }
 
-/// What somebody has chosen and others should know.
+/// Reports topics configured with `acks.durability=page.cache`.
 fn relaxed_durability(image: &MetadataImage) -> Option<HealthNote> {
     let relaxed: Vec<_> = image
         .topics()
@@ -397,8 +396,8 @@ pub(super) fn reason(
     }
 }
 
-/// What brings these partitions back into sync: those that are down are to be started, those that
-/// run only take time.
+/// Returns advice for getting these partitions back in sync: start the brokers that are down, and
+/// wait for the others to catch up.
 fn cure<'a>(image: &MetadataImage, partitions: impl Iterator<Item = &'a PartitionImage>) -> String {
     let (mut down, mut behind) = (BTreeSet::new(), BTreeSet::new());
     for partition in partitions {
@@ -465,14 +464,14 @@ fn offline_directories(image: &MetadataImage) -> Vec<String> {
         .collect()
 }
 
-/// Why partitions have no leader; those in the same situation are one reason.
+/// The state of a leaderless partition. Partitions with equal states are reported as one reason.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Situation {
-    // All but `last_known` by number: in which order they would lead does not matter here.
+    // All lists except `last_known` are sorted by id, because election order is irrelevant here.
     isr: Vec<BrokerId>,
     elr: Vec<BrokerId>,
     last_known: Vec<BrokerId>,
-    /// Whom an unclean election would choose, and whether its log began with nothing.
+    /// The replica an unclean election would choose, and whether its log started empty.
     heir: Option<(BrokerId, bool)>,
     replicas: Vec<BrokerId>,
     unclean: bool,
@@ -601,8 +600,8 @@ fn why_out(image: &MetadataImage, broker: BrokerId) -> &'static str {
     }
 }
 
-/// Partitions that have a leader and too few in sync: where availability was preferred, half of it
-/// is missing.
+/// Reports partitions that have a leader but are under min ISR. Topics that allow unclean election
+/// are reported separately, because this undercuts the availability they opted for.
 fn under_min_isr(image: &MetadataImage) -> [HealthReason; 2] {
     let under = |unclean: bool| {
         image.partitions().filter(move |(topic, _, partition)| {
@@ -1058,7 +1057,7 @@ mod tests {
 
     #[test]
     fn what_is_said_of_controllers() {
-        /// In office, founded, how many are silent; then the codes and what is said.
+        /// Test case: active, bootstrapped, silent voter count, expected codes, expected messages.
         type Row = (
             bool,
             bool,

@@ -23,7 +23,7 @@ use crate::quorum::Status;
 /// How many entries may wait to be applied before this controller is not ready.
 const BEHIND: i64 = 1_000;
 
-/// The label of what is counted by acks.durability.
+/// The label for metrics broken down by `acks.durability`.
 const LABEL_DURABILITY: &str = "acks_durability";
 
 /// One label whose name and value are known.
@@ -51,7 +51,7 @@ fn waiting(status: &Status) -> i64 {
     status.log.1 as i64 - status.applied_end
 }
 
-/// The names that dashboards for Kafka know.
+/// Serves the metrics, named to match existing Kafka dashboards.
 pub(super) async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Response {
     let status = admin.quorum.status();
     let published = admin.quorum.published();
@@ -187,7 +187,7 @@ pub(super) async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> R
             );
         }
     }
-    // The chaos tests compare it between processes; too dear to be told at every scrape.
+    // Chaos tests compare the digest across processes. It is too expensive for production scrapes.
     #[cfg(feature = "chaos")]
     gauge(
         "kuorum_metadata_digest",
@@ -208,7 +208,7 @@ pub(super) async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> R
     format.response(format.encode(&registry))
 }
 
-/// How many topics and partitions have which durability.
+/// Registers topic and partition counts per `acks.durability` value.
 fn register_durability(registry: &mut Registry, image: &MetadataImage) {
     let (topics, partitions) = (
         Family::<Label, Gauge>::default(),
@@ -216,7 +216,7 @@ fn register_durability(registry: &mut Registry, image: &MetadataImage) {
     );
     let [flushed, page_cache] = [durability::FLUSHED, durability::PAGE_CACHE].map(|value| {
         let label = [(LABEL_DURABILITY, value)];
-        // Also where there is none.
+        // Create both series, so that zero counts are exported too.
         (
             topics.get_or_create_owned(&label),
             partitions.get_or_create_owned(&label),

@@ -1,7 +1,9 @@
-//! The HTTP admin API, on `admin.listener`.
-//! Law: every controller answers, the active one decides; a request is passed on once at most.
-//! Whatever is not 2xx is a problem (RFC 9457). Lists are answered from memory and never ask a
-//! broker.
+//! The HTTP admin API, served on `admin.listener`.
+//!
+//! Invariant: every controller accepts requests, but only the active one makes changes. A request
+//! is forwarded at most once. Every non-2xx response is an RFC 9457 problem. Metadata lists are
+//! served from memory, while runtime state such as offsets, groups and transactions is fetched from
+//! brokers.
 
 mod asked;
 mod brokers;
@@ -73,7 +75,7 @@ pub struct Admin {
     pub going_down: CancellationToken,
 }
 
-/// What answers on `admin.listener`.
+/// Returns the router for `admin.listener`.
 pub fn router(admin: Admin) -> Router {
     Router::new()
         .nest(kuorum_admin_api::BASE_PATH, api(admin.clone()))
@@ -91,7 +93,8 @@ pub fn router(admin: Admin) -> Router {
         .with_state(admin)
 }
 
-/// What other controllers pass on. The header checks of the quorum's listener stand before it.
+/// Returns the router for requests forwarded by other controllers. It runs behind the quorum
+/// listener's header checks.
 pub fn relayed(admin: Admin) -> Router {
     Router::new()
         .nest(kuorum_admin_api::BASE_PATH, api(admin.clone()))
@@ -105,18 +108,19 @@ pub fn relayed(admin: Admin) -> Router {
         .with_state(admin)
 }
 
-/// Declares the paths below `/api/v1`: what is routed is what `/openapi.json` describes.
+/// Declares the paths under `/api/v1`, generating both the routes and their `/openapi.json`
+/// description.
 macro_rules! paths {
     ($($method:ident $path:literal $room:ident::$answer:ident;)+) => {
         fn routes() -> Router<Admin> {
-            // Inside each route, so that a wrong method is told before anything else that is wrong.
+            // Layered per route, so that a wrong method is reported before any other error.
             Router::new()$(.route(
                 $path,
                 $method($room::$answer).route_layer(middleware::from_fn(asked::nothing_ignored)),
             ))+
         }
 
-        /// The handlers' own attributes; [`openapi`] adds what holds for all of them.
+        /// The OpenAPI attributes of the handlers. [`openapi`] adds the parts they share.
         #[derive(Debug, OpenApi)]
         #[openapi(
             info(title = "Kuorum admin API"),
@@ -125,7 +129,7 @@ macro_rules! paths {
         )]
         struct Described;
 
-        /// Method and path of each.
+        /// The method and path of each route.
         #[cfg(test)]
         const ROUTES: &[(&str, &str)] = &[$((stringify!($method), $path)),+];
     };
@@ -177,7 +181,7 @@ paths! {
     get "/openapi.json" openapi::get;
 }
 
-/// The paths below `/api/v1`, answered by whom they are to be answered by.
+/// Returns the `/api/v1` routes, with forwarding to the active controller.
 fn api(admin: Admin) -> Router<Admin> {
     routes()
         .method_not_allowed_fallback(wrong_method)
@@ -203,14 +207,15 @@ async fn wrong_method(method: Method) -> Refused {
 }
 
 impl Admin {
-    /// Has the active controller, which is this one, decide.
+    /// Executes a command on this controller, which must be the active one.
     async fn decide(&self, command: Command) -> Result<CommandReply, Refused> {
         let (reply, _) = self.active.command(command).await?;
         Ok(reply)
     }
 }
 
-/// The answer to a command has the command's name; another one would be a mistake in `control`.
+/// Returns the error for a reply variant that does not match its command, which would be a bug in
+/// `control`.
 fn mismatched() -> Refused {
     Refused::kafka(
         ErrorCode::UnknownServerError,

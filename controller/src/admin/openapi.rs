@@ -1,6 +1,7 @@
-//! `GET /openapi.json`: this API, described by the code that serves it.
-//! Law: a handler's attribute says what is its own. What any request may be answered is said here,
-//! once for all of them.
+//! `GET /openapi.json`: the OpenAPI description, generated from the handlers.
+//!
+//! Handler attributes describe what is specific to an operation. This module adds the responses
+//! that operations share.
 
 use std::sync::LazyLock;
 
@@ -19,7 +20,7 @@ use super::relay::{LOCAL, LOCAL_IF_NEED_BE};
 const ABOUT: &str = "Every controller answers; the active one decides. With `?int64=string`, \
                      whole numbers are strings, but for those of the format `int32`.";
 
-/// What a refusal means where a handler says nothing special.
+/// Default descriptions of the error statuses.
 const REFUSALS: [(u16, &str); 10] = [
     (400, "Something in the request is not as it should be"),
     (
@@ -39,12 +40,12 @@ const REFUSALS: [(u16, &str); 10] = [
     ),
 ];
 
-/// What these take in their body has defaults.
+/// Paths whose request body is optional.
 const MAY_LACK_A_BODY: [&str; 1] = ["/api/v1/salvage/{id}/replay"];
 
 static DOCUMENT: LazyLock<openapi::OpenApi> = LazyLock::new(describe);
 
-/// This description.
+/// Returns this OpenAPI description.
 #[utoipa::path(get, operation_id = "getOpenApi", tag = "openapi", path = "/api/v1/openapi.json",
     responses((status = 200, body = Value, description = "OpenAPI 3.1")))]
 pub(super) async fn get(_: Query<Nothing>) -> Response {
@@ -70,7 +71,7 @@ fn describe() -> openapi::OpenApi {
     document
 }
 
-/// Adds the answers that this operation shares with others, and says what all of them look like.
+/// Adds the shared responses to an operation and fills in their schemas.
 fn complete(operation: &mut Operation, path: &str, is_change: bool) {
     if let Some(body) = &mut operation.request_body
         && MAY_LACK_A_BODY.contains(&path)

@@ -1,5 +1,7 @@
-//! Health of logs that this quorum does not know: brokers of another quorum, and strays.
-//! Law: while a broker holds records that the cluster does not serve, the health check says where.
+//! Health checks for logs this quorum does not know: stray logs and brokers of another quorum.
+//!
+//! Invariant: while a broker holds records that the cluster does not serve, the health check
+//! reports their location.
 
 use kuorum_admin_api::{HealthNote, HealthReason};
 use kuorum_metadata::MetadataImage;
@@ -13,7 +15,7 @@ use super::health::reason;
 const STRAY_ADVICE: &str = "look at the records with `kuorum dump-log`, then delete the \
     directories or move them out of log.dirs";
 
-/// Asks the brokers, if this controller is the active one.
+/// Reports foreign brokers and stray logs. Only the active controller queries the brokers.
 pub(super) async fn check(
     admin: &Admin,
     image: &MetadataImage,

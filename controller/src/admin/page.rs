@@ -1,6 +1,7 @@
-//! Cutting a list into pages.
-//! Law: a token holds the list's name and the last key seen, so that it fits no other list, and
-//! things that come and go in between shift nothing.
+//! Pagination.
+//!
+//! Invariant: a page token holds the list name and the last key returned, so it is invalid for
+//! other lists, and concurrent inserts or deletes do not shift pages.
 
 use std::fmt::Debug;
 
@@ -40,7 +41,7 @@ pub(super) fn page<T>(
     })
 }
 
-/// The list `name` with what it is filtered by: a token fits that and nothing else.
+/// Combines a list name with its filter, so that page tokens are valid only for that filter.
 pub(super) fn filtered(name: &str, filter: Option<impl Debug>) -> String {
     match filter {
         None => name.to_owned(),
@@ -60,7 +61,7 @@ pub(super) fn place(query: &PlaceQuery) -> Result<Option<(&str, Option<i32>)>, R
     }
 }
 
-/// The last key of the page before, as the query's token says; checks the page's size too.
+/// Validates the page size and returns the previous page's last key from the page token.
 pub(super) fn after(query: &PageQuery, list: &str) -> Result<Option<String>, Refused> {
     let size = query.page_size.unwrap_or(MAX_PAGE_SIZE);
     if size == 0 || size > MAX_PAGE_SIZE {

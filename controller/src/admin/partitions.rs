@@ -1,5 +1,5 @@
-//! `GET /topics/{t}/partitions`, `GET /topics/{t}/partitions/{p}`: what the metadata says, and what
-//! the leaders say.
+//! `GET /topics/{t}/partitions` and `GET /topics/{t}/partitions/{p}`: partition metadata combined
+//! with the leaders' reports.
 
 use axum::extract::State;
 use kuorum_admin_api::{
@@ -18,7 +18,7 @@ use super::problem::Refused;
 use super::topics::unknown;
 use crate::fleet::{PartitionReport, Survey};
 
-/// A topic's partitions, a page at a time; the leaders of that page are asked.
+/// Lists a topic's partitions, one page at a time, with live state from their leaders.
 #[utoipa::path(get, operation_id = "listPartitions", tag = "partitions", path = "/api/v1/topics/{topic}/partitions", params(("topic" = String, Path), PageQuery), responses(
     (status = 200, body = PartitionPage)))]
 pub(super) async fn list(

@@ -1,6 +1,7 @@
-//! Refusals and how they look on the wire.
-//! Law: a refusal names the field at fault where there is one, says whether trying again helps, and
-//! has one stable code.
+//! Admin API errors and their wire format.
+//!
+//! Invariant: an error has a stable code, states whether it is retriable, and names the offending
+//! field if there is one.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use super::asked::{Asked, Json};
 
 macro_rules! own_codes {
     ($($variant:ident = $status:ident, $code:literal, $meaning:literal;)+) => {
-        /// What Kafka has no code for.
+        /// Error codes that have no Kafka equivalent.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(super) enum Own {
             $(
@@ -56,7 +57,7 @@ own_codes! {
     UnsupportedMediaType = UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_MEDIA_TYPE", "a body needs `Content-Type: application/json`";
 }
 
-/// A refusal on its way to becoming a [`Problem`].
+/// An error that is rendered as a [`Problem`] response.
 #[derive(Clone, Debug)]
 pub(super) struct Refused(Box<Refusal>);
 
@@ -73,7 +74,7 @@ struct Refusal {
 }
 
 impl Refused {
-    /// A refusal of our own kind.
+    /// Creates an error with a Kuorum-specific code.
     pub(super) fn new(code: Own, detail: impl Into<String>) -> Self {
         let (code, status) = code.told();
         Self::with(status, code, detail)
@@ -92,14 +93,14 @@ impl Refused {
         }))
     }
 
-    /// A refusal that Kafka has a code for.
+    /// Creates an error with a Kafka error code.
     pub(super) fn kafka(code: ErrorCode, detail: impl Into<String>) -> Self {
         let status = status_of(code);
         let mut refused = Self::with(status, name_of(code), detail);
         let refusal = &mut *refused.0;
         refusal.kafka = Some(code);
-        // Kafka's clients wait for a topic that is about to appear; here it does not exist. And
-        // what took too long may have been done.
+        // Kafka treats both as retriable, but here a missing topic is final and a timed-out request
+        // may have succeeded.
         let is_final = matches!(status, StatusCode::NOT_FOUND | StatusCode::GATEWAY_TIMEOUT);
         refusal.retriable = code.is_retriable() && !is_final;
         if matches!(
@@ -112,7 +113,7 @@ impl Refused {
         refused
     }
 
-    /// What a decision said about one thing.
+    /// Creates an error from a failed command result.
     pub(super) fn outcome(outcome: &Outcome) -> Self {
         let code = outcome.code();
         let detail = outcome
@@ -122,20 +123,20 @@ impl Refused {
         Self::kafka(code, detail)
     }
 
-    /// Nobody is active, or this controller cannot reach the one who is.
+    /// Creates the error for when no controller is active or the active one is unreachable.
     pub(super) fn no_controller(leader: Option<u64>, detail: impl Into<String>) -> Self {
         let mut refused = Self::kafka(ErrorCode::NotController, detail);
         refused.0.leader = leader;
         refused
     }
 
-    /// Nobody can say whether a change was made.
+    /// Creates the error for a change whose outcome is unknown.
     pub(super) fn may_be_done(why: &str) -> Self {
         let detail = format!("{why}: it may have been carried out, so look before you ask again");
         Self::kafka(ErrorCode::RequestTimedOut, detail)
     }
 
-    /// It may be another answer later.
+    /// Marks the error as retriable.
     #[must_use]
     pub(super) fn for_now(mut self) -> Self {
         self.0.retriable = true;
@@ -152,14 +153,14 @@ impl Refused {
         self
     }
 
-    /// Names the field at fault with the sentence of the whole.
+    /// Attributes the error's detail message to a field.
     #[must_use]
     pub(super) fn in_field(self, pointer: impl Into<String>) -> Self {
         let detail = self.0.detail.clone();
         self.field(pointer, detail)
     }
 
-    /// What a person reads.
+    /// Returns the human-readable message.
     #[cfg(test)]
     pub(super) fn detail(&self) -> &str {
         &self.0.detail
@@ -228,7 +229,7 @@ fn title(code: &str) -> String {
     words
 }
 
-/// Kafka's name without the word that some of them end with.
+/// Returns Kafka's error name without the `_EXCEPTION` suffix.
 fn name_of(code: ErrorCode) -> &'static str {
     let name = code.name();
     name.strip_suffix("_EXCEPTION").unwrap_or(name)

@@ -7,7 +7,8 @@ use super::asked::Json;
 use super::extract::{Nothing, Query};
 use super::{Admin, voters};
 
-/// The quorum, as the controller that answers sees it: the active one if there is one.
+/// Describes the quorum as seen by the responding controller, which is the active one if there is
+/// one.
 #[utoipa::path(get, operation_id = "getQuorum", tag = "quorum", path = "/api/v1/quorum", responses((status = 200, body = Quorum)))]
 pub(super) async fn get(State(admin): State<Admin>, _: Query<Nothing>) -> Json<Quorum> {
     let checked = voters::check(&admin).await;

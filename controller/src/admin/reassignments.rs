@@ -23,7 +23,8 @@ use super::problem::Refused;
 use super::{Admin, mismatched};
 use crate::fleet::Survey;
 
-/// What is on the move, by topic and partition, a page at a time; the leaders of that page are asked how far it is.
+/// Lists ongoing reassignments by topic and partition, one page at a time, with progress reported
+/// by the leaders.
 #[utoipa::path(get, operation_id = "listReassignments", tag = "reassignments", path = "/api/v1/reassignments", params(PlaceQuery), responses(
     (status = 200, body = ReassignmentPage)))]
 pub(super) async fn list(
@@ -41,7 +42,7 @@ pub(super) async fn list(
             })
             .map(move |(index, _)| (topic, *index))
     });
-    // No character of a name sorts before the one in between.
+    // The NUL separator sorts before every character allowed in a topic name.
     let Page {
         items,
         next_page_token,
@@ -80,7 +81,8 @@ pub(super) async fn list(
     }))
 }
 
-/// Moves replicas, or says how it would. Refused as a whole if any of it cannot be.
+/// Starts reassignments, or previews them with `dry_run`. If any partition is invalid, the whole
+/// request is rejected.
 #[utoipa::path(post, operation_id = "runReassignments", tag = "reassignments", path = "/api/v1/reassignments", request_body = ReassignmentRequest, responses(
     (status = 202, body = ReassignmentReport), (status = 200, body = ReassignmentReport, description = "With dry_run"),
     (status = 404)))]
@@ -112,7 +114,7 @@ pub(super) async fn run(
             let message = message.unwrap_or_else(|| result.outcome.code().name().to_owned());
             refused = match message.split_once(": ") {
                 Some(("throttle", detail)) => {
-                    // Each of them says the same.
+                    // A throttle error is identical for all partitions, so report it once.
                     return Err(refused.field("/throttle", detail));
                 }
                 Some(("replicas", detail)) if named => {
@@ -139,7 +141,7 @@ pub(super) async fn run(
     Ok((status, Json(report)).into_response())
 }
 
-/// Takes a running move back.
+/// Cancels an ongoing reassignment.
 #[utoipa::path(delete, operation_id = "cancelReassignment", tag = "reassignments", path = "/api/v1/reassignments/{topic}/{partition}",
     params(("topic" = String, Path), ("partition" = i32, Path)), responses(
     (status = 204, description = "Cancelled")))]
@@ -165,7 +167,8 @@ pub(super) async fn cancel(
     }
 }
 
-/// What is asked for, partition by partition, and whether the request named them itself.
+/// Returns the target assignment of each partition, and whether the request listed the partitions
+/// explicitly.
 fn wanted(
     image: &MetadataImage,
     request: &ReassignmentRequest,
@@ -192,7 +195,8 @@ fn wanted(
                     None => refused,
                 }
             })?;
-            // What is on its way there already is asked for again: its throttle may be another one.
+            // Include partitions already moving to their target, because the throttle may have
+            // changed.
             let moves = |one: &reassignment::Planned| {
                 one.now != one.replicas || is_moving(image, &one.topic, one.partition)
             };
@@ -272,7 +276,7 @@ fn view(
     survey: Option<&Survey>,
 ) -> Reassignment {
     let found = survey.and_then(|survey| survey.reports.get(&index));
-    // What was remembered of a leader that is gone says nothing of how far anybody is now.
+    // A cached report from a former leader does not reflect current progress.
     let report = found.and_then(|(report, age)| age.is_none().then_some(report));
     let end = report.and_then(|report| report.log_end_offset);
     let progress = partition.adding_replicas.iter().map(|broker| {

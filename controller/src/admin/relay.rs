@@ -1,7 +1,8 @@
-//! Passing a request on to the active controller.
-//! Law: one hop, over the quorum's listener, never a redirect. Without an active controller the
-//! answer is 503, except where saying so is the answer. 503 means that nothing was done; where that
-//! is not known it is 504.
+//! Forwards admin requests to the active controller.
+//!
+//! Invariant: a request is forwarded at most once, over the quorum listener, and never redirected.
+//! Without an active controller the response is 503, except for the health and quorum endpoints.
+//! 503 means that nothing was done. If the outcome is unknown, the response is 504.
 
 use std::io;
 use std::time::Duration;
@@ -24,13 +25,14 @@ use super::{Admin, BODY_BYTES};
 use crate::quorum::{ControllerId, controller_name};
 use crate::rpc::RELAY;
 
-/// How long the active controller has to answer, and each time to go on.
+/// Timeout for the active controller's response, and for each chunk of its body.
 const DEADLINE: Duration = Duration::from_secs(28);
-/// How long it has when another one has replaced it: time to say so, if it is not frozen.
+/// How long a deposed controller still has to respond, enough to report its loss of leadership
+/// unless it is frozen.
 const LAST_WORD: Duration = Duration::from_secs(1);
-/// How long a majority has to confirm that this controller may answer.
+/// Timeout for a majority to confirm this controller's leadership before a read.
 const BARRIER: Duration = Duration::from_secs(2);
-/// The headers of an answer that are about the connection it comes by.
+/// Hop-by-hop response headers, which are not forwarded.
 const HOP_BY_HOP: [&str; 9] = [
     "connection",
     "keep-alive",
@@ -42,12 +44,12 @@ const HOP_BY_HOP: [&str; 9] = [
     "transfer-encoding",
     "upgrade",
 ];
-/// What any controller can say of itself.
+/// Paths that every controller serves itself.
 pub(super) const LOCAL: [&str; 1] = ["/api/v1/openapi.json"];
-/// What any controller says if the active one cannot.
+/// Paths that a controller serves itself if the active controller is unavailable.
 pub(super) const LOCAL_IF_NEED_BE: [&str; 2] = ["/api/v1/cluster/health", "/api/v1/quorum"];
 
-/// Answers here if this controller is active, and has the active one answer otherwise.
+/// Handles the request locally if this controller is active, and forwards it otherwise.
 pub(super) async fn to_active(
     State(admin): State<Admin>,
     request: Request,
@@ -60,8 +62,8 @@ pub(super) async fn to_active(
     }
     let local_if_need_be = LOCAL_IF_NEED_BE.contains(&path);
     if admin.active.may_decide() {
-        // A decision waits for a majority anyway; reading asks one whether this controller is still
-        // the one to ask.
+        // Writes wait for a majority anyway. Reads need a barrier to confirm that this controller
+        // is still the leader.
         if request.method() == Method::GET {
             let barrier = timeout(BARRIER, admin.quorum.read_barrier());
             if !matches!(barrier.await, Ok(Ok(()))) && !local_if_need_be {
@@ -117,14 +119,14 @@ pub(super) async fn to_active(
     Refused::no_controller(active_id(&admin), why).into_response()
 }
 
-/// Why the active controller has not answered.
+/// Why the active controller did not respond.
 struct Unanswered {
-    /// It may have heard the request.
+    /// Whether the request may have reached it.
     was_sent: bool,
     why: String,
 }
 
-/// Has the active controller answer a request.
+/// Forwards a request to the active controller.
 async fn pass_on(
     admin: &Admin,
     leader: ControllerId,
@@ -171,14 +173,13 @@ async fn pass_on(
     }
 }
 
-/// Waits until another controller leads than `asked`, and that one has had the time for its last
-/// word.
+/// Waits until a controller other than `asked` leads, and then for `LAST_WORD`.
 async fn replaced(admin: &Admin, asked: ControllerId) {
     let mut changes = admin.quorum.changes();
     while admin.quorum.leader().is_none_or(|leader| leader == asked) {
         if !changes.changed().await {
-            // The quorum has stopped here, and says nothing more: the request's own deadline ends
-            // it.
+            // The local quorum member has stopped, so only the request's own timeout can end the
+            // wait.
             return std::future::pending().await;
         }
     }
@@ -208,7 +209,7 @@ fn pass_back(answer: reqwest::Response) -> Response {
     response
 }
 
-/// The body of an answer, however long it is, as long as more of it comes.
+/// Streams a response body of any length, with a timeout per chunk.
 fn content(mut answer: reqwest::Response) -> impl Stream<Item = io::Result<Bytes>> {
     async_stream::stream! {
         loop {
@@ -228,7 +229,7 @@ fn content(mut answer: reqwest::Response) -> impl Stream<Item = io::Result<Bytes
     }
 }
 
-/// What is said to whoever asked, and not to the next hop (RFC 9110, 7.6.1).
+/// Returns the end-to-end headers, dropping hop-by-hop ones (RFC 9110, 7.6.1).
 fn end_to_end(headers: &HeaderMap) -> HeaderMap {
     let named = headers.get_all(header::CONNECTION).iter();
     let named: Vec<String> = named

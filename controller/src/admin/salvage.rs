@@ -1,7 +1,8 @@
 //! `GET /salvage`, `/salvage/{id}`, its records and its raw batches; `POST /salvage/{id}/replay`;
 //! `DELETE`.
-//! Law: what is asked of brokers is bounded in time, and the answer says who did not answer. A
-//! replay that is done is not done again: whoever asks gets the first one's result.
+//!
+//! Invariant: broker queries have timeouts, and responses list the brokers that did not respond. A
+//! finished replay is not repeated: later requests get its result.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -30,12 +31,12 @@ use super::problem::{Own, Refused};
 use crate::fleet::{Held, history_of};
 use crate::replay::{Progress, stored_as};
 
-/// How long a request for a replay waits for its end.
+/// How long a replay request waits for the replay to finish.
 const REPLAY_WAIT: Duration = Duration::from_secs(10);
-/// Raw bytes asked of a broker at once.
+/// Bytes to fetch from a broker per request.
 const CHUNK: usize = 4 * 1024 * 1024;
 
-/// Salvaged items, by id. Every broker is asked for a page of its own.
+/// Lists salvaged items by id, gathered from all brokers.
 #[utoipa::path(get, operation_id = "listSalvage", tag = "salvage", path = "/api/v1/salvage", params(PlaceQuery), responses(
     (status = 200, body = SalvagePage)))]
 pub(super) async fn list(
@@ -46,7 +47,7 @@ pub(super) async fn list(
     let place = place(&query)?;
     let list = filtered("salvage", place);
     let asked = query.page();
-    // The token and the size are judged before anybody is asked.
+    // Validate the token and page size before querying brokers.
     let mut after = super::page::after(&asked, &list)?.unwrap_or_default();
     if after.chars().any(|letter| !is_plain(letter)) {
         return Err(Refused::new(
@@ -55,8 +56,8 @@ pub(super) async fn list(
         ));
     }
     let size = query.page_size.unwrap_or(MAX_PAGE_SIZE);
-    // One more than the page shows whether there is another. Brokers know no filter, and tell no
-    // more than a full page at once.
+    // Fetch one extra item to detect a next page. Brokers cannot filter and return at most a full
+    // page.
     let at_once = match place.is_some() {
         true => MAX_PAGE_SIZE,
         false => (size + 1).min(MAX_PAGE_SIZE),
@@ -66,7 +67,7 @@ pub(super) async fn list(
         let survey = admin.fleet.salvage(&image, &after, at_once).await;
         unreachable.extend(survey.unreachable);
         let is_all = survey.items.len() < at_once;
-        // What lies beyond may have gaps: each broker stops where its own items are enough.
+        // Items beyond `at_once` may have gaps, because each broker stops at that limit.
         for (id, mut namesakes) in survey.items.into_iter().take(at_once) {
             after.clone_from(&id);
             namesakes.retain(|held| query.matches(&held.item.topic, held.item.partition));
@@ -79,7 +80,7 @@ pub(super) async fn list(
         }
     }
     let causes = causes(&admin);
-    // What is stored under one id comes on one page.
+    // Items stored under the same id stay on one page.
     let page = page(&asked, &list, found.into_iter(), |(id, _)| id.clone())?;
     let items = page.items.into_iter().flat_map(|(_, namesakes)| namesakes);
     Ok(Json(SalvagePage {
@@ -111,7 +112,7 @@ pub(super) async fn get(
     }))
 }
 
-/// The item as whoever holds it says, and who did not answer.
+/// Looks up an item on the brokers. Also returns the brokers that did not respond.
 async fn find(admin: &Admin, image: &MetadataImage, id: &str) -> Result<(Held, Vec<i32>), Refused> {
     let stored_as = parse(id)?.to_string();
     let mut survey = admin.fleet.salvaged(image, &stored_as).await;
@@ -140,9 +141,9 @@ async fn find(admin: &Admin, image: &MetadataImage, id: &str) -> Result<(Held, V
     }
 }
 
-/// What brokers call an item.
+/// Parses an item id into the id that brokers store it under.
 fn parse(id: &str) -> Result<ItemId, Refused> {
-    // What is no id names nothing.
+    // Treat a malformed id as not found.
     stored_as(id).parse().map_err(|_| missing(id, &[]))
 }
 
@@ -162,8 +163,7 @@ fn names(brokers: &[i32]) -> String {
     names.join(", ")
 }
 
-/// The event of each unclean election that is still remembered, by the topic's id, the partition
-/// and the leader epoch.
+/// Event ids of the retained unclean elections, keyed by topic id, partition and leader epoch.
 type Causes = HashMap<(String, PartitionIndex, i32), i64>;
 
 fn causes(admin: &Admin) -> Causes {
@@ -228,7 +228,7 @@ fn report(
     }
 }
 
-/// The records that count, decoded, a page at a time.
+/// Lists the item's decoded records, one page at a time.
 #[utoipa::path(get, operation_id = "getSalvageRecords", tag = "salvage", path = "/api/v1/salvage/{id}/records", params(("id" = String, Path), PageQuery), responses(
     (status = 200, body = SalvageRecords), (status = 409)))]
 pub(super) async fn records(
@@ -273,7 +273,7 @@ fn no_holder(held: &Held) -> Refused {
     )
 }
 
-/// Which part of the raw batches.
+/// Selects a byte range of the raw batches.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -287,7 +287,7 @@ pub(super) struct SegmentQuery {
     max_bytes: Option<u64>,
 }
 
-/// The raw batches, as they lay in the log: a segment that tools for Kafka's logs can read.
+/// Downloads the raw record batches as a segment that Kafka's log tools can read.
 #[utoipa::path(get, operation_id = "getSalvageSegment", tag = "salvage", path = "/api/v1/salvage/{id}/segment", params(("id" = String, Path), SegmentQuery), responses(
     (status = 200, description = "Record batches", content_type = "application/octet-stream"),
     (status = 409)))]
@@ -312,7 +312,8 @@ pub(super) async fn segment(
                     at += chunk.len() as u64;
                     yield Ok(chunk);
                 }
-                // The connection breaks: half a segment is not to be taken for a whole one.
+                // Abort the connection so that a partial segment is not mistaken for a complete
+                // one.
                 _ => {
                     yield Err(std::io::Error::other("the item cannot be read any more"));
                     return;
@@ -333,8 +334,9 @@ pub(super) async fn segment(
         .into_response())
 }
 
-/// Replays the item's records into a topic, each once, however often this is asked for. Answers when it is done, or after some
-/// seconds with how far it is: it goes on, and asking again waits for it again.
+/// Replays the item's records into a topic exactly once, even if the request is repeated. Responds
+/// when the replay finishes, or with its progress after a few seconds. The replay then continues in
+/// the background, and repeating the request waits for it again.
 #[utoipa::path(post, operation_id = "replaySalvage", tag = "salvage", path = "/api/v1/salvage/{id}/replay", params(("id" = String, Path)), request_body = ReplaySalvage, responses(
     (status = 200, body = SalvageReplay, description = "Done, now or before"),
     (status = 202, body = SalvageReplay, description = "Going on"),
@@ -370,7 +372,7 @@ async fn replay_into(admin: &Admin, id: &str, asked: ReplaySalvage) -> Result<Re
         })?,
         (None, Some(topic)) => topic,
         (None, None) => {
-            // An item that nobody holds is missing first of all.
+            // Report a missing item before a missing topic.
             found?;
             return Err(Refused::kafka(
                 ErrorCode::UnknownTopicId,
@@ -381,7 +383,7 @@ async fn replay_into(admin: &Admin, id: &str, asked: ReplaySalvage) -> Result<Re
     };
     let held = match found {
         Ok((held, _)) => held,
-        // Known, even if nobody holds the item any more.
+        // A finished replay is still reported after the item is gone.
         Err(missing) => {
             let known = image.salvage_replay(id, target.id);
             let done = known.filter(|known| known.replayed.is_some());
@@ -422,7 +424,7 @@ async fn replay_into(admin: &Admin, id: &str, asked: ReplaySalvage) -> Result<Re
         Ok(progress) => progress,
         Err(error) => {
             let why = error.to_string();
-            // One that was begun before waits its turn all the same.
+            // Stop only a replay that this request started. An earlier one stays queued.
             if begins {
                 let reached = reserved.acknowledged;
                 admin.replays.give_up(&name, target.id, reached, &why).await;
@@ -459,7 +461,7 @@ async fn replay_into(admin: &Admin, id: &str, asked: ReplaySalvage) -> Result<Re
     }
 }
 
-/// Deletes an item on every broker that answers.
+/// Deletes an item from every reachable broker.
 #[utoipa::path(delete, operation_id = "deleteSalvage", tag = "salvage", path = "/api/v1/salvage/{id}", params(("id" = String, Path)), responses(
     (status = 200, body = SalvageDeleted),
     (status = 409)))]

@@ -19,7 +19,7 @@ use super::page::{filtered, page};
 use super::problem::{Own, Refused};
 use super::{Admin, mismatched};
 
-/// Topics, by name. Nothing is asked of brokers.
+/// Lists topics by name, without contacting brokers.
 #[utoipa::path(get, operation_id = "listTopics", tag = "topics", path = "/api/v1/topics", params(NameQuery), responses(
     (status = 200, body = Page<Topic>)))]
 pub(super) async fn list(
@@ -58,7 +58,7 @@ pub(super) async fn create(
     State(admin): State<Admin>,
     Body(request): Body<CreateTopic>,
 ) -> Result<Response, Refused> {
-    // −1 is how the wire asks for a default; here a default is asked for by leaving the field out.
+    // The Kafka protocol uses −1 for the default. In this API the field is omitted instead.
     if request.partitions.is_some_and(|count| count < 1) {
         return Err(Refused::kafka(
             ErrorCode::InvalidPartitions,
@@ -201,7 +201,7 @@ pub(super) async fn add_partitions(
             _ => refused,
         })
     };
-    // What cannot be done is said before anybody is asked to confirm it.
+    // Validate first, so that the caller is not asked to confirm an impossible change.
     run(true).await?;
     let report = AddPartitionsReport {
         topic: name.clone(),
@@ -241,7 +241,8 @@ fn keys_moved(before: i32, after: i32) -> f64 {
     1.0 - a / f64::from(after)
 }
 
-/// The key at fault inside a map of configuration values, as far as the sentence names one.
+/// Returns a JSON Pointer to the config key that the error message mentions, or to the whole map if
+/// unclear.
 pub(super) fn config_pointer(map: &str, keys: &[String], sentence: &str) -> String {
     let named = keys
         .iter()
@@ -253,10 +254,10 @@ pub(super) fn config_pointer(map: &str, keys: &[String], sentence: &str) -> Stri
     }
 }
 
-/// Among how many topics the one that was meant is looked for.
+/// Maximum number of topics to search for a "did you mean" suggestion.
 const LIKELY: usize = 1_000;
 
-/// The refusal of a topic that does not exist, with the one that was probably meant.
+/// Returns the unknown-topic error, with a suggestion if a similar name exists.
 pub(super) fn unknown(image: &MetadataImage, name: &str) -> Refused {
     let topics = image.topics().take(LIKELY);
     let meant = match nearest(name, topics.map(|topic| topic.name.as_str())) {

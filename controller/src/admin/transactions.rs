@@ -1,7 +1,8 @@
-//! `GET /transactions`, `/transactions/{id}`, `/hanging-transactions` and
-//! `/topics/{t}/partitions/{p}/producers`; what aborts.
-//! Law: a transaction is aborted by its coordinator, everywhere. In one partition alone only what
-//! no coordinator counts on.
+//! `GET /transactions`, `/transactions/{id}`, `/hanging-transactions`,
+//! `/topics/{t}/partitions/{p}/producers`, and the abort endpoints.
+//!
+//! Invariant: a transaction is aborted by its coordinator, in all partitions. It is aborted in a
+//! single partition only if no coordinator tracks it there.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -20,7 +21,7 @@ use super::problem::{Own, Refused};
 use super::topics::unknown;
 use super::{Admin, coordinated};
 
-/// Kafka's names of how transactions stand.
+/// Kafka's transaction state names.
 const STATES: [&str; 8] = [
     "Empty",
     "Ongoing",
@@ -32,7 +33,7 @@ const STATES: [&str; 8] = [
     "PrepareEpochFence",
 ];
 
-/// Transactional ids with their last transactions. Every broker that coordinates any is asked once.
+/// Lists transactional ids with their latest transactions. Each coordinator is queried once.
 #[utoipa::path(get, operation_id = "listTransactions", tag = "transactions", path = "/api/v1/transactions", params(TransactionQuery),
     responses((status = 200, body = TransactionPage)))]
 pub(super) async fn list(
@@ -50,7 +51,7 @@ pub(super) async fn list(
     let wanted = (query.id.is_some() || state.is_some()).then_some(|item: &Transaction| {
         ids.matches(&item.id) && state.is_none_or(|state| state == item.state)
     });
-    // The page that describes the API bounds numbers so.
+    // The API documentation limits numbers to the `i64` range.
     if query
         .open_for_ms
         .is_some_and(|ms| i64::try_from(ms).is_err())
@@ -89,7 +90,8 @@ pub(super) async fn get(
     Ok(Json(found?))
 }
 
-/// Aborts the open transaction of an id and fences its producer, which hears of it with its next request.
+/// Aborts the open transaction of a transactional id and fences its producer, whose next request
+/// fails.
 #[utoipa::path(post, operation_id = "abortTransaction", tag = "transactions", path = "/api/v1/transactions/{id}/abort",
     params(("id" = String, Path)), responses(
     (status = 204, description = "It will be aborted in every partition, as soon as each can be written to"),
@@ -111,7 +113,8 @@ pub(super) async fn abort(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Transactions that are open in a partition although nobody will end them: consumers of committed records do not get past them.
+/// Lists hanging transactions: those open in a partition that no coordinator will complete. They
+/// block `read_committed` consumers.
 #[utoipa::path(get, operation_id = "listHangingTransactions", tag = "transactions", path = "/api/v1/hanging-transactions",
     responses((status = 200, body = HangingTransactions)))]
 pub(super) async fn hanging(
@@ -128,7 +131,7 @@ pub(super) async fn hanging(
     })
 }
 
-/// Ends a hanging transaction: in this partition alone, and only if no coordinator counts on it.
+/// Aborts a hanging transaction in this partition only. Fails if a coordinator still tracks it.
 #[utoipa::path(post, operation_id = "abortHangingTransaction", tag = "transactions",
     path = "/api/v1/topics/{topic}/partitions/{partition}/transactions/{start_offset}/abort",
     params(("topic" = String, Path), ("partition" = i32, Path), ("start_offset" = i64, Path)), responses(

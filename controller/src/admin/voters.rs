@@ -1,5 +1,5 @@
-//! Health of the quorum's voters.
-//! Law: a voter is healthy only if it answers with its own identity and applies what is committed.
+//! Health checks for the quorum's voters. A voter is healthy only if it responds with the expected
+//! identity and applies committed entries.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use super::Admin;
 use super::health::reason;
 use crate::quorum::{ControllerId, Probe};
 
-/// How long another controller has to answer.
+/// Timeout for probing another controller.
 const TIMEOUT: Duration = Duration::from_millis(500);
-/// A follower learns of a commit with the next heartbeat, so one that is behind is asked again.
+/// Retries for a lagging voter, since followers learn of a commit only with the next heartbeat.
 const RETRIES: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -85,7 +85,7 @@ async fn check_one(
     }
 }
 
-/// What is wrong with the controllers that do answer.
+/// Reports problems with the controllers that responded.
 pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
     let image = admin.quorum.image();
     let is_member = admin.quorum.is_initialised();

@@ -1,6 +1,7 @@
-//! What only coordinators know: consumer groups and transactions.
-//! Law: one request to each broker that coordinates any. What nobody tells of is missing, and that
-//! is said.
+//! Queries coordinators for consumer groups and transactions.
+//!
+//! Each coordinator gets one request. Partitions that no coordinator reported on are listed as
+//! missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,40 +17,41 @@ use serde::{Deserialize, Serialize};
 
 use super::{Answer, DEADLINE, Fleet};
 
-/// How long a coordinator has to describe something: it may ask other brokers meanwhile.
+/// Timeout for describe requests, during which a coordinator may query other brokers.
 pub(super) const DESCRIBE_DEADLINE: Duration = Duration::from_secs(2);
-/// How long it has to change something: it waits for replicas.
+/// Timeout for change requests, which wait for replication.
 pub(super) const CHANGE_DEADLINE: Duration = Duration::from_secs(8);
 
-/// What belongs, by its name, to a partition of an internal topic. Whoever leads that coordinates
-/// it.
+/// An entity whose name maps to a partition of an internal topic. That partition's leader is its
+/// coordinator.
 pub trait Coordinated: DeserializeOwned {
     /// The topic.
     const TOPIC: &str;
-    /// Where brokers tell of it.
+    /// The broker endpoint that lists these entities.
     const PATH: &str;
-    /// What people call it.
+    /// The name of the entity type in error messages.
     const KIND: &str;
-    /// There is none of that name.
+    /// The error code for an unknown name.
     const NOT_FOUND: ErrorCode;
 
     fn name(&self) -> &str;
 
-    /// While it moves, two may tell of it. The later one has the higher number.
+    /// Returns a version for resolving duplicates. While coordination moves, two brokers may report
+    /// the entity, and the higher version wins.
     fn version(&self) -> i64;
 
-    /// Who tells of it.
+    /// Sets the broker that reported the entity.
     fn set_coordinator(&mut self, broker: BrokerId);
 }
 
-/// What the coordinators say.
+/// The merged responses of the coordinators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Told<T> {
     /// By name.
     pub items: BTreeMap<String, T>,
-    /// Who was asked, by this controller or by a coordinator, and did not answer.
+    /// The brokers that did not respond to this controller or to a coordinator.
     pub unreachable: BTreeSet<BrokerId>,
-    /// The partitions of the internal topic of whose contents nobody told.
+    /// The partitions of the internal topic that no coordinator reported on.
     pub missing: BTreeSet<PartitionIndex>,
 }
 
@@ -63,18 +65,18 @@ impl<T> Default for Told<T> {
     }
 }
 
-/// What one broker says of all that it coordinates.
+/// One coordinator's response.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct OfBroker<T> {
     pub items: Vec<T>,
-    /// The partitions that this belongs to.
+    /// The internal topic partitions that the response covers.
     pub partitions: Vec<PartitionIndex>,
     #[serde(default)]
     pub unreachable_brokers: Vec<BrokerId>,
 }
 
 impl<T: Coordinated> Told<T> {
-    /// Joins what the brokers said; `None` is one that did not answer.
+    /// Merges the brokers' responses. `None` marks a broker that did not respond.
     fn of(
         mut missing: BTreeSet<PartitionIndex>,
         answers: Vec<(BrokerId, Option<OfBroker<T>>)>,
@@ -106,8 +108,8 @@ impl<T: Coordinated> Told<T> {
 }
 
 impl Fleet {
-    /// Asks every coordinator for so many after the name `after`, and only for those that `filter`
-    /// lets through: `stuck=true`.
+    /// Fetches up to `limit` entities after the name `after` from every coordinator. `filter` is a
+    /// query string such as `stuck=true`.
     pub async fn coordinated<T: Coordinated>(
         &self,
         image: &MetadataImage,
@@ -115,7 +117,7 @@ impl Fleet {
         limit: usize,
         filter: &str,
     ) -> Told<T> {
-        // Names may hold anything.
+        // Hex-encode the name, since it may contain any character.
         let after: String = after.bytes().map(|byte| format!("{byte:02x}")).collect();
         let path = format!("{}?after={after}&limit={limit}&{filter}", T::PATH);
         let answers = self
@@ -126,8 +128,8 @@ impl Fleet {
         Told::of(partitions_of(image, T::TOPIC), answers)
     }
 
-    /// One question to each broker that leads a partition of `topic`; `None` is one that did not
-    /// answer.
+    /// Sends one request to each broker that leads a partition of `topic`. `None` marks a broker
+    /// that did not respond.
     pub(super) async fn ask_coordinators<T: DeserializeOwned>(
         &self,
         image: &MetadataImage,
@@ -146,10 +148,11 @@ impl Fleet {
         said.collect()
     }
 
-    /// Asks the coordinator of one thing to describe it. The answer comes with who that is.
+    /// Describes one entity through its coordinator. Returns the coordinator's id and its response.
     ///
     /// # Errors
-    /// `T::NOT_FOUND`; COORDINATOR_NOT_AVAILABLE and the like if nobody can say.
+    /// `T::NOT_FOUND`, or an error such as COORDINATOR_NOT_AVAILABLE if the coordinator cannot
+    /// respond.
     pub(super) async fn described<T: Coordinated, A: DeserializeOwned>(
         &self,
         image: &MetadataImage,
@@ -171,10 +174,10 @@ impl Fleet {
         Ok((coordinator.id, answer))
     }
 
-    /// Has the coordinator of one thing change it.
+    /// Sends a change request for one entity to its coordinator.
     ///
     /// # Errors
-    /// As it says; REQUEST_TIMED_OUT if nobody knows whether it was done.
+    /// The coordinator's error, or REQUEST_TIMED_OUT if the outcome is unknown.
     pub(super) async fn changed<T: Coordinated, A: DeserializeOwned>(
         &self,
         image: &MetadataImage,
@@ -211,7 +214,7 @@ impl Fleet {
         self.reply(question, deadline.max(DEADLINE)).await
     }
 
-    /// What a broker replies; `None` if it does not answer.
+    /// Sends a request and parses the reply. Returns `None` if the broker does not respond.
     pub(super) async fn reply<A: DeserializeOwned>(
         &self,
         question: reqwest::RequestBuilder,

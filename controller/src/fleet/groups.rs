@@ -43,10 +43,11 @@ struct Reset<'a> {
 }
 
 impl Fleet {
-    /// Asks the coordinator of one group about it.
+    /// Describes a group through its coordinator.
     ///
     /// # Errors
-    /// GROUP_ID_NOT_FOUND; COORDINATOR_NOT_AVAILABLE and the like if nobody can say.
+    /// GROUP_ID_NOT_FOUND, or an error such as COORDINATOR_NOT_AVAILABLE if the coordinator cannot
+    /// respond.
     pub async fn group(&self, image: &MetadataImage, group: &str) -> Result<GroupDetail, RpcError> {
         let named = Named { group };
         let (coordinator, mut detail): (_, GroupDetail) =
@@ -55,10 +56,10 @@ impl Fleet {
         Ok(detail)
     }
 
-    /// Has a group without members go on somewhere else, or says what that would be.
+    /// Resets the offsets of a group without members, or previews the reset.
     ///
     /// # Errors
-    /// As its coordinator says; REQUEST_TIMED_OUT if nobody knows whether it was done.
+    /// The coordinator's error, or REQUEST_TIMED_OUT if the outcome is unknown.
     pub async fn reset_group(
         &self,
         image: &MetadataImage,

@@ -1,8 +1,9 @@
-//! Transactions that are open in a partition and that nobody will end (KIP-890): consumers of
-//! committed records do not get past them.
-//! Law: leaders say what is open, then coordinators what they know of it, then leaders whether it
-//! is open still. So nothing is taken for hanging that was ended meanwhile, nor while a coordinator
-//! that may know it cannot be asked.
+//! Detects hanging transactions (KIP-890): those open in a partition that no coordinator will
+//! complete. They block `read_committed` consumers.
+//!
+//! Invariant: detection queries the leaders, then the coordinators, then the leaders again. A
+//! transaction is never reported if it completed in the meantime, or while a coordinator that may
+//! know it is unreachable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,20 +19,20 @@ use serde::{Deserialize, Serialize};
 use super::Fleet;
 use super::coordinated::partitions_of;
 
-/// A coordinator is given so long for what is due.
+/// How long a coordinator may be late in aborting a timed-out transaction.
 const GRACE: Duration = Duration::from_secs(60);
 
-/// What was found.
+/// The result of a search for hanging transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hanging {
     pub items: Vec<HangingTransaction>,
     /// Coordinators that did not answer.
     pub unreachable: BTreeSet<BrokerId>,
-    /// The partitions of `__transaction_state` of whose contents nobody told.
+    /// The partitions of `__transaction_state` that no coordinator reported on.
     pub missing: BTreeSet<PartitionIndex>,
 }
 
-/// What coordinators are asked: whose is this?
+/// A query to the coordinators for the transactional id of a producer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Question {
     producer_id: i64,
@@ -39,7 +40,7 @@ struct Question {
     partition: PartitionIndex,
 }
 
-/// A transactional id that the producer has.
+/// The coordinator's state for a producer's transactional id.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 struct Holder {
     id: String,
@@ -47,11 +48,11 @@ struct Holder {
     timeout_ms: u64,
     /// For how long its transaction has been open, if it is.
     open_ms: Option<u64>,
-    /// Whether this will end in the partition that was asked for.
+    /// Whether the coordinator's transaction includes the queried partition.
     holds: bool,
 }
 
-/// What coordinators say, in the order of the questions.
+/// The coordinators' responses, in query order.
 struct Holders {
     of: Vec<Option<Holder>>,
     unreachable: BTreeSet<BrokerId>,
@@ -59,7 +60,7 @@ struct Holders {
 }
 
 impl Holder {
-    /// For how long it should have been aborted.
+    /// Returns how far the transaction is past its timeout, if that exceeds the grace period.
     fn overdue(&self) -> Option<Duration> {
         let late = self.open_ms?.checked_sub(self.timeout_ms)?;
         let late = Duration::from_millis(late);
@@ -67,7 +68,8 @@ impl Holder {
     }
 }
 
-/// Why nobody will end it, and what does; `None` if its coordinator will.
+/// Returns why the transaction hangs and the command that ends it, or `None` if its coordinator
+/// will complete it.
 fn judged(holder: Option<&Holder>, place: &str) -> Option<(String, String)> {
     let here = || format!("kuorum transactions abort {place}");
     match holder {
@@ -85,7 +87,7 @@ fn judged(holder: Option<&Holder>, place: &str) -> Option<(String, String)> {
     }
 }
 
-/// A name as a shell takes it.
+/// Quotes a name for use as a shell argument.
 fn quoted(name: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.:/@".contains(letter);
     match !name.is_empty() && !name.starts_with('-') && name.chars().all(is_plain) {
@@ -95,7 +97,7 @@ fn quoted(name: &str) -> String {
 }
 
 impl Fleet {
-    /// The transactions that hang, as far as leaders have been heard of late.
+    /// Returns the hanging transactions, based on the leaders' latest cached reports.
     pub async fn hanging(&self, image: &MetadataImage) -> Hanging {
         let silent = self.of_leaders(image, |report| {
             let silent = &report.silent_transactions;
@@ -151,7 +153,7 @@ impl Fleet {
         }
     }
 
-    /// Those of them that are open now.
+    /// Keeps the transactions that their leaders still report as open.
     async fn still_open(
         &self,
         image: &MetadataImage,
@@ -176,7 +178,7 @@ impl Fleet {
         open
     }
 
-    /// Asks every coordinator whose these producers are.
+    /// Looks up the transactional ids of these producers on every coordinator.
     async fn holders(&self, image: &MetadataImage, questions: Vec<Question>) -> Holders {
         let answers = self
             .ask_coordinators::<Option<Holder>>(image, TRANSACTION_STATE, |client, http| {
@@ -198,7 +200,7 @@ impl Fleet {
                 holders.missing.remove(&partition);
             }
             for (known, said) in holders.of.iter_mut().zip(answer.items) {
-                // While it moves, two may tell of it.
+                // While coordination moves, two coordinators may report the same producer.
                 if said.as_ref().is_some_and(|said| said.holds) || known.is_none() {
                     *known = said;
                 }
@@ -210,9 +212,9 @@ impl Fleet {
     /// Ends a transaction in one partition alone, unless a coordinator will end it there.
     ///
     /// # Errors
-    /// RESOURCE_NOT_FOUND if none that is open begins at `start_offset`; INVALID_TXN_STATE if a
-    /// coordinator counts on it; COORDINATOR_NOT_AVAILABLE if one cannot be asked that might;
-    /// LEADER_NOT_AVAILABLE; REQUEST_TIMED_OUT.
+    /// RESOURCE_NOT_FOUND if no open transaction starts at `start_offset`. INVALID_TXN_STATE if a
+    /// coordinator still tracks it. COORDINATOR_NOT_AVAILABLE if a coordinator that might is
+    /// unreachable. Also LEADER_NOT_AVAILABLE and REQUEST_TIMED_OUT.
     pub async fn abort_hanging(
         &self,
         image: &MetadataImage,

@@ -20,7 +20,7 @@ struct ListenerReport {
 }
 
 impl Fleet {
-    /// The listeners at which new clients wait, as a reason with at most `sample` of them.
+    /// Reports the listeners at their connection limit, listing at most `sample` of them.
     pub async fn full_listeners(
         &self,
         image: &MetadataImage,

@@ -1,6 +1,7 @@
-//! Salvaged items, which only their holders know.
-//! Law: of several copies of the same records the longest is shown and read; other records under
-//! the same id are another item. A page of content gets more time than a question.
+//! Queries brokers for salvaged items.
+//!
+//! Invariant: among copies of the same records, the longest is listed and read. Different records
+//! under the same id form a separate item.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,38 +18,37 @@ use serde::de::DeserializeOwned;
 
 use super::{Answer, Fleet};
 
-/// How long a broker has to read a page of content.
+/// Timeout for reading a page of an item's content, longer than that of other requests.
 const CONTENT_DEADLINE: Duration = Duration::from_secs(10);
 /// Where brokers serve items.
 const PATH: &str = "/internal/v1/salvage";
 
-/// An item, as the holders of its longest copy have it.
+/// A salvaged item, described by its longest copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// With `brokers`: whoever holds a copy.
+    /// The item. Its `brokers` field lists every broker with a copy.
     pub item: SalvageItem,
-    /// What its holders call it: the id that it has here, too, unless there are other records under
-    /// that.
+    /// The id that brokers store the item under. Equals the item's id unless different records
+    /// share that id.
     pub stored_as: String,
-    /// Whoever holds a copy as long as the longest.
+    /// The brokers that hold a longest copy.
     pub holders: Vec<BrokerId>,
 }
 
 /// What the brokers hold.
 #[derive(Clone, Debug, Default)]
 pub struct SalvageSurvey {
-    /// By what their holders call them. More than one where replicas had different records at the
-    /// same offsets and lost them to the same unclean election: the ids then end with the leader
-    /// epoch of the last record.
+    /// Items by stored id. An id has several if replicas lost different records at the same offsets
+    /// in one unclean election. Their ids then end with the leader epoch of the last record.
     pub items: BTreeMap<String, Vec<Held>>,
-    /// Who was asked and did not answer.
+    /// The brokers that did not respond.
     pub unreachable: BTreeSet<BrokerId>,
 }
 
 /// What a partition's leader knows of an idempotent producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub struct ProducerReport {
-    /// `None` if it knows nothing of it.
+    /// `None` if the leader does not know the producer.
     pub last_sequence: Option<i32>,
     pub last_offset: Option<i64>,
     pub high_watermark: i64,
@@ -79,8 +79,8 @@ pub fn history_of(item: &SalvageItem) -> SalvageHistory {
 }
 
 impl Held {
-    /// Tells it from other records that are stored under the same id: it ends with the leader epoch
-    /// of the last one.
+    /// Returns an id that distinguishes this item from others with the same stored id, by appending
+    /// the leader epoch of its last record.
     pub fn unmistakable_id(&self) -> String {
         format!("{}.{}", self.stored_as, history_of(&self.item).last_epoch())
     }
@@ -90,7 +90,7 @@ impl SalvageSurvey {
     fn of(copies: Vec<(BrokerId, SalvageItem)>, unreachable: BTreeSet<BrokerId>) -> Self {
         let length = |item: &SalvageItem| (item.end_offset, item.records);
         let mut copies = copies;
-        // The longest first, so that each joins the one that it is a beginning of.
+        // Sort the longest first, so that each shorter copy joins the one it is a prefix of.
         copies.sort_by_key(|(broker, item)| (Reverse(length(item)), *broker));
         let mut items: BTreeMap<String, Vec<Held>> = BTreeMap::new();
         for (broker, item) in copies {
@@ -124,7 +124,7 @@ impl SalvageSurvey {
         Self { items, unreachable }
     }
 
-    /// What holders have of the records that a replay is of.
+    /// Takes the item stored as `stored_as` whose records match `history`.
     pub fn take(&mut self, stored_as: &str, history: &SalvageHistory) -> Option<Held> {
         let namesakes = self.items.remove(stored_as)?;
         let mut same = namesakes.into_iter();
@@ -133,13 +133,13 @@ impl SalvageSurvey {
 }
 
 impl Fleet {
-    /// Asks every broker for so many items after the id `after`.
+    /// Fetches up to `limit` items after the id `after` from every broker.
     pub async fn salvage(&self, image: &MetadataImage, after: &str, limit: usize) -> SalvageSurvey {
         let path = format!("{PATH}?after={after}&limit={limit}");
         self.copies(image, &path, |list: ItemList| list.items).await
     }
 
-    /// Asks every broker for what it calls by this id, which must be one that needs no escaping.
+    /// Fetches the item with this stored id from every broker. The id must not need URL escaping.
     pub async fn salvaged(&self, image: &MetadataImage, id: &str) -> SalvageSurvey {
         let path = format!("{PATH}/{id}");
         self.copies(image, &path, |item| vec![item]).await
@@ -169,7 +169,8 @@ impl Fleet {
         SalvageSurvey::of(copies, unreachable)
     }
 
-    /// Has every broker that holds an item delete it; answers with who did, and who did not answer.
+    /// Deletes an item from every broker that holds it. Returns the brokers that deleted it and
+    /// those that did not respond.
     pub async fn delete_salvaged(
         &self,
         image: &MetadataImage,
@@ -253,7 +254,7 @@ impl Fleet {
         .await
     }
 
-    /// What the first holder that answers says to a question about an item.
+    /// Fetches item content from the first holder that responds.
     async fn content(&self, image: &MetadataImage, held: &Held, question: &str) -> Option<Bytes> {
         let id = &held.stored_as;
         for broker in held.holders.iter().filter_map(|id| image.broker(*id)) {

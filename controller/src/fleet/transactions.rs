@@ -1,5 +1,4 @@
-//! Transactions, which only their coordinators know, and the producers that leaders of partitions
-//! know.
+//! Queries coordinators for transactions and partition leaders for producers.
 
 use kuorum_admin_api::{PartitionProducer, Transaction, TransactionDetail};
 use kuorum_metadata::image::configs::TRANSACTION_STATE;
@@ -38,10 +37,11 @@ struct Named<'a> {
 }
 
 impl Fleet {
-    /// Asks the coordinator of one transactional id about it.
+    /// Describes a transactional id through its coordinator.
     ///
     /// # Errors
-    /// TRANSACTIONAL_ID_NOT_FOUND; COORDINATOR_NOT_AVAILABLE and the like if nobody can say.
+    /// TRANSACTIONAL_ID_NOT_FOUND, or an error such as COORDINATOR_NOT_AVAILABLE if the coordinator
+    /// cannot respond.
     pub async fn transaction(
         &self,
         image: &MetadataImage,
@@ -54,10 +54,10 @@ impl Fleet {
         Ok(detail)
     }
 
-    /// Has the open transaction of an id aborted, and its producer fenced.
+    /// Aborts the open transaction of a transactional id and fences its producer.
     ///
     /// # Errors
-    /// As its coordinator says; REQUEST_TIMED_OUT if nobody knows whether it was done.
+    /// The coordinator's error, or REQUEST_TIMED_OUT if the outcome is unknown.
     pub async fn abort_transaction(
         &self,
         image: &MetadataImage,
@@ -88,12 +88,11 @@ impl Fleet {
         answer.unwrap_or_else(|| Err(silent(leader, ErrorCode::LeaderNotAvailable, "")))
     }
 
-    /// Has the leader of a partition end the transaction that begins at `start_offset`, in this
-    /// partition alone.
+    /// Aborts the transaction that starts at `start_offset`, in this partition only.
     ///
     /// # Errors
-    /// As it says; LEADER_NOT_AVAILABLE if there is none; REQUEST_TIMED_OUT if nobody knows whether
-    /// it was done.
+    /// The leader's error, LEADER_NOT_AVAILABLE if there is no leader, or REQUEST_TIMED_OUT if the
+    /// outcome is unknown.
     pub(super) async fn end_in_partition(
         &self,
         image: &MetadataImage,

@@ -1,7 +1,8 @@
-//! Stands for election when this member misses a leader: openraft's own timer does it without
-//! asking, and is off.
-//! Law: the others are asked first. One that was cut off comes back in the term that it left, and
-//! its leader stays.
+//! Starts elections when the leader is silent. Replaces openraft's election timer, which has no
+//! pre-vote.
+//!
+//! Invariant: every election is preceded by a pre-vote, so a partitioned member rejoins in its old
+//! term and does not disrupt the leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use super::pre_vote::{View, is_majority};
 use super::types::{ControllerId, Raft, Voter};
 use super::{LogFacts, QuorumConfig};
 
-/// How a member comes to stand for election.
+/// The election timer and pre-vote logic of one member.
 #[derive(Clone)]
 pub(super) struct Campaign {
     pub id: ControllerId,
@@ -38,7 +39,7 @@ struct Situation {
 }
 
 impl Campaign {
-    /// Watches over the leader until it is dropped.
+    /// Monitors the leader and starts elections. Runs until dropped.
     pub(super) async fn run(self) {
         let mut drawn = self.draw();
         loop {
@@ -59,7 +60,7 @@ impl Campaign {
         }
     }
 
-    /// Another one each time, so that two who stand at once do not do so again.
+    /// Draws a random election timeout, so that a split vote is unlikely to repeat.
     fn draw(&self) -> Duration {
         let (min, max) = (
             self.config.election_timeout_min,
@@ -69,7 +70,8 @@ impl Campaign {
         min + Duration::from_micros(self.clock.random_below(spread))
     }
 
-    /// What openraft knows after all that has arrived so far; `None` if it has ended.
+    /// Reads openraft's state after all queued messages are processed. Returns `None` if openraft
+    /// has stopped.
     async fn look(&self) -> Option<Situation> {
         let (me, now) = (self.id, self.clock.instant(self.clock.now().monotonic));
         let last_log_id = self.log.last_log_id();
@@ -98,7 +100,7 @@ impl Campaign {
             && situation.voters.iter().any(|set| set.contains(&self.id))
     }
 
-    /// Whether this member would vote for the one who asks.
+    /// Whether this member grants the pre-vote request.
     pub(super) async fn would_vote(&self, request: &PreVoteRequest) -> bool {
         let situation = self.look().await;
         situation.is_some_and(|mine| mine.view.would_vote(request.last_log_id, &self.config))
@@ -107,12 +109,13 @@ impl Campaign {
     async fn stand(&self, situation: &Situation) {
         if self.would_win(situation).await {
             tracing::info!("no leader is heard from: standing for election");
-            // If openraft has ended, whoever watches over it says so.
+            // If openraft has stopped, its monitoring task reports that.
             let _ = self.raft.trigger().elect().await;
         }
     }
 
-    /// Asks all others at once, and waits for no more of them than it takes.
+    /// Sends pre-vote requests to all other voters in parallel, and returns as soon as a majority
+    /// grants them.
     #[cfg_attr(feature = "mutations", without(OneControllerDecides => true))]
     async fn would_win(&self, situation: &Situation) -> bool {
         let request = PreVoteRequest {

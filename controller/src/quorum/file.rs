@@ -1,6 +1,7 @@
-//! The small files of the quorum: a line that says what they are, and a body.
-//! Law: a file begins with its magic, format version, CRC-32C and length; it is replaced whole or
-//! not at all.
+//! The quorum's small state files: a header line followed by a body.
+//!
+//! Invariant: the header holds the magic, format version, CRC-32C and length. Files are replaced
+//! atomically.
 
 use std::io;
 
@@ -32,13 +33,13 @@ pub(crate) const PURGED: Kind = Kind {
     magic: "KUORUM-PURGED",
     version: 1,
 };
-/// An index: every entry below it was durable once.
+/// The log index below which all entries are known to have been fsynced.
 pub(crate) const DURABLE: Kind = Kind {
     name: "durable-end",
     magic: "KUORUM-DURABLE-END",
     version: 1,
 };
-/// Why the log is not what it promised to be. It never is again: whoever finds this does not run.
+/// A permanent marker that describes log corruption. A controller refuses to start if it exists.
 pub(crate) const DAMAGE: Kind = Kind {
     name: "damage",
     magic: "KUORUM-DAMAGE",
@@ -52,7 +53,7 @@ pub(crate) const SNAPSHOT: Kind = Kind {
 };
 
 impl Kind {
-    /// Puts the head before a body.
+    /// Prepends the header to a body.
     pub(crate) fn seal(&self, body: &[u8]) -> Vec<u8> {
         let mut bytes = format!(
             "{} {} {:08x} {}\n",
@@ -66,7 +67,7 @@ impl Kind {
         bytes
     }
 
-    /// Checks the head and returns the body.
+    /// Validates the header and returns the body.
     pub(crate) fn open<'a>(&self, bytes: &'a [u8]) -> io::Result<&'a [u8]> {
         let damaged = |why: &str| {
             io::Error::new(

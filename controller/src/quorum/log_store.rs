@@ -1,7 +1,9 @@
-//! The Raft log and the vote, on disk.
-//! Law: an index is an offset of a `storage::Log`, one record batch an entry. Every write goes
-//! through one thread (in a simulation one task), in the order of the calls; a callback or an
-//! answer means "fsynced". An IO error is reported once and ends the process.
+//! On-disk storage for the Raft log and vote.
+//!
+//! Invariant: a Raft index is an offset in a `storage::Log`, with one record batch per entry. All
+//! writes go through one thread (one task in simulations) in call order, and a flush callback or
+//! completed call means the data is fsynced. An I/O error is reported once and terminates the
+//! process.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -35,18 +37,17 @@ const READ_BUDGET: usize = 256 * 1024;
 /// How many bytes of the newest entries are kept in memory, so that followers and the state machine
 /// do not read the disk.
 const TAIL_BYTES: usize = 4 * 1024 * 1024;
-/// Where the log lives inside the quorum's directory: as Kafka names it, so that Kafka's tools know
-/// it.
+/// The log's subdirectory. It has Kafka's name so that Kafka's tools recognize it.
 const LOG_DIRECTORY: &str = "__cluster_metadata-0";
-/// How far the file that names the durable end may lag behind it. Damage younger than this looks
-/// like an entry that was being written.
+/// How often the durable end is checkpointed. Corruption in entries newer than the checkpoint looks
+/// like a torn write.
 const MARK_EVERY: Duration = Duration::from_secs(1);
-/// Said when a controller has lost what it promised the others to keep.
+/// Appended to errors when a controller has lost data that it acknowledged.
 const NO_WAY_BACK: &str = "This controller cannot take part any more";
 const NO_SNAPSHOT: &str = "no snapshot has taken the place of the entries that were to be removed";
 const WRITER: &str = "writer of the metadata log";
 const CANNOT_MARK: &str = "cannot note the durable end of the metadata log";
-/// When the log goes on in a new file.
+/// The size at which the log rolls to a new segment.
 const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 /// How much is read from the disk at once.
 const READ_BYTES: usize = 1024 * 1024;
@@ -99,7 +100,7 @@ struct Shared<D: Dir> {
     supervisor: Supervisor,
 }
 
-/// The way to the writer. openraft waits for each answer, so that hardly anything ever waits in it.
+/// The channel to the writer. It is almost always empty, because openraft awaits each call.
 enum Jobs {
     Thread(mpsc::Sender<Job>),
     Task(UnboundedSender<Job>),
@@ -120,7 +121,7 @@ struct State<D: Dir> {
     vote: Option<Vote>,
     purged: Option<LogId>,
     last: Option<LogId>,
-    /// What the file says of the durable end.
+    /// The durable end as last checkpointed.
     marked: u64,
     tail: Tail,
 }
@@ -135,19 +136,19 @@ enum Job {
     SaveVote(Vote, oneshot::Sender<io::Result<()>>),
     /// Removes the entries from this index on.
     Truncate(u64, oneshot::Sender<io::Result<()>>),
-    /// Removes the entries up to and with this one.
+    /// Removes the entries up to and including this one.
     Purge(LogId, oneshot::Sender<io::Result<()>>),
-    /// Notes how far the log is durable.
+    /// Checkpoints the durable end.
     Mark(oneshot::Sender<io::Result<()>>),
 }
 
 impl<D: Dir> LogStore<D> {
-    /// Opens the log in `dir` and starts its writer. What `covered` does not reach stays in the
-    /// log.
+    /// Opens the log in `dir` and starts its writer. Entries beyond the snapshot in `covered` are
+    /// never purged.
     ///
     /// # Errors
-    /// If a file cannot be read, is damaged, or is of a newer format. Damage below the durable end
-    /// of the log is never repaired by cutting: those entries may have been acknowledged.
+    /// If a file is unreadable, corrupt or of a newer format. Corruption below the durable end is
+    /// never repaired by truncation, because those entries may have been acknowledged.
     pub(super) fn open(
         dir: D,
         clock: Clock,
@@ -158,7 +159,7 @@ impl<D: Dir> LogStore<D> {
         Self::open_sized(dir, clock, supervisor, threads, covered, SEGMENT_BYTES)
     }
 
-    /// As `open`, with files of another size.
+    /// Like `open`, with a custom segment size.
     pub(super) fn open_sized(
         dir: D,
         clock: Clock,
@@ -179,9 +180,9 @@ impl<D: Dir> LogStore<D> {
         if log_dir.create()? {
             log_dir.sync_parent()?;
         }
-        // That a snapshot takes the place of a log which ends before it is noted first, and the log
-        // begins anew after that: if the power fails in between, the log is sound and behind its
-        // start.
+        // When a snapshot replaces a shorter log, the purge point is written before the log is
+        // reset. After a power failure in between, the log is valid but ends before its start
+        // offset.
         let sure = start.min(Offset(marked as i64));
         let known = Known {
             log_start: sure,
@@ -206,11 +207,11 @@ impl<D: Dir> LogStore<D> {
             let damage = format!(
                 "the metadata log is damaged at {at} ({reason}): what could not stay in it is kept beside it, in files named .damaged. {NO_WAY_BACK}"
             );
-            // What is left looks sound to the next start, which must say the same.
+            // Persist the error, because the truncated log would look valid on the next start.
             DAMAGE.write_json(&dir, &damage)?;
             return Err(io::Error::new(io::ErrorKind::InvalidData, damage));
         }
-        // Below its start nothing can be missed: a snapshot has it.
+        // Entries below the log start are in a snapshot, so they cannot be missing.
         let end = log.end_offset();
         if (end.0 as u64) < marked && Offset(marked as i64) > start {
             return Err(io::Error::new(
@@ -240,8 +241,8 @@ impl<D: Dir> LogStore<D> {
                 ),
             ));
         }
-        // The first entry of all is stored before the first vote; whoever stored more has voted,
-        // and would vote twice.
+        // Only the first entry is stored before the first vote. A longer log without a vote file
+        // means the vote was lost, and this member could vote twice.
         if vote.is_none() && log.end_offset() > Offset(1) {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
@@ -301,8 +302,8 @@ impl<D: Dir> LogStore<D> {
         }
     }
 
-    /// Notes how far the log is durable, now and not within the second: an orderly end leaves
-    /// nothing to doubt.
+    /// Checkpoints the durable end immediately, so that a clean shutdown leaves no unconfirmed
+    /// entries.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -319,7 +320,7 @@ impl<D: Dir> LogStore<D> {
         )
     }
 
-    /// Whether a vote was ever given here, or an entry stored.
+    /// Whether this member has never voted or stored an entry.
     pub(crate) fn is_pristine(&self) -> bool {
         let state = self.shared.state.lock();
         state.vote.is_none() && state.last.is_none()
@@ -356,14 +357,13 @@ impl<D: Dir> LogStore<D> {
     }
 }
 
-/// Carries out the jobs, one after another. Ends when the last handle is gone: nothing can be asked
-/// any more.
+/// Runs write jobs sequentially. Exits when the last handle is dropped.
 struct Writer<D: Dir> {
     dir: D,
     shared: Weak<Shared<D>>,
     timer: Clock,
     supervisor: Supervisor,
-    /// When the durable end is to be noted again.
+    /// When the next checkpoint of the durable end is due.
     due: Monotonic,
 }
 
@@ -387,8 +387,8 @@ impl<D: Dir> Writer<D> {
         }
     }
 
-    /// The same as a task, with a disk that takes its time: the world goes on between a write and
-    /// its flush.
+    /// Like `work`, but as a task that simulates a slow disk, so that other tasks run between a
+    /// write and its flush.
     async fn work_slowly(mut self, mut queue: UnboundedReceiver<Job>, slowest: Duration) {
         let essential = self.supervisor.watch(WRITER);
         loop {
@@ -491,7 +491,7 @@ fn write_and_tell<D: Dir>(
         Ok(()) => Ok(()),
         Err(error) => Err(copy_of(error)),
     };
-    // The receiver waits in RaftCore; if that is gone, nobody needs the answer.
+    // The receiver is in RaftCore. If that has stopped, the result is not needed.
     let _ = written.send(told);
     result
 }
@@ -509,7 +509,7 @@ fn flush_and_tell<D: Dir>(
     flushed.log_io_completed(result);
 }
 
-/// An `io::Error` cannot be cloned; two who wait need two.
+/// Copies an `io::Error`, which is not `Clone`, for a second waiter.
 fn copy_of(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), error.to_string())
 }
@@ -545,7 +545,7 @@ fn flush<D: Dir>(state: &Mutex<State<D>>) -> io::Result<()> {
     Ok(())
 }
 
-/// Notes how far the log is durable, if that is not noted yet.
+/// Checkpoints the durable end if it has changed.
 fn mark<D: Dir>(dir: &D, state: &Mutex<State<D>>) -> io::Result<()> {
     let (point, durable) = {
         let state = state.lock();
@@ -570,7 +570,8 @@ fn truncate<D: Dir>(dir: &D, state: &Mutex<State<D>>, from: u64) -> io::Result<(
         if from >= state.log.end_offset().0 as u64 {
             return Ok(());
         }
-        // What is cut on purpose must not be missed at the next start.
+        // Lower the checkpoint first, so that the next start does not mistake the truncation for
+        // data loss.
         if from < state.marked {
             DURABLE.write_json(dir, &from)?;
             state.marked = from;
@@ -599,7 +600,7 @@ fn purge<D: Dir>(dir: &D, state: &Mutex<State<D>>, upto: LogId) -> io::Result<()
     {
         return Ok(());
     }
-    // First it is durable what the log begins after; only then may it begin there.
+    // Persist the purge point before advancing the log start.
     PURGED.write_json(dir, &upto)?;
     let mut state = state.lock();
     let start = Offset(upto.index as i64 + 1);
@@ -807,7 +808,7 @@ impl<D: Dir> RaftLogStorage<TypeConfig> for LogStore<D> {
         I::IntoIter: OptionalSend,
     {
         self.shared.supervisor.panic_if_doomed(CORE);
-        // For people and tools: nothing is decided by an entry's timestamp.
+        // The timestamp is only for people and tools. No logic depends on it.
         let now = self.shared.clock.now().wall;
         let batches: io::Result<Vec<_>> = entries
             .into_iter()
@@ -830,9 +831,8 @@ impl<D: Dir> RaftLogStorage<TypeConfig> for LogStore<D> {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        // openraft asks for it while the snapshot that takes the place of these entries is still
-        // being written. Were they gone first, a process that was killed in between could neither
-        // apply what follows them nor answer for them.
+        // openraft requests the purge while the covering snapshot is still being written. Wait for
+        // it, or a crash in between would leave these entries in neither the log nor a snapshot.
         let covers = |last: &Option<LogId>| last.is_some_and(|last| last.index >= log_id.index);
         let covered = self.covered.wait_for(covers).await.map(drop);
         covered.map_err(|_| StorageIOError::write_logs(&io::Error::other(NO_SNAPSHOT)))?;

@@ -1,7 +1,8 @@
-//! The controllers' quorum: openraft behind a concrete face that knows proposals, barriers and who
-//! is active.
-//! Law: what is proposed here either is applied on a majority or fails; "leader" alone proves
-//! nothing, so decisions wait for their entry and answers for a majority heard of late.
+//! The controller quorum: a wrapper around openraft that offers proposals, read barriers and
+//! leadership state.
+//!
+//! Invariant: a proposal succeeds only once a majority has committed it. Being leader is not
+//! enough, so writes wait for their entry and responses require recent contact with a majority.
 
 mod campaign;
 mod file;
@@ -47,42 +48,40 @@ pub use voters::Probe;
 use campaign::Campaign;
 use types::{LogId, Metrics, Raft};
 
-/// openraft 0.9's core ends if it wants to send a snapshot to a member just when that member's
-/// replication has heard of a newer vote and is gone: it says this, and nothing is wrong with the
-/// directory.
+/// The error with which openraft 0.9's core stops if it sends a snapshot to a member whose
+/// replication task has just exited after seeing a newer vote. It does not indicate a storage
+/// problem.
 const RACE: &str = "replication channel closed";
 
-/// What openraft runs for this member, as it is called when it ends.
+/// Names of openraft's tasks, used in failure reports.
 const CORE: &str = "core of the quorum (RaftCore)";
 const MACHINE: &str = "state machine of the quorum";
 
-/// What has a new leader elected when there is none.
+/// Name of the task that starts elections.
 const CAMPAIGN: &str = "watch over the quorum's leader";
 
 /// Threads for Raft itself.
 const RAFT_THREADS: usize = 2;
 
-/// Where a member's work is done.
+/// Which threads a quorum member runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Threads {
-    /// Raft has threads of its own, and so has the writer of the log: nothing the process decides
-    /// or serves may delay a heartbeat.
+    /// Raft and the log writer have dedicated threads, so that other work cannot delay heartbeats.
     Own,
-    /// All of it is tasks of the runtime that opens the member, on that runtime's clock: for
-    /// simulations. The disk is as slow as told: each write and each flush takes up to so long.
+    /// Everything runs as tasks on the caller's runtime and clock, for simulations. Each write and
+    /// flush takes up to `slowest_write`.
     Borrowed { slowest_write: Duration },
 }
 
 /// The quorum's timers and how much log it keeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumConfig {
-    /// How often the leader lets the others hear from it. One AppendEntries has this long to be
-    /// answered.
+    /// The leader's heartbeat interval, which is also the timeout of an AppendEntries request.
     pub heartbeat_interval: Duration,
     /// The shortest time for which a member waits before it stands for election again.
     pub election_timeout_min: Duration,
-    /// The longest; also how long a member trusts a leader, and votes for nobody else, after it has
-    /// heard from it.
+    /// The maximum election timeout. A member also refuses to vote for others for this long after
+    /// hearing from a leader.
     pub election_timeout_max: Duration,
     /// How long sending and installing one piece of a snapshot may take.
     pub install_snapshot_timeout: Duration,
@@ -109,24 +108,25 @@ impl Default for QuorumConfig {
     }
 }
 
-/// Why a proposal did not come to pass, or may not have.
+/// Why a proposal failed or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Somebody else leads, or nobody. The proposal may still come to pass if it had been written.
+    /// This controller is not the leader. The proposal may still be committed if it was already
+    /// written.
     #[error("this controller does not lead the quorum")]
     NotLeader {
-        /// Who does, if known.
+        /// The current leader, if known.
         leader: Option<ControllerId>,
     },
     /// A majority does not answer.
     #[error("a majority of the controllers cannot be reached")]
     NoQuorum,
-    /// The quorum has stopped here.
+    /// The local quorum member has stopped.
     #[error("the quorum has stopped on this controller")]
     Stopped,
 }
 
-/// A proposal on its way.
+/// A pending proposal.
 #[derive(Debug)]
 pub struct Proposal(oneshot::Receiver<ClientWriteResult<TypeConfig>>);
 
@@ -134,7 +134,7 @@ impl Proposal {
     /// Waits until the entry has been applied here.
     ///
     /// # Errors
-    /// If leadership was lost first; the entry may come to pass all the same.
+    /// If leadership was lost first. The entry may still be committed.
     pub async fn applied(self) -> Result<Outcome, ProposeError> {
         match self.0.await {
             Ok(Ok(response)) => Ok(response.data),
@@ -153,12 +153,12 @@ impl Proposal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Term(pub u64);
 
-/// What the quorum looks like from here.
+/// This member's view of the quorum.
 #[derive(Clone, Debug)]
 pub struct Status {
     pub id: ControllerId,
     pub term: u64,
-    /// Whom this member has voted for in the term, or taken for its leader.
+    /// The member that this one voted for or accepted as leader in the current term.
     pub vote: Option<ControllerId>,
     /// What it is in the quorum: `leader`, `follower`, `candidate`, `learner` or `shutdown`.
     pub role: &'static str,
@@ -184,7 +184,7 @@ fn role(state: ServerState) -> &'static str {
     }
 }
 
-/// The quorum as one member of it. Clones are the same member.
+/// Handle to the local quorum member. Clones share it.
 #[derive(Clone)]
 pub struct Quorum {
     inner: Arc<Inner>,
@@ -210,21 +210,21 @@ struct Inner {
     campaign: Campaign,
     clock: Clock,
     supervisor: Supervisor,
-    /// When a majority last answered this leader, by the clock here: it grows old while the process
-    /// is stopped.
+    /// When a majority last acknowledged this leader, by the local clock, so that it ages while the
+    /// process is paused.
     quorum_acked: Mutex<Option<Monotonic>>,
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            // A runtime may not be waited for inside another one.
+            // A blocking runtime shutdown is not allowed inside another runtime.
             runtime.shutdown_background();
         }
     }
 }
 
-/// The few things the quorum asks of its log without going through Raft.
+/// Direct access to the log store, bypassing Raft.
 trait LogFacts: Send + Sync {
     fn bounds(&self) -> (u64, u64);
     fn is_pristine(&self) -> bool;
@@ -290,7 +290,7 @@ impl Quorum {
             Arc::new(raft_config(&identity, &config)?),
         );
         let (raft_network, raft_log) = (network.clone(), log.clone());
-        // openraft spawns its tasks where it is made.
+        // openraft spawns its tasks on the runtime it is created in.
         let making =
             async move { Raft::new(id, raft_config, raft_network, raft_log, machine).await };
         let raft = match &runtime {
@@ -308,7 +308,7 @@ impl Quorum {
             clock: clock.clone(),
         };
         {
-            // Where openraft's own requests are made: a connection lives where it was opened.
+            // Run on Raft's runtime, because connections stay on the runtime that opened them.
             let threads = runtime.as_ref().map(Runtime::handle).cloned();
             let threads = threads.unwrap_or_else(Handle::current);
             let _there = threads.enter();
@@ -338,7 +338,7 @@ impl Quorum {
         &self.inner.identity
     }
 
-    /// Who owns the tasks of this process.
+    /// Returns the supervisor of this process's tasks.
     pub(crate) fn supervisor(&self) -> &Supervisor {
         &self.inner.supervisor
     }
@@ -353,7 +353,7 @@ impl Quorum {
         self.inner.published.image()
     }
 
-    /// How this member introduces itself.
+    /// Returns the identity and state that this member reports to its peers.
     pub fn introduction(&self) -> Introduction {
         Introduction {
             cluster_id: self.inner.identity.cluster_id.clone(),
@@ -368,7 +368,7 @@ impl Quorum {
     /// Proposes a batch; proposals are written in the order of these calls.
     ///
     /// # Errors
-    /// If the quorum has stopped here. That somebody else leads is learned from the [`Proposal`].
+    /// If the local member has stopped. Loss of leadership is reported through the [`Proposal`].
     pub async fn submit(&self, batch: RecordBatch) -> Result<Proposal, ProposeError> {
         let receiver = self
             .inner
@@ -409,16 +409,15 @@ impl Quorum {
         leading(&self.inner.raft.metrics().borrow())
     }
 
-    /// Who leads, as far as this member knows. A leader that has lost its majority leads nobody,
-    /// and cannot know who does.
+    /// Returns the current leader, if known. A leader that has lost its majority returns `None`.
     pub fn leader(&self) -> Option<ControllerId> {
         let leader = self.inner.raft.metrics().borrow().current_leader?;
         let me = self.inner.identity.controller_id;
         (leader != me || self.heard_of_late()).then_some(leader)
     }
 
-    /// Whether a majority answered this leader within the longest election timeout: before that has
-    /// passed, nobody else can have been elected by them.
+    /// Whether a majority acknowledged this leader within the maximum election timeout. No other
+    /// leader can be elected in that time.
     pub fn heard_of_late(&self) -> bool {
         let now = self.inner.clock.now().monotonic;
         self.inner
@@ -427,7 +426,7 @@ impl Quorum {
             .is_some_and(|acked| now.since(acked) <= self.inner.config.election_timeout_max)
     }
 
-    /// Changes whenever the state of the quorum may have.
+    /// Subscribes to changes of the quorum state.
     pub fn changes(&self) -> Changes {
         Changes(self.inner.raft.metrics())
     }
@@ -482,9 +481,8 @@ impl Quorum {
         }
     }
 
-    /// Founds the quorum if that falls to this member: the lowest id does it, once, after every
-    /// voter has answered with its ids and none of them has ever voted. Returns when the quorum
-    /// exists.
+    /// Waits until the quorum is initialized. The voter with the lowest id bootstraps it, once all
+    /// voters have reported their ids and none has ever voted.
     ///
     /// `voters` are the configured addresses, this member's among them.
     pub async fn found(&self, voters: BTreeMap<ControllerId, String>) {
@@ -555,13 +553,13 @@ impl Quorum {
     async fn initialise(&self, members: BTreeMap<ControllerId, Voter>) {
         match self.inner.raft.initialize(members).await {
             Ok(()) => tracing::info!("founded the quorum"),
-            // Somebody's vote or entries arrived in between: the quorum exists.
+            // A vote or entries arrived in the meantime, so the quorum already exists.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
             Err(error) => tracing::error!("cannot found the quorum: {error}"),
         }
     }
 
-    /// Answers a peer's AppendEntries. The result travels back as it is.
+    /// Handles a peer's AppendEntries request and returns openraft's result unchanged.
     pub async fn on_append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
@@ -569,7 +567,7 @@ impl Quorum {
         self.inner.raft.append_entries(request).await
     }
 
-    /// Answers a peer's RequestVote.
+    /// Handles a peer's RequestVote request.
     pub async fn on_vote(
         &self,
         request: VoteRequest<ControllerId>,
@@ -577,15 +575,14 @@ impl Quorum {
         self.inner.raft.vote(request).await
     }
 
-    /// Answers whether this member would vote for a peer. A leader that a majority answers needs no
-    /// successor.
+    /// Handles a peer's pre-vote request. A leader with a live majority always rejects it.
     pub async fn on_pre_vote(&self, request: PreVoteRequest) -> PreVoteResponse {
         PreVoteResponse {
             granted: !self.heard_of_late() && self.inner.campaign.would_vote(&request).await,
         }
     }
 
-    /// Takes a piece of a snapshot.
+    /// Handles one chunk of a snapshot.
     pub async fn on_snapshot(
         &self,
         request: InstallSnapshotRequest<TypeConfig>,
@@ -594,8 +591,8 @@ impl Quorum {
         self.inner.raft.install_snapshot(request).await
     }
 
-    /// Whether a sender's directory is the one the membership names. Before there is a membership
-    /// nobody can say.
+    /// Whether a sender's directory id matches the membership. Always true before the quorum is
+    /// initialized.
     pub fn is_member_directory(&self, id: ControllerId, directory: DirectoryId) -> bool {
         if !self.is_initialised() {
             return true;
@@ -614,7 +611,7 @@ impl Quorum {
         }
     }
 
-    /// Notes when a majority answers, and says why the core has ended. Ends with it.
+    /// Tracks majority acknowledgements and reports why the Raft core stopped. Returns when it has.
     async fn watch_over(self) {
         let supervisor = &self.inner.supervisor;
         let mut metrics = self.inner.raft.metrics();
@@ -682,7 +679,7 @@ fn raft_config(identity: &Identity, config: &QuorumConfig) -> io::Result<openraf
         heartbeat_interval: millis(config.heartbeat_interval),
         election_timeout_min: millis(config.election_timeout_min),
         election_timeout_max: millis(config.election_timeout_max),
-        // It would not ask first: `campaign` does.
+        // openraft's election timer has no pre-vote, so `campaign` replaces it.
         enable_elect: false,
         install_snapshot_timeout: millis(config.install_snapshot_timeout),
         // A member further behind than the kept log gets a snapshot; one that is not, entries.
@@ -690,7 +687,8 @@ fn raft_config(identity: &Identity, config: &QuorumConfig) -> io::Result<openraf
         snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
         snapshot_max_chunk_size: 1024 * 1024,
         max_in_snapshot_log_to_keep: config.kept_entries,
-        // The work is done on the core: seldom and then much, but not more than a snapshot frees.
+        // Purging runs on the Raft core, so do it in batches, but no larger than what one snapshot
+        // frees.
         purge_batch_size: config.snapshot_entries.clamp(1, 256),
         ..openraft::Config::default()
     }

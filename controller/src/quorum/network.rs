@@ -1,6 +1,7 @@
-//! Raft between controllers, over HTTP.
-//! Law: every request says which cluster, who sends and who is meant, and which directory holds
-//! each one's vote; a peer refuses what is not meant for it (a wiped voter must not vote twice).
+//! Raft transport between controllers, over HTTP.
+//!
+//! Invariant: every request names the cluster, the sender, the recipient and both directory ids. A
+//! peer rejects a mismatch, so that a wiped voter cannot vote twice.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -40,10 +41,10 @@ pub const PATH_VOTE: &str = "/raft/v1/vote";
 pub const PATH_PRE_VOTE: &str = "/raft/v1/pre-vote";
 /// POST, one piece of a snapshot.
 pub const PATH_SNAPSHOT: &str = "/raft/v1/snapshot";
-/// GET, who is there: [`Introduction`].
+/// GET, returns the controller's [`Introduction`].
 pub const PATH_IDENTITY: &str = "/raft/v1/identity";
 
-/// How long an introduction may take.
+/// Timeout for an identity request.
 const INTRODUCTION: Duration = Duration::from_secs(1);
 
 /// What a controller reports about itself.
@@ -75,7 +76,7 @@ pub struct PreVoteResponse {
     pub granted: bool,
 }
 
-/// Who this controller is to the others.
+/// A controller's cluster, node and directory ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub cluster_id: String,
@@ -88,8 +89,7 @@ pub fn controller_name(id: ControllerId) -> String {
     format!("controller-{id}")
 }
 
-/// Carries requests to other controllers: the quorum's one door to the network. A simulation has
-/// another one.
+/// The quorum's only interface to the network. Simulations provide their own implementation.
 pub trait Carrier: Debug + Send + Sync + 'static {
     /// Sends a request to the host and port of its URI and reads the whole answer, whatever its
     /// status, within the deadline.
@@ -100,21 +100,21 @@ pub trait Carrier: Debug + Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<Response<Bytes>, CarryError>>;
 }
 
-/// Why there was no answer.
+/// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum CarryError {
     /// The deadline passed.
     #[error("no answer in time: {0}")]
     TimedOut(#[source] Cause),
-    /// Nobody was reached.
+    /// The peer could not be reached.
     #[error(transparent)]
     Unreachable(Cause),
-    /// An answer began, or was none that could be understood.
+    /// The response was incomplete or malformed.
     #[error(transparent)]
     Broken(Cause),
 }
 
-/// What a carrier met with.
+/// The underlying transport error.
 pub type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 impl Carrier for reqwest::Client {
@@ -156,7 +156,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// `backoff` is how long an unreachable controller is left alone.
+    /// Creates the transport. `backoff` is the delay before retrying an unreachable controller.
     pub fn new(carrier: Arc<dyn Carrier>, identity: Identity, backoff: Duration) -> Self {
         Self {
             carrier,
@@ -165,10 +165,10 @@ impl Network {
         }
     }
 
-    /// Asks who answers at an address, before anything is known of it.
+    /// Fetches the identity of the controller at an address.
     ///
     /// # Errors
-    /// If nobody answers, or not like a controller.
+    /// If there is no valid response.
     pub async fn introduce(&self, address: &str) -> Result<Introduction, CarryError> {
         let request = Request::get(format!("http://{address}{PATH_IDENTITY}"))
             .body(Vec::new())
@@ -181,7 +181,7 @@ impl Network {
         serde_json::from_slice(answer.body()).map_err(|error| CarryError::Broken(error.into()))
     }
 
-    /// Asks a member whether it would vote for this one; who does not answer would not.
+    /// Sends a pre-vote request. No response counts as a rejection.
     pub(super) async fn pre_vote(
         &self,
         target: ControllerId,
@@ -200,8 +200,8 @@ impl Network {
         let Ok(answer) = self.carrier.carry(request, deadline).await else {
             return false;
         };
-        // A controller of an older version does not know the question. It is asked for its vote
-        // right away, as it would ask itself.
+        // Older controllers do not support pre-vote. Count them as granting, since they also start
+        // elections without one.
         answer.status() == StatusCode::NOT_FOUND
             || serde_json::from_slice(answer.body())
                 .is_ok_and(|answer: PreVoteResponse| answer.granted)
@@ -330,9 +330,8 @@ impl RaftNetwork<TypeConfig> for Peer {
         if entries <= 1 {
             return sent.await;
         }
-        // openraft drops the call at the hard limit, so what is to be learned from a timeout must
-        // be learned before: a peer on a busy machine may never take this many in one heartbeat's
-        // time. Fewer, then.
+        // openraft cancels the call at the hard timeout, so use the soft one to react. A busy peer
+        // may never handle this many entries within a heartbeat interval, so retry with fewer.
         let fewer = || PayloadTooLarge::new_entries_hint(entries / 2).into();
         match tokio::time::timeout(option.soft_ttl(), sent).await {
             Ok(Err(RPCError::Timeout(_))) | Err(_) => Err(fewer()),

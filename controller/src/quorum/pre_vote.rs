@@ -1,6 +1,7 @@
-//! Whether a member misses its leader, and whether it would vote for another that does.
-//! Law: pure. A higher term ends whoever leads, so nobody begins one before a majority has said
-//! that it would vote for it.
+//! Pre-vote rules, free of I/O: when to start an election and when to grant a pre-vote.
+//!
+//! Invariant: a higher term deposes the leader, so no member starts one until a majority has
+//! granted its pre-vote.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,18 +12,18 @@ use super::types::{ControllerId, LogId};
 /// What a member knows of the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct View {
-    /// How long ago it heard from the member it votes for, or gave it that vote.
+    /// Time since this member last heard from, or voted for, the member it supports.
     pub silent: Duration,
-    /// That one has been elected; otherwise it stands for election.
+    /// Whether that member is an elected leader rather than a candidate.
     pub elected: bool,
     /// The last entry of its log.
     pub last_log_id: Option<LogId>,
 }
 
 impl View {
-    /// Whether this member would vote for one whose log ends with `last_log_id`. openraft judges
-    /// the vote itself alike, but that it takes a vote back at once: two who miss a leader together
-    /// would depose each other.
+    /// Whether to grant a pre-vote to a member whose log ends at `last_log_id`. This matches
+    /// openraft's vote rule, except that a vote for a candidate is also honored for a while.
+    /// Otherwise two members that time out together would depose each other.
     pub(super) fn would_vote(&self, last_log_id: Option<LogId>, config: &QuorumConfig) -> bool {
         let trusted = if self.elected {
             config.election_timeout_max
@@ -32,9 +33,9 @@ impl View {
         self.silent > trusted && last_log_id >= self.last_log_id
     }
 
-    /// How much longer this member waits before it asks for votes; `drawn` is its election timeout
-    /// this time. Who has heard from a leader is refused by the others for as long as they trust
-    /// it. After that it waits only the random part of its timeout.
+    /// Returns the time left until this member starts a pre-vote. `drawn` is its randomized
+    /// election timeout. After hearing from a leader, it waits until the others stop trusting that
+    /// leader, plus only the random part of the timeout.
     pub(super) fn patience(&self, drawn: Duration, config: &QuorumConfig) -> Duration {
         let wait = if self.elected {
             config.election_timeout_max + drawn.saturating_sub(config.election_timeout_min)
@@ -45,8 +46,8 @@ impl View {
     }
 }
 
-/// Whether those who say yes elect a leader: while the membership changes, a majority of the old
-/// voters and one of the new.
+/// Whether `yes` is a majority. During a membership change, it must be a majority of both the old
+/// and the new voters.
 pub(super) fn is_majority(voters: &[Vec<ControllerId>], yes: &BTreeSet<ControllerId>) -> bool {
     let agrees = |set: &Vec<ControllerId>| {
         let granted = set.iter().filter(|voter| yes.contains(voter));

@@ -1,7 +1,8 @@
-//! The image that committed entries build, and its snapshots.
-//! Law: applying is total and deterministic; what a restart loads is the last snapshot, and the log
-//! does the rest. A snapshot is made from a clone and replaces its predecessor whole. The history
-//! of events is part of both, so that no controller lacks one that another has.
+//! The Raft state machine: applies committed entries to the metadata image and manages snapshots.
+//!
+//! Invariant: applying is deterministic and never fails. A restart loads the last snapshot and
+//! replays the log. A snapshot is built from a clone and atomically replaces the previous one. It
+//! includes the event history, so all controllers have the same events.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -33,23 +34,23 @@ const RECENT_BYTES: usize = 16 * 1024 * 1024;
 /// How many bytes of events, as JSON, are kept.
 const EVENT_BYTES: usize = 16 * 1024 * 1024;
 
-/// What has been applied, for everybody in the process to read.
+/// The applied state, shared with the rest of the process.
 #[derive(Debug)]
 pub struct Published {
     image: ArcSwap<MetadataImage>,
     /// The offset after the last applied entry, blank ones counted.
     applied_end: watch::Sender<i64>,
     recent: Mutex<Recent>,
-    /// What happened, as the applied entries tell it.
+    /// The events derived from the applied entries.
     history: Mutex<History>,
-    /// When the last applied batch was decided, in milliseconds since 1970; 0 before the first
-    /// since the start.
+    /// Decision time of the last applied batch, in Unix milliseconds. 0 if none was applied since
+    /// startup.
     last_decided_at: AtomicI64,
-    /// The last snapshot, as far as metrics go.
+    /// Details of the last snapshot, for metrics.
     snapshot: Mutex<Option<SnapshotFacts>>,
 }
 
-/// What is worth knowing of a snapshot without reading it.
+/// Summary information about a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotFacts {
     pub bytes: u64,
@@ -66,18 +67,17 @@ pub type AppliedEntry = (i64, Arc<[MetadataRecord]>);
 /// What a follower of the log gets next.
 #[derive(Clone, Debug)]
 pub enum Next {
-    /// Entries from the offset asked for; after them everything below the offset has been
-    /// delivered.
+    /// Entries from the requested offset, and the offset up to which they cover the log
+    /// (exclusive).
     Entries(Vec<AppliedEntry>, i64),
-    /// The entries asked for are no longer at hand: the whole image, in which everything up to its
-    /// offset is contained.
+    /// The requested entries are no longer retained, so this is the full image and its end offset.
     Image(Arc<MetadataImage>, i64),
 }
 
-/// The applied entries of late, without those that changed nothing.
+/// Recently applied entries, excluding those that changed nothing.
 #[derive(Debug, Default)]
 struct Recent {
-    /// Entries below this are not at hand.
+    /// Entries below this offset are not retained.
     from: i64,
     entries: VecDeque<(AppliedEntry, usize)>,
     bytes: usize,
@@ -109,7 +109,7 @@ impl Published {
         *self.snapshot.lock()
     }
 
-    /// Looks at the events of what has been applied. Nobody else sees them meanwhile.
+    /// Calls `look` with the event history locked.
     pub fn with_history<R>(&self, look: impl FnOnce(&History) -> R) -> R {
         look(&self.history.lock())
     }
@@ -142,7 +142,7 @@ impl Published {
         let recent = self.recent.lock();
         let end = self.applied_end();
         if from > end {
-            // The reader has followed somebody who was ahead of this controller.
+            // The reader previously followed a controller that is ahead of this one.
             return Next::Entries(Vec::new(), end);
         }
         if from < recent.from {
@@ -163,8 +163,8 @@ impl Published {
         Next::Entries(taken, end)
     }
 
-    /// Image, entries and end change together under the lock of `recent`, so that `next` sees them
-    /// agree.
+    /// Publishes applied entries. The image, entries and end offset change under the `recent` lock,
+    /// so that `next` sees a consistent state.
     pub(crate) fn advance(
         &self,
         image: MetadataImage,
@@ -172,7 +172,7 @@ impl Published {
         events: Vec<Event>,
         end: i64,
     ) {
-        // Whoever is woken by the end finds them.
+        // Push events first, so that tasks woken by the new end offset see them.
         self.history.lock().push(events);
         let mut recent = self.recent.lock();
         for (entry, size) in entries {
@@ -189,7 +189,7 @@ impl Published {
         self.applied_end.send_replace(end);
     }
 
-    /// A snapshot has been written; of two the later one counts.
+    /// Records a written snapshot, unless a later one is already recorded.
     fn note_snapshot(&self, facts: SnapshotFacts) {
         let mut known = self.snapshot.lock();
         if known.is_none_or(|known| known.end <= facts.end) {
@@ -220,7 +220,7 @@ pub struct StateMachine<D: Dir> {
     shelf: Arc<Shelf>,
     supervisor: Supervisor,
     max_events: usize,
-    /// openraft runs it in a task of its own, and may not notice for long that this has panicked.
+    /// Reports a panic of the state machine task, which openraft may not notice for a long time.
     _alive: Essential,
 }
 
@@ -237,12 +237,12 @@ pub(super) type Covered = watch::Receiver<Option<LogId>>;
 
 /// The last snapshot on the disk.
 struct Shelf {
-    /// Locked while its successor is written, so that two never are at once.
+    /// Locked while a new snapshot is written, to prevent concurrent writes.
     stored: Mutex<Option<Stored>>,
     covered: watch::Sender<Option<LogId>>,
 }
 
-/// A snapshot as it lies on disk and travels between controllers.
+/// A snapshot as stored on disk and sent between controllers.
 #[derive(Clone)]
 struct Stored {
     meta: SnapshotMeta,
@@ -297,8 +297,8 @@ impl Stored {
 }
 
 impl<D: Dir> StateMachine<D> {
-    /// Loads the last snapshot in `dir`, if there is one. So many events are kept; those that are
-    /// not in the snapshot are derived again as its successors are applied.
+    /// Loads the last snapshot in `dir`, if any. Keeps up to `max_events` events. Events after the
+    /// snapshot are derived again as the log is replayed.
     ///
     /// # Errors
     /// If the snapshot cannot be read, is damaged, or is of a newer format.
@@ -341,19 +341,21 @@ impl<D: Dir> StateMachine<D> {
         })
     }
 
-    /// How far the log may be purged. It ends with this machine.
+    /// Subscribes to the point up to which the log may be purged. The channel closes when the state
+    /// machine is dropped.
     pub(super) fn covered(&self) -> Covered {
         self.shelf.covered.subscribe()
     }
 
-    /// A cluster that has moved on stops a build that does not understand it.
+    /// Stops the process if the cluster has finalized a feature level that this build does not
+    /// support.
     fn check_understood(&self) {
         if let Err(sentence) = check_understood(&self.image) {
             self.supervisor.report(sentence);
         }
     }
 
-    /// What the process reads.
+    /// Returns the shared applied state.
     pub fn published(&self) -> Arc<Published> {
         Arc::clone(&self.published)
     }
@@ -491,7 +493,8 @@ impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
     }
 }
 
-/// Makes a snapshot from clones of the image and the history, beside the state machine.
+/// Builds a snapshot from clones of the image and event history, concurrently with the state
+/// machine.
 pub struct Builder<D: Dir> {
     dir: D,
     image: MetadataImage,

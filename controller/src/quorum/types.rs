@@ -1,5 +1,6 @@
-//! What openraft is told about us: which types stand for nodes, entries and answers.
-//! Law: nothing outside of `quorum` names openraft.
+//! The openraft type configuration: node, entry and response types.
+//!
+//! Only the `quorum` module and its RPC handlers should depend on openraft.
 
 use std::io::Cursor;
 use std::sync::Arc;
@@ -44,11 +45,11 @@ pub struct Voter {
     pub directory_id: DirectoryId,
 }
 
-/// What became of an entry.
+/// The result of applying an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// Its place in the metadata log.
+    /// The entry's offset in the metadata log.
     pub offset: i64,
-    /// It was decided by a controller that had left office, and changed nothing.
+    /// Whether the entry came from a deposed controller and was ignored.
     pub skipped: bool,
 }

@@ -1,5 +1,6 @@
-//! Asks the voters who they are and what they support.
-//! Law: an answer counts only if its cluster, node and directory ids are those of the voter.
+//! Queries the voters for their identity and supported features.
+//!
+//! Invariant: a response counts only if its cluster, node and directory ids match the voter's.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Who sends, who is meant, and which cluster.
-//! Law: a request that is not meant for this controller is answered 403 before its body is read.
+//! Validates the sender, recipient and cluster headers of RPCs.
+//!
+//! Invariant: a request meant for another controller is rejected with 403 before its body is read.
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};

@@ -1,6 +1,7 @@
-//! What brokers and controllers call, on `controller.listener`.
-//! Law: who sends, who is meant and which cluster are checked before a body is read; a handler
-//! hands over and answers.
+//! The RPC endpoints for brokers and controllers, served on `controller.listener`.
+//!
+//! Invariant: the sender, recipient and cluster headers are checked before the body is read.
+//! Handlers only delegate.
 
 mod headers;
 mod raft;
@@ -35,7 +36,7 @@ use crate::active::Active;
 use crate::feed;
 use crate::quorum::{PATH_APPEND, PATH_IDENTITY, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, Quorum};
 
-/// Admin requests that another controller passes on lie below this path.
+/// Path prefix of admin requests forwarded by another controller.
 pub const RELAY: &str = "/relay";
 /// The largest body a broker may send.
 const BODY_BYTES: usize = 4 * 1024 * 1024;
@@ -54,7 +55,7 @@ pub struct Rpc {
     pub going_down: CancellationToken,
 }
 
-/// Every path of the listener; `relayed` is what other controllers pass on, below [`RELAY`].
+/// Returns the listener's router. `relayed` serves forwarded admin requests under [`RELAY`].
 pub fn router(rpc: Rpc, relayed: Router) -> Router {
     let short = Router::new()
         .route(PATH_REGISTER, post(register))
@@ -87,12 +88,12 @@ pub fn router(rpc: Rpc, relayed: Router) -> Router {
         .merge(streams)
         .nest_service(RELAY, relayed)
         .layer(middleware::from_fn_with_state(rpc.clone(), headers::check))
-        // Before there is a quorum nobody knows whom to address.
+        // No header checks here, because peers' identities are unknown before the quorum exists.
         .route(PATH_IDENTITY, get(raft::identity))
         .with_state(rpc)
 }
 
-/// Nobody holds a handler for longer than this.
+/// Middleware that enforces the request timeout.
 async fn deadline(request: Request, next: middleware::Next) -> Response {
     match tokio::time::timeout(DEADLINE, next.run(request)).await {
         Ok(response) => response,
@@ -103,12 +104,12 @@ async fn deadline(request: Request, next: middleware::Next) -> Response {
     }
 }
 
-/// A refusal with a status of its own.
+/// Builds an error response with the given HTTP status.
 fn refuse(status: StatusCode, error: RpcError) -> Response {
     (status, axum::Json(Reply::<()>::Err(error))).into_response()
 }
 
-/// An answer: `{"ok":…}` or `{"err":…}`.
+/// Builds a response with the body `{"ok":…}` or `{"err":…}`.
 fn reply<T: Serialize>(result: Result<T, RpcError>) -> Response {
     axum::Json(match result {
         Ok(value) => Reply::Ok(value),
@@ -117,7 +118,7 @@ fn reply<T: Serialize>(result: Result<T, RpcError>) -> Response {
     .into_response()
 }
 
-/// A JSON body, refused in the words of this listener.
+/// Extracts a JSON body, rejecting invalid input with an RPC error.
 struct Payload<T>(T);
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Payload<T> {
@@ -200,7 +201,7 @@ async fn quorum(State(rpc): State<Rpc>) -> Response {
     reply(rpc.active.describe_quorum())
 }
 
-/// Where a follower wants to begin.
+/// The offset at which a feed starts.
 #[derive(Debug, Deserialize)]
 struct From {
     from: i64,

@@ -1,4 +1,4 @@
-//! What the members of the quorum call.
+//! Handlers for Raft RPCs between controllers.
 
 use axum::Json;
 use axum::extract::State;
@@ -8,7 +8,7 @@ use openraft::raft::{AppendEntriesRequest, InstallSnapshotRequest, VoteRequest};
 use super::{Payload, Rpc};
 use crate::quorum::{ControllerId, PreVoteRequest, TypeConfig};
 
-/// openraft's results travel as they are, errors included.
+/// Handles AppendEntries. openraft's result is serialized unchanged, including errors.
 pub(super) async fn append(
     State(rpc): State<Rpc>,
     Payload(request): Payload<AppendEntriesRequest<TypeConfig>>,

@@ -1,6 +1,7 @@
-//! The stream by whose end a broker's death is noticed.
-//! Law: the session lives as long as the response's body. It also ends when this controller leaves
-//! office, so that the broker opens it where it counts.
+//! The broker session stream. Its end signals that the broker may have died.
+//!
+//! Invariant: the session lives as long as the response body. It also ends when this controller
+//! stops being active, so that the broker reconnects to the new one.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use kuorum_metadata::rpc::SessionRequest;
 
 use super::{Payload, Rpc, reply};
 
-/// How often the stream says that it is still there.
+/// Interval between keep-alive newlines.
 const BEAT: Duration = Duration::from_secs(1);
 
 pub(super) async fn open(
