@@ -1,6 +1,7 @@
-//! The admin API, asked over HTTP.
-//! Law: one deadline for all tries. What may have been carried out is not asked for twice, unless
-//! asking twice is harmless.
+//! HTTP client for the admin API.
+//!
+//! Invariant: all retries share one deadline. A request that may have been executed is retried only
+//! if repeating it is harmless.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -15,15 +16,14 @@ use crate::failure::Failure;
 use crate::output::note;
 use crate::waiting::SILENCE;
 
-/// How long to wait between tries when nobody says.
+/// Retry backoff when the response specifies none.
 const PAUSE: Duration = Duration::from_millis(300);
-/// How long one controller may take over an answer before the next one is asked too; four times as
-/// long each time around.
+/// How long a GET waits for one controller before trying the next. Quadruples each round.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// How long a controller has to show that it is there.
+/// Timeout of the liveness check.
 const ALIVE: Duration = Duration::from_secs(1);
 
-/// The controllers.
+/// A client for the controllers' admin API.
 #[derive(Debug)]
 pub(crate) struct Admin {
     addresses: Vec<String>,
@@ -54,7 +54,7 @@ impl Admin {
         read(self.ask(Method::GET, path, None::<&()>).await?).await
     }
 
-    /// Reads one resource if anybody can tell now; nobody is asked a second time.
+    /// Reads one resource, trying each controller at most once.
     pub(crate) async fn get_now<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         read(self.ask_for(1, Method::GET, path, None::<&()>).await?).await
     }
@@ -77,7 +77,7 @@ impl Admin {
         }
     }
 
-    /// Sends something and reads the answer.
+    /// Sends a JSON body and parses the response.
     pub(crate) async fn send<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -87,12 +87,12 @@ impl Admin {
         read(self.ask(method, path, Some(body)).await?).await
     }
 
-    /// Has something done that takes no body and answers with none.
+    /// Sends a request without a body and ignores the response body.
     pub(crate) async fn order(&self, method: Method, path: &str) -> Result<(), Failure> {
         self.ask(method, path, None::<&()>).await.map(drop)
     }
 
-    /// Reads something that is not JSON.
+    /// Reads a resource as raw bytes.
     pub(crate) async fn bytes(&self, path: &str) -> Result<Vec<u8>, Failure> {
         let response = self.ask(Method::GET, path, None::<&()>).await?;
         let bytes = response.bytes().await.map_err(|error| {
@@ -101,18 +101,18 @@ impl Admin {
         Ok(bytes.into())
     }
 
-    /// Deletes something. (Whoever sends a body with it is refused.)
+    /// Deletes a resource. Sends no body, because the server would reject one.
     pub(crate) async fn delete(&self, path: &str) -> Result<(), Failure> {
         self.order(Method::DELETE, path).await
     }
 
-    /// The same, and reads what came of it.
+    /// Deletes a resource and parses the response.
     pub(crate) async fn delete_told<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         read(self.ask(Method::DELETE, path, None::<&()>).await?).await
     }
 
-    /// Opens the stream of events at `path` after one that is known, at the controller whose turn
-    /// it is or the next that can. Only the beginning has a deadline.
+    /// Opens the event stream at `path` after event `last_id`, trying the controllers in order from
+    /// index `turn`. The deadline applies only to opening the stream.
     pub(crate) async fn stream(
         &self,
         path: &str,
@@ -156,7 +156,7 @@ impl Admin {
         }
     }
 
-    /// Asks one controller after the other, until one answers that can.
+    /// Sends a request to each controller in turn until one can serve it.
     async fn ask(
         &self,
         method: Method,
@@ -166,7 +166,7 @@ impl Admin {
         self.ask_for(u32::MAX, method, path, body).await
     }
 
-    /// The same, at most so many times around.
+    /// Sends a request to each controller in turn, for at most `rounds` rounds.
     async fn ask_for(
         &self,
         rounds: u32,
@@ -190,8 +190,8 @@ impl Admin {
                         tries.hint()
                     )));
                 }
-                // One that is paused takes the connection and never answers: only one that shows to
-                // be alive is asked. Each has its share of the time that is left.
+                // A paused controller accepts connections but never responds, so check liveness
+                // first. Each controller gets a share of the remaining time.
                 let share = left / u32::try_from(self.addresses.len() - at).unwrap_or(1);
                 if let Err(error) = self.greet(address, share).await {
                     tries.note(at, Outcome::of(&error));
@@ -234,7 +234,7 @@ impl Admin {
                 }
                 let status = response.status();
                 let problem = problem(response).await;
-                // Only these say that nothing was done.
+                // Only these statuses guarantee that the request was not executed.
                 let unheard = matches!(
                     status,
                     StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS
@@ -255,8 +255,8 @@ impl Admin {
         }
     }
 
-    /// Says once whom the command tries, and how that goes: after a second, or as soon as it is
-    /// clear that nobody listens.
+    /// Prints a progress note once: after a second, or as soon as every connection attempt has
+    /// failed.
     fn explain(&self, tries: &Tries, told: &mut bool) {
         let left = self.deadline.saturating_duration_since(Instant::now());
         if *told || !(tries.nobody() || self.timeout.saturating_sub(left) >= SILENCE) {
@@ -269,25 +269,25 @@ impl Admin {
         ));
     }
 
-    /// Whether somebody who speaks HTTP is there.
+    /// Checks that an HTTP server responds at `address`.
     async fn greet(&self, address: &str, patience: Duration) -> Result<(), reqwest::Error> {
         let question = self.client.get(format!("{address}/livez"));
         question.timeout(ALIVE.min(patience)).send().await.map(drop)
     }
 }
 
-/// What came of asking one controller.
+/// The outcome of a request to one controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Outcome {
-    /// It has not been asked.
+    /// No request was sent yet.
     Unasked,
-    /// Nobody listens there, or the way is barred.
+    /// The connection could not be established.
     NoConnection(String),
-    /// The connection was taken and closed without a word of HTTP.
+    /// The connection was accepted and closed without an HTTP response.
     HungUp(String),
-    /// The connection was taken, and nothing came in time.
+    /// The connection was accepted, but the request timed out.
     Silence(String),
-    /// It said why it cannot.
+    /// The controller returned a retriable error.
     Answer(String),
 }
 
@@ -311,8 +311,8 @@ impl Outcome {
     }
 }
 
-/// The last that came of asking each controller. Its display is for the person who waited: what a
-/// controller said, or else what happened at every address.
+/// The latest outcome for each controller. Displays the controllers' errors if any responded, and
+/// otherwise the failure at each address.
 #[derive(Debug)]
 struct Tries<'a> {
     outcomes: Vec<(&'a str, Outcome)>,
@@ -332,13 +332,14 @@ impl<'a> Tries<'a> {
         self.outcomes[at].1 = outcome;
     }
 
-    /// Whether nobody listens anywhere.
+    /// Whether the connection failed at every address.
     fn nobody(&self) -> bool {
         let mut outcomes = self.outcomes.iter();
         outcomes.all(|(_, outcome)| matches!(outcome, Outcome::NoConnection(_)))
     }
 
-    /// What to think of it if everybody who was there hung up.
+    /// Returns a wrong-port hint if every reachable address closed the connection without a
+    /// response.
     fn hint(&self) -> &'static str {
         let hung_up = |outcome: &Outcome| matches!(outcome, Outcome::HungUp(_));
         let mut outcomes = self.outcomes.iter().map(|(_, outcome)| outcome);
@@ -359,7 +360,7 @@ impl fmt::Display for Tries<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let is_answer = |outcome: &Outcome| matches!(outcome, Outcome::Answer(_));
         let answered = self.outcomes.iter().any(|(_, outcome)| is_answer(outcome));
-        // Addresses of which the same is to be said are named together.
+        // Group addresses that have the same outcome.
         let mut told: Vec<(Vec<&str>, &str)> = Vec::new();
         for (address, outcome) in &self.outcomes {
             if (answered && !is_answer(outcome)) || *outcome == Outcome::Unasked {
@@ -378,7 +379,7 @@ impl fmt::Display for Tries<'_> {
     }
 }
 
-/// The addresses in `--admin`.
+/// Parses the addresses in `--admin`.
 pub(crate) fn addresses(text: &str) -> Result<Vec<String>, Failure> {
     let mut addresses = Vec::new();
     for given in text.split(',').map(str::trim) {
@@ -405,11 +406,11 @@ pub(crate) fn addresses(text: &str) -> Result<Vec<String>, Failure> {
     }
 }
 
-/// A sentence of a refusal, with the fields at fault.
+/// Converts an error response to a `Failure` that lists the invalid fields.
 fn refusal(problem: &Problem) -> Failure {
     let said_already = |error: &FieldError| problem.detail.ends_with(&error.detail);
     let message = match problem.errors.as_slice() {
-        // A single mistake is the whole sentence already.
+        // The detail already contains the only field error.
         [error] if said_already(error) => format!("{}: {}", problem.code, problem.detail),
         errors => {
             let mut message = match errors.iter().any(said_already) {
@@ -461,7 +462,7 @@ async fn read<T: DeserializeOwned>(response: Response) -> Result<T, Failure> {
         .map_err(|error| Failure::unreachable(format!("unreadable answer: {}", causes(&error))))
 }
 
-/// An error with what lies behind it.
+/// Formats an error with its chain of sources.
 fn causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
@@ -472,7 +473,7 @@ fn causes(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// What lies behind everything else.
+/// Returns the message of an error's root cause.
 pub(crate) fn root(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
@@ -481,7 +482,7 @@ pub(crate) fn root(error: &dyn std::error::Error) -> String {
     error.to_string()
 }
 
-/// A name as one segment of a path, or one value of a query.
+/// Percent-encodes a name for use as a path segment or query value.
 pub(crate) fn escaped(name: &str) -> String {
     name.bytes()
         .map(|byte| match byte {

@@ -1,5 +1,4 @@
-//! Options of the form `NAME=VALUE`.
-//! Law: all that is wrong with them is reported at once.
+//! Parsing of `NAME=VALUE` options. All errors are reported together.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +39,7 @@ fn refuse(problems: &[String]) -> Result<(), Failure> {
     }
 }
 
-/// Takes `a=1,b=[x,y],c=x,y,d=` apart.
+/// Splits text such as `a=1,b=[x,y],c=x,y,d=` into name-value pairs.
 fn split(text: &str) -> Option<Vec<(String, String)>> {
     let mut found = Vec::new();
     let mut rest = text.trim();

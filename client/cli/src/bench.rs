@@ -1,6 +1,8 @@
-//! `kuorum bench`: load over Kafka's protocol alone, so that it measures Apache Kafka too.
-//! Law: with a rate, latency counts from when a record was due, not from when it could be sent.
-//! A stall therefore shows in every record that it delayed.
+//! `kuorum bench`: a load generator. It uses only the Kafka protocol, so it can also measure Apache
+//! Kafka.
+//!
+//! Invariant: at a fixed rate, latency is measured from a record's scheduled send time, not its
+//! actual one. A stall therefore shows in every record that it delayed.
 
 mod read;
 mod report;
@@ -22,7 +24,7 @@ use crate::failure::Failure;
 use crate::output::note;
 use crate::{Bootstrap, Global};
 
-/// Records a second for `latency` and `failover`.
+/// Default records per second for `latency` and `failover`.
 const RATE: u32 = 1_000;
 
 #[derive(Debug, Subcommand)]
@@ -110,12 +112,12 @@ impl Bench {
                 Ok(())
             }
         };
-        // What was measured is worth showing even if reading it back failed.
+        // Show the measurements even if reading back failed.
         report.show(global.output)?;
         outcome.and(report.verdict())
     }
 
-    /// Gives each `-X` to those clients of this command that know it.
+    /// Builds the client configs, applying each `-X` to the clients that recognize it.
     fn configs(&self, global: &Global) -> Result<(ProducerConfig, ConsumerConfig), Failure> {
         let topic = match self {
             Self::Consume(topic) => topic,
@@ -183,7 +185,7 @@ async fn failover(
     ));
     let written = writer.write(run).await;
     report.produced = Some(written.summary());
-    // Only now: a record that was read at once could still have been truncated afterwards.
+    // Read only after writing ends: a record read earlier could still be truncated afterwards.
     let read = reader.read_back(run, &written.acknowledged).await;
     let after = reader.leaders();
     if read.is_ok() && before == after {

@@ -1,6 +1,7 @@
-//! `kuorum brokers`: who is there, and who is to lead nothing for a while.
-//! Law: draining moves leadership within the ISR and nothing else; it lasts until it is ended. A
-//! broker is forgotten only when somebody says so.
+//! `kuorum brokers`: lists, describes, drains and unregisters brokers.
+//!
+//! Invariant: draining only moves leadership within the ISR, and lasts until the broker is
+//! undrained. A broker is unregistered only on request.
 
 use clap::Subcommand;
 use kuorum_admin_api::{Broker, BrokerState};
@@ -20,24 +21,24 @@ pub(crate) enum Brokers {
     List,
     /// Show one broker
     Describe {
-        /// Its id
+        /// The broker id
         id: i32,
     },
-    /// Take leadership from a broker and keep it away, through restarts, until it is undrained
+    /// Move leadership off a broker until it is undrained, even across restarts
     Drain {
-        /// Its id
+        /// The broker id
         id: i32,
     },
     /// Let a broker lead again
     Undrain {
-        /// Its id
+        /// The broker id
         id: i32,
     },
-    /// Forget a broker that holds no replicas any more and is stopped
+    /// Unregister a stopped broker that holds no replicas
     Unregister {
-        /// Its id
+        /// The broker id
         id: i32,
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
     },
@@ -68,7 +69,7 @@ impl Brokers {
                     &format!("The cluster will forget broker {id}, until it registers again."),
                     yes,
                 )?;
-                // A person may have thought about it for long: the time begins anew.
+                // Restart the timeout, because the prompt may have taken a long time.
                 let admin = Admin::new(global)?;
                 admin.delete(&format!("/brokers/{id}")).await?;
                 match global.output {
@@ -135,7 +136,7 @@ pub(crate) fn show(brokers: &[Broker]) -> Result<(), Failure> {
     )
 }
 
-/// What a broker does, or for how long nobody has heard of it.
+/// Formats a broker's state, or how long it has been silent.
 fn state(broker: &Broker) -> String {
     let state = match broker.state {
         BrokerState::Active => "active",

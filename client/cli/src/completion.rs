@@ -13,7 +13,7 @@ use crate::output::exactly;
   zsh   source <(kuorum completion zsh)
   fish  kuorum completion fish | source")]
 pub(crate) struct Completion {
-    /// The shell to write it for
+    /// The shell to generate the script for
     shell: Shell,
 }
 

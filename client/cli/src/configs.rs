@@ -1,6 +1,7 @@
-//! `kuorum configs`: settings, with the options of kafka-configs.
-//! Law: asked over the admin API, or over Kafka's protocol if `--bootstrap-server` is given or one
-//! broker or group is meant; the answer is the same.
+//! `kuorum configs`: describes and alters configs, with the options of kafka-configs.
+//!
+//! Uses the admin API, or the Kafka protocol if `--bootstrap-server` is given or the entity is a
+//! broker or group. Both give the same result.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ use crate::failure::Failure;
 use crate::output::{Output, json, note, or_dash, say, table};
 use crate::{topics, waiting};
 
-/// Kafka's numbers for whose settings are meant.
+/// Kafka's config resource types.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const GROUP: i8 = 32;
@@ -34,18 +35,18 @@ const GROUP: i8 = 32;
 /// Show and change settings, with the options of kafka-configs
 #[derive(Debug, Args)]
 pub(crate) struct Configs {
-    /// Ask brokers over Kafka's protocol instead of controllers over HTTP. The settings of one
-    /// broker or group are always asked so, at the profile's brokers, KUORUM_BOOTSTRAP or the local
-    /// cluster if this is not said
+    /// Use the Kafka protocol with these brokers instead of the admin API. Settings of a single
+    /// broker or group always use the Kafka protocol, by default with the brokers of the profile,
+    /// KUORUM_BOOTSTRAP or the local cluster
     #[arg(long, value_name = "HOST:PORT")]
     bootstrap_server: Option<String>,
-    /// Whose settings
+    /// The type of entity
     #[arg(long, value_enum)]
     entity_type: EntityType,
     /// The topic's or group's name, or the broker's id
     #[arg(long, conflicts_with = "entity_default")]
     entity_name: Option<String>,
-    /// What brokers and topics get that say nothing themselves
+    /// Select the cluster-wide defaults for brokers and topics
     #[arg(long)]
     entity_default: bool,
     /// Show settings
@@ -57,7 +58,7 @@ pub(crate) struct Configs {
     /// Change settings
     #[arg(long)]
     alter: bool,
-    // Rustdoc would take the brackets for a link.
+    // A `help` string instead of a doc comment, because rustdoc would parse the brackets as a link.
     #[arg(
         long,
         requires = "alter",
@@ -65,10 +66,10 @@ pub(crate) struct Configs {
         help = "What to set; a list may stand in brackets: cleanup.policy=[compact,delete]"
     )]
     add_config: Vec<String>,
-    /// What goes back to what it would be if this were not said here, which --describe shows
+    /// Settings to remove; each reverts to the fallback value that --describe shows
     #[arg(long, requires = "alter", value_delimiter = ',', value_name = "NAME,…")]
     delete_config: Vec<String>,
-    /// With --alter: only check
+    /// With --alter: validate without changing anything
     #[arg(long, requires = "alter")]
     dry_run: bool,
 }
@@ -80,13 +81,13 @@ enum EntityType {
     Groups,
 }
 
-/// Whose settings are meant.
+/// The entity whose configs are described or altered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Entity {
     Topic(String),
     AllTopics,
     Group(String),
-    /// Those that have a setting of their own.
+    /// All groups that have a config override.
     AllGroups,
     Broker(i32),
     ClusterDefault,
@@ -104,7 +105,7 @@ impl Entity {
         }
     }
 
-    /// Where the values come from that were set on it.
+    /// Returns the config source of values set directly on this entity.
     fn own_source(&self) -> ConfigSource {
         match self {
             Self::Topic(_) | Self::AllTopics => ConfigSource::Topic,
@@ -114,7 +115,7 @@ impl Entity {
         }
     }
 
-    /// Kafka's type and name of it.
+    /// Returns the Kafka resource type and name.
     fn resource(&self) -> (i8, String) {
         match self {
             Self::Topic(name) => (TOPIC, name.clone()),
@@ -133,7 +134,7 @@ impl Configs {
         let patch = self.patch()?;
         let asked = match (&self.bootstrap_server, &entity) {
             (Some(servers), _) => Asked::Brokers(Box::new(Wire::new(servers, global)?)),
-            // A broker's own file is known to nobody else. It has the limits for groups too.
+            // Only a broker knows its own config file, which also holds the limits for groups.
             (None, Entity::Broker(_) | Entity::Group(_) | Entity::AllGroups) => {
                 Asked::Brokers(Box::new(Wire::new(global.target.bootstrap()?, global)?))
             }
@@ -176,7 +177,8 @@ impl Configs {
                             entry.name,
                             or_dash(entry.value),
                             match (self.entity_type, entry.source) {
-                                // A broker does not tell its own file from the controllers'.
+                                // A broker reports the same source for its own file and the
+                                // controllers' file.
                                 (
                                     EntityType::Brokers | EntityType::Groups,
                                     ConfigSource::ControllerFile,
@@ -234,14 +236,14 @@ impl Configs {
     }
 }
 
-/// Who is asked.
+/// Where config requests are sent.
 enum Asked {
     Controllers(Admin),
     Brokers(Box<Wire>),
 }
 
 impl Asked {
-    /// The entities that a description is about.
+    /// Expands `AllTopics` and `AllGroups` into individual entities.
     async fn entities(&self, entity: Entity) -> Result<Vec<Entity>, Failure> {
         match (entity, self) {
             (Entity::AllTopics, Self::Controllers(admin)) => {
@@ -259,7 +261,7 @@ impl Asked {
         }
     }
 
-    /// How many replicas a topic's partitions have, where that can be asked.
+    /// Returns a topic's highest replica count, if the admin API is in use and responds.
     async fn replicas(&self, topic: &str) -> Option<usize> {
         let Self::Controllers(admin) = self else {
             return None;
@@ -297,7 +299,7 @@ fn path(entity: &Entity) -> Result<String, Failure> {
     }
 }
 
-/// Brokers, asked over Kafka's protocol.
+/// A client for config requests over the Kafka protocol.
 struct Wire {
     cluster: Cluster,
     timeout: std::time::Duration,
@@ -313,7 +315,7 @@ impl Wire {
         })
     }
 
-    /// Asks the broker that is meant, or any.
+    /// Sends a request to the broker that `entity` names, or else to any broker.
     async fn ask<Q: RequestMessage>(
         &self,
         entity: &Entity,
@@ -321,7 +323,7 @@ impl Wire {
     ) -> Result<Q::Response, ClientError> {
         let deadline = self.cluster.deadline(self.timeout);
         let asking = async {
-            // Who has answered this can be asked the rest.
+            // Fetch metadata first, to find a reachable broker.
             self.cluster.refresh(0, deadline).await?;
             match entity {
                 Entity::Broker(id) => {
@@ -409,7 +411,7 @@ fn check(entity: &Entity, code: i16, message: Option<String>) -> Result<(), Fail
     }
 }
 
-/// Kafka's number of where a value comes from.
+/// Converts Kafka's config source id.
 fn source(number: i8) -> ConfigSource {
     match number {
         1 => ConfigSource::Topic,
@@ -421,14 +423,14 @@ fn source(number: i8) -> ConfigSource {
     }
 }
 
-/// A setting of an entity whose `own` values are one of the places it may come from.
+/// Converts a DescribeConfigs result. `own` is the source of values set directly on the entity.
 fn entry(config: DescribeConfigsResourceResult, own: ConfigSource) -> ConfigEntry {
     let default = config.synonyms.iter().find(|synonym| synonym.source == 5);
     let mut weaker = config.synonyms.iter();
     let weaker = weaker.find(|synonym| source(synonym.source) != own);
     let fallback = weaker.and_then(|synonym| {
         let value = synonym.value.clone()?;
-        // Another name may count in another unit, as log.retention.hours does for retention.ms.
+        // A synonym may use another unit, such as `log.retention.hours` for `retention.ms`.
         Some(match synonym.name == config.name {
             true => value,
             false => format!("{}={value}", synonym.name),

@@ -1,5 +1,6 @@
-//! `kuorum consume`: records become lines.
-//! Law: records of a partition are written in their order.
+//! `kuorum consume`: prints records to stdout.
+//!
+//! Invariant: the records of a partition are printed in offset order.
 
 mod group;
 mod tail;
@@ -21,22 +22,21 @@ use crate::format::{Format, to_json};
 use crate::output::{Output, note, unread, written};
 use crate::{Bootstrap, Global, time, waiting};
 
-/// How long one wait for records takes; then it is looked whether the end is reached.
+/// Timeout of one poll. The stop conditions are checked between polls.
 const POLL: Duration = Duration::from_millis(250);
 
-/// How long brokers may say that there is no such topic before they are believed: one that was just
-/// made is new to some.
+/// How long to retry an unknown topic, since a new topic takes time to reach all brokers.
 const TO_BE_KNOWN: Duration = Duration::from_secs(1);
 
-/// How long the ends of all partitions are waited for before those that are known are read.
+/// How long to wait for all end offsets before reading the partitions whose ends are known.
 const AT_ONCE: Duration = Duration::from_secs(1);
 
 /// How soon added partitions are found. The usual five minutes would look like a fault to someone
 /// who watches the output.
 const METADATA_MAX_AGE: Duration = Duration::from_secs(5);
 
-/// Read records until you stop it; with --timeout until none came for so long (exit code 0; 3 if -c
-/// or -e asked for more; 4 if a partition could not be read)
+/// Read records until interrupted, or until none arrives for --timeout (exit code 0; 3 if -c or -e
+/// asked for more; 4 if a partition could not be read)
 #[derive(Debug, Args)]
 pub(crate) struct Consume {
     #[command(flatten)]
@@ -44,21 +44,21 @@ pub(crate) struct Consume {
     /// The topic; with -G there may be several
     #[arg(value_name = "TOPIC", required_unless_present = "topic")]
     topics: Vec<String>,
-    /// The topic, said in another way
+    /// The topic, as an alternative to the positional argument
     #[arg(short, long)]
     topic: Option<String>,
-    /// Read as a member of this consumer group, from where it has come to. Where it has not read
-    /// yet, it begins with the first record, or with --from-end at the end. What was written to
-    /// stdout is committed every 5 seconds, when partitions go to another member, and at the end
+    /// Join this consumer group and resume from its committed offsets. Partitions without one start
+    /// at the beginning, or at the end with --from-end. Printed records are committed every 5
+    /// seconds, when partitions are revoked, and on exit
     #[arg(short = 'G', visible_short_alias = 'g', long, conflicts_with_all = ["partition", "offset", "from_time"])]
     group: Option<String>,
     /// The partitions; all by default
     #[arg(short, long, value_delimiter = ',')]
     partition: Vec<i32>,
-    /// Begin with the first record that is there: the default
+    /// Start at the earliest record (the default)
     #[arg(long, group = "start")]
     from_beginning: bool,
-    /// Begin with what is written from now on
+    /// Read only new records
     #[arg(long, group = "start")]
     from_end: bool,
     /// Begin with this offset; -5 begins with the last five records of each partition
@@ -68,27 +68,26 @@ pub(crate) struct Consume {
     /// minutes ago
     #[arg(long, group = "start", value_name = "TIME", allow_hyphen_values = true)]
     from_time: Option<String>,
-    /// Stop at what is now the end, as the leaders tell it: a broker that was frozen and goes on
-    /// tells its old end until it has heard that somebody else leads, some tens of milliseconds
-    /// later
+    /// Stop at the current end offsets, as reported by the leaders. A broker that resumes after a
+    /// freeze reports a stale end for some tens of milliseconds, until it learns of the new leader
     #[arg(short, long)]
     exit: bool,
-    /// Stop after so many records
+    /// Stop after this many records
     #[arg(short, long, alias = "max-messages")]
     count: Option<u64>,
     /// How a record is written: %t topic, %p partition, %o offset, %k key, %s value, %T timestamp,
     /// %h headers, %K and %S lengths; \n, \t, \xNN
     #[arg(short, long, default_value = "%s\\n")]
     format: String,
-    /// Pass over the records of open and aborted transactions
+    /// Skip the records of open and aborted transactions
     #[arg(long)]
     read_committed: bool,
-    /// A setting of the consumer, by Kafka's name
+    /// A consumer setting, by its Kafka name
     #[arg(short = 'X', long = "property", value_name = "NAME=VALUE")]
     property: Vec<String>,
 }
 
-/// Where to begin, and the settings for a search of the last records.
+/// The start position, and the consumer config used to search for the last N records.
 type Start<'a> = (StartAt, &'a ConsumerConfig);
 
 impl Consume {
@@ -96,7 +95,7 @@ impl Consume {
         let format = Format::parse(&self.format)?;
         let mut config = ConsumerConfig::new(self.bootstrap.servers(global)?)?;
         config.set("client.id", "kuorum-cli")?;
-        // Who names an offset wants that one and no other.
+        // An explicit offset must not be silently reset to another one.
         let reset = if self.offset.is_some_and(|offset| offset >= 0) {
             "none"
         } else {
@@ -122,7 +121,7 @@ impl Consume {
                 let message = "a group says itself which partitions are read from where; `kuorum groups reset` changes that";
                 return Err(Failure::usage(message));
             }
-            // This is where to begin what nobody has read.
+            // Applies only to partitions without a committed offset.
             if self.from_end {
                 config.set("auto.offset.reset", "latest")?;
             }
@@ -166,8 +165,8 @@ impl Consume {
         }
     }
 
-    /// Reads these partitions. With --exit those come first whose ends are known at once, and the
-    /// others if their leaders answer in time.
+    /// Reads `partitions`. With `--exit`, first reads those whose end offsets are available
+    /// immediately, then the others if their leaders respond in time.
     async fn read_all(
         &self,
         consumer: &mut Consumer,
@@ -250,16 +249,16 @@ impl Consume {
         })
     }
 
-    /// How long no record may come.
+    /// Returns how long to wait without receiving a record, or `None` for no limit.
     fn idle_limit(&self, global: &Global) -> Option<Duration> {
-        // Without an end that was asked for, reading goes on until somebody says when to stop.
+        // Without `--exit` or `--timeout`, read until interrupted.
         global
             .said_timeout()
             .or_else(|| self.exit.then(|| global.timeout()))
     }
 
-    /// What it means that no record came for so long, with so many still to come of those asked
-    /// for.
+    /// Returns the command's result after `limit` passed without a record. `left` is how many of
+    /// the requested records are outstanding.
     fn idle(&self, silent: &str, limit: Duration, left: u64) -> Result<(), Failure> {
         let mut message = format!("no record came for {limit:?}");
         match (self.exit, self.count) {
@@ -349,7 +348,7 @@ impl Consume {
     }
 }
 
-/// How many partitions a topic has. Who says that there is none is believed after a second.
+/// Returns a topic's partition count. An unknown topic is retried for a second.
 async fn partitions_of(cluster: &Cluster, topic: &str, timeout: Duration) -> Result<i32, Failure> {
     let first = TO_BE_KNOWN.min(timeout);
     let known = match cluster.topic(topic, cluster.deadline(first)).await {
@@ -380,7 +379,7 @@ fn names<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> String
     names.join(", ")
 }
 
-/// Where to begin in each partition, of which some ends are known.
+/// Resolves the start position of each partition, using the known end offsets.
 async fn begin_at(
     partitions: Vec<TopicPartition>,
     (start, config): Start<'_>,
@@ -410,7 +409,7 @@ async fn begin_at(
     Ok(partitions.into_iter().map(with_place).collect())
 }
 
-/// Who names an offset and wants to stop at the end must find it in some partition.
+/// Fails if `start` is an offset beyond the end of every partition.
 fn is_there(start: StartAt, ends: &BTreeMap<TopicPartition, i64>) -> Result<(), Failure> {
     let StartAt::Offset(offset) = start else {
         return Ok(());
@@ -428,7 +427,7 @@ fn is_there(start: StartAt, ends: &BTreeMap<TopicPartition, i64>) -> Result<(), 
     )))
 }
 
-/// What a reader must know when its position was not in the log any more.
+/// Formats the note for a position that was reset because it is no longer in the log.
 fn told(partition: &TopicPartition, reset: PositionReset) -> String {
     let offset = reset.offset;
     match reset.cut_at {
@@ -452,7 +451,7 @@ fn is_at_end(
     ends: &BTreeMap<TopicPartition, i64>,
 ) -> Result<bool, ConsumeError> {
     for (partition, end) in ends {
-        // Where a position is still being found, an empty log has no more to give than a full one.
+        // An empty log is at its end even if the position is not resolved yet.
         if *end > 0
             && consumer
                 .position(partition)?

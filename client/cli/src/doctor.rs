@@ -1,5 +1,7 @@
 //! `kuorum doctor`: checks listeners, clocks, limits and disks from this machine.
-//! Law: it only reads. A check that could not run is listed as skipped, never as passed.
+//!
+//! Invariant: the checks are read-only. A check that could not run is listed as skipped, never as
+//! passed.
 
 mod brokers;
 mod nodes;
@@ -39,7 +41,8 @@ impl Doctor {
         let has_brokers =
             self.bootstrap.bootstrap_server.is_some() || set.bootstrap_server.is_some();
         let has_admin = global.admin.is_some() || set.admin.is_some();
-        // If only one side is named, the local cluster is not the other side.
+        // If only brokers or only controllers are configured, do not default the others to the
+        // local cluster.
         let mut findings = Vec::new();
         let mut view = None;
         if has_brokers || !has_admin {

@@ -1,5 +1,7 @@
-//! `kuorum dump-log`: what lies in log files, on the machine where they lie.
-//! Law: reads only, and shows damage where it is instead of guessing what was meant.
+//! `kuorum dump-log`: prints the contents of local log files.
+//!
+//! Invariant: files are only read. Corruption is reported with its position, without guessing at
+//! the contents.
 
 use std::fs;
 use std::io;
@@ -23,10 +25,10 @@ const METADATA: &str = "__cluster_metadata";
 /// Show the batches of log files on this machine
 #[derive(Debug, Args)]
 pub(crate) struct DumpLog {
-    /// A .log file, a partition's directory, or a directory of such
+    /// A .log file, a partition directory, or a directory of partition directories
     #[arg(required = true)]
     paths: Vec<PathBuf>,
-    /// Also the records
+    /// Also show the records
     #[arg(long)]
     records: bool,
     /// Read records as entries of the controllers' metadata log; by default that depends on the
@@ -66,7 +68,7 @@ impl DumpLog {
         }
     }
 
-    /// The files named, and those in the directories named, by their base offset.
+    /// Returns the given files, and those in the given directories sorted by base offset.
     fn files(&self) -> Result<Vec<PathBuf>, Failure> {
         let mut files = Vec::new();
         for path in &self.paths {
@@ -133,7 +135,7 @@ impl Dump {
         while at < bytes.len() {
             let rest = &bytes[at..];
             if rest.iter().all(|byte| *byte == 0) {
-                // Files are made longer in advance; a clean close cuts them.
+                // Segments are preallocated with zeros, and trimmed on a clean close.
                 if self.output == Output::Table {
                     say(&format!(
                         "  {} bytes from {at} on are allocated and not written",
@@ -154,7 +156,7 @@ impl Dump {
                 damage
                     .get_or_insert_with(|| format!("the CRC of the batch at {at} does not match"));
             }
-            // Compaction leaves gaps; going back is never right.
+            // Compaction leaves gaps, but offsets must never decrease.
             if expected.is_some_and(|expected| batch.base_offset() < expected) {
                 damage.get_or_insert_with(|| {
                     format!(

@@ -1,6 +1,7 @@
-//! `kuorum elect-leaders`: preferred leaders, or unclean ones.
-//! Law: an unclean election may lose acknowledged records, so it is asked for partition by
-//! partition.
+//! `kuorum elect-leaders`: runs preferred or unclean leader elections.
+//!
+//! Invariant: an unclean election may lose acknowledged records, so its partitions must be named
+//! explicitly.
 
 use clap::{Args, ValueEnum};
 use kuorum_admin_api::{
@@ -28,7 +29,7 @@ pub(crate) struct ElectLeaders {
     /// The partitions of the topic, separated by commas
     #[arg(long, value_delimiter = ',', requires = "topic")]
     partition: Vec<i32>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
 }
@@ -161,7 +162,7 @@ impl ElectLeaders {
     }
 }
 
-/// What an unclean election of this partition would cost, as far as anybody knows.
+/// Describes the data that an unclean election of this partition would lose, as far as known.
 fn at_stake(partition: &Partition) -> String {
     let name = format!("{}-{}", partition.topic, partition.partition);
     if let Some(leader) = partition.leader {

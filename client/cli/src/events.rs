@@ -1,6 +1,7 @@
-//! `kuorum events`: what happened in the cluster, and what happens.
-//! Law: following goes on at another controller after the last event seen; what could not be had is
-//! said, never passed over.
+//! `kuorum events`: lists and follows cluster events.
+//!
+//! Invariant: a broken stream resumes at another controller after the last event seen. Missed
+//! events are reported, never silently skipped.
 
 mod fold;
 
@@ -16,39 +17,39 @@ use crate::failure::{Exit, Failure};
 use crate::output::{Output, exactly, json, note, say, table, unread};
 use crate::time;
 
-/// How many events are shown when nobody says.
+/// How many events are shown by default.
 const LAST: usize = 50;
-/// How many before what is followed.
+/// How many past events `--follow` shows by default.
 const LAST_BEFORE_FOLLOWING: usize = 10;
-/// A stream that is silent for so long is dead: a controller says something every 15 seconds.
+/// Idle timeout of the stream. Controllers send a keep-alive every 15 seconds.
 const SILENCE: Duration = Duration::from_secs(45);
-/// How long what happens to an internal topic is gathered before it is shown.
+/// How long events of internal topics are buffered for merging before they are shown.
 const GATHER: Duration = Duration::from_secs(1);
-/// So many events are asked for at least where several may be one line.
+/// Minimum page size when several events may be merged into one line.
 const FOLDED_AT_ONCE: usize = 200;
 /// How long to wait before another controller is asked.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The longest frame that is taken.
+/// Maximum size of a frame.
 const FRAME_BYTES: usize = 1024 * 1024;
 
-/// Show what happened in the cluster, and follow what happens
+/// List or follow cluster events
 #[derive(Debug, Args)]
 pub(crate) struct Events {
-    /// Go on and show events as they happen
+    /// Keep running and show events as they happen
     #[arg(short, long)]
     follow: bool,
     /// Only events of these kinds, separated by commas: leader_changed, isr_shrunk, broker_fenced,
     /// …
     #[arg(long = "type", value_name = "KINDS")]
     kind: Option<String>,
-    /// Only events about this topic. Of internal topics, what many partitions go through at once is
-    /// one line unless they are named here
+    /// Only events about this topic. Similar events on many partitions of an internal topic are
+    /// merged into one line unless that topic is named here
     #[arg(short, long)]
     topic: Option<String>,
     /// Only events about this partition of the topic
     #[arg(short, long, requires = "topic")]
     partition: Option<i32>,
-    /// Only events about this broker, or that it had a part in
+    /// Only events that involve this broker
     #[arg(long)]
     broker: Option<i32>,
     /// Only events of this consumer group
@@ -60,8 +61,7 @@ pub(crate) struct Events {
     /// Only events after the one with this id
     #[arg(long, value_name = "ID", allow_negative_numbers = true, value_parser = clap::value_parser!(i64).range(0..))]
     after: Option<i64>,
-    /// Show at most so many, the newest ones; 50 by default, and all of them with --since or
-    /// --after
+    /// Show at most this many of the newest events; 50 by default, all with --since or --after
     #[arg(short = 'n', long)]
     last: Option<usize>,
 }
@@ -75,7 +75,7 @@ impl Events {
             _ => usize::MAX,
         });
         let admin = Admin::new(global)?;
-        // Programs get every event, and so does whoever asks for one topic.
+        // JSON output and `--topic` show every event unmerged.
         let folds = global.output == Output::Table && query.topic.is_none();
         let (lines, dropped_through) = newest(&admin, &query, most, folds).await?;
         if lines.is_empty()
@@ -122,7 +122,7 @@ impl Events {
         for line in &lines {
             show(line, global.output)?;
         }
-        // What the list did not name there is nothing of up to where it was read.
+        // Resume after the last listed event, or else at the start of the retained events.
         let seen = lines.last().map_or(dropped_through, |line| line.event.id);
         tokio::select! {
             ended = follow(global, &query, seen, folds) => ended,
@@ -151,7 +151,7 @@ impl Events {
     }
 }
 
-/// `/events?…` with what is asked for.
+/// Builds the `/events?…` path for a query.
 fn path(query: &EventQuery) -> Result<String, Failure> {
     let fields = serde_json::to_value(query)
         .map_err(|error| Failure::usage(format!("cannot write the query: {error}")))?;
@@ -168,7 +168,7 @@ fn path(query: &EventQuery) -> Result<String, Failure> {
     })
 }
 
-/// Whether there is such a topic; one that was deleted has events all the same.
+/// Fails if the topic does not exist. A deleted topic may still have events.
 async fn known(admin: &Admin, topic: &str) -> Result<(), Failure> {
     let path = format!("/topics/{}", escaped(topic));
     match admin.get_now::<Topic>(&path).await {
@@ -177,7 +177,8 @@ async fn known(admin: &Admin, topic: &str) -> Result<(), Failure> {
     }
 }
 
-/// The newest lines that are wanted, oldest first, and the id up to which no event is kept.
+/// Returns the newest `most` lines, oldest first, and the highest event id that is no longer
+/// retained.
 async fn newest(
     admin: &Admin,
     query: &EventQuery,
@@ -292,11 +293,11 @@ async fn follow(
     }
 }
 
-/// What is held back for a moment, because more of the same may come.
+/// Events buffered briefly so that similar ones can be merged.
 #[derive(Debug, Default)]
 struct Gathered {
     lines: Lines,
-    /// When it is to be shown.
+    /// When the buffered lines must be shown.
     due: Option<Instant>,
 }
 
@@ -312,7 +313,7 @@ impl Gathered {
         }
     }
 
-    /// Does the work, and shows what is due in the meantime.
+    /// Awaits `work`, showing the buffered lines if they become due meanwhile.
     async fn shown_during<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Failure> {
         tokio::pin!(work);
         if let Some(due) = self.due {
@@ -344,7 +345,7 @@ struct Frames {
 }
 
 impl Frames {
-    /// The frames that are whole with this chunk.
+    /// Appends a chunk and returns the frames that it completes.
     fn read(&mut self, chunk: &[u8]) -> Result<Vec<Frame>, Failure> {
         self.rest.extend_from_slice(chunk);
         let mut frames = Vec::new();

@@ -1,5 +1,4 @@
-//! How a command fails.
-//! Law: a script can rely on the exit code, a person on the sentence.
+//! Command failures: a stable exit code for scripts and a message for the user.
 
 use std::process::ExitCode;
 
@@ -9,13 +8,13 @@ use kuorum_protocol::ErrorCode;
 /// The exit codes besides 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// The command line cannot be carried out by anybody.
+    /// The command line is invalid.
     Usage = 1,
-    /// The cluster said no.
+    /// The cluster rejected the request.
     Refused = 2,
-    /// Nobody answered, or not in time.
+    /// The cluster was unreachable or the request timed out.
     Unreachable = 3,
-    /// Some of it was done.
+    /// The command succeeded only in part.
     Partial = 4,
 }
 
@@ -61,7 +60,7 @@ impl Failure {
         }
     }
 
-    /// Says it on stderr and gives the exit code.
+    /// Prints the message to stderr and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
         if !self.message.is_empty() {
             crate::output::note(&self.message);
@@ -70,16 +69,16 @@ impl Failure {
     }
 }
 
-/// What to look at when brokers do not answer: who is up, or who was asked.
+/// Hint shown when brokers do not respond.
 const WHOM_TO_ASK: &str = "`kuorum status` says who is up; brokers are looked for at --bootstrap-server or KUORUM_BOOTSTRAP";
-/// What to look at when a partition does not take or give records.
+/// Hint shown when a partition cannot be written or read.
 pub(crate) const WHY_NOT: &str =
     "`kuorum status` says what is wrong, with which partitions, and what to do";
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let exit = match &error {
-            // It was asked until the time was over.
+            // These errors were retried until the deadline.
             ClientError::Refused {
                 code:
                     ErrorCode::OffsetNotAvailable
@@ -116,7 +115,7 @@ impl From<ConsumeError> for Failure {
     }
 }
 
-/// What says more of why a record was not acknowledged.
+/// Returns a troubleshooting hint for a produce error.
 pub(crate) fn where_to_look(error: &ProduceError) -> Option<&'static str> {
     match error {
         ProduceError::NoMetadata { .. } => Some(WHOM_TO_ASK),
@@ -149,7 +148,7 @@ impl From<ProduceError> for Failure {
 
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
-        // What Kafka's console tools take as properties.
+        // Properties of Kafka's console tools, which are options here.
         let of_console = ["parse.key", "print.key", "key.separator"];
         let hint = match &error {
             ConfigError::Unknown { name, .. } if of_console.contains(&name.as_str()) => {
@@ -161,7 +160,7 @@ impl From<ConfigError> for Failure {
     }
 }
 
-/// What cannot be written or read on this machine.
+/// Local I/O errors count as usage errors.
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {
         Self::usage(error.to_string())

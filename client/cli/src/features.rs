@@ -1,5 +1,6 @@
 //! `kuorum features`: shows and raises the cluster's feature levels.
-//! Law: raising a level rules out a rollback, so it is checked first and then confirmed.
+//!
+//! Invariant: raising a level rules out a rollback, so it is validated first and then confirmed.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,7 @@ pub(crate) enum Features {
         /// Only check whether the levels can be raised
         #[arg(long)]
         dry_run: bool,
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
     },

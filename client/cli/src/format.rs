@@ -1,5 +1,5 @@
-//! How a consumed record is written, in the words of kcat.
-//! Law: pure; keys and values go out byte for byte.
+//! Formats consumed records with kcat-style format strings or as JSON. Format strings write keys
+//! and values byte for byte.
 
 use bytes::Bytes;
 use kuorum_client::ConsumerRecord;
@@ -22,12 +22,12 @@ enum Piece {
     Headers,
 }
 
-/// A format string, taken apart.
+/// A parsed format string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Format(Vec<Piece>);
 
 impl Format {
-    /// Takes apart `%t %p %o %k %s %K %S %T %h`, `%%`, and `\n \t \r \0 \\ \xNN`.
+    /// Parses `%t %p %o %k %s %K %S %T %h`, `%%`, and `\n \t \r \0 \\ \xNN`.
     pub(crate) fn parse(text: &str) -> Result<Self, Failure> {
         let mut pieces = Vec::new();
         let mut plain = Vec::new();
@@ -83,7 +83,7 @@ impl Format {
         Ok(Self(pieces))
     }
 
-    /// Appends a record in this format. What is absent has no bytes, and the length −1.
+    /// Appends a record in this format. A null key or value is written as empty, with length −1.
     pub(crate) fn write(&self, record: &ConsumerRecord, out: &mut Vec<u8>) {
         let length = |bytes: Option<usize>| bytes.map_or(-1, |length| length as i64).to_string();
         for piece in &self.0 {
@@ -117,8 +117,7 @@ impl Format {
     }
 }
 
-/// What separates a key from its value: the text itself, but for `\t`, `\0` and `\xNN`, which
-/// shells pass on as they are typed.
+/// Parses a key separator, expanding `\t`, `\0` and `\xNN`, which shells pass on literally.
 pub(crate) fn separator(text: &str) -> Result<Bytes, String> {
     let mut separator = Vec::new();
     let mut rest = text;
@@ -155,8 +154,8 @@ fn shown(char: Option<char>) -> String {
     char.map(String::from).unwrap_or_default()
 }
 
-/// The record as one line of JSON. Bytes that are no text are written in hex, under a name that
-/// says so.
+/// Converts a record to JSON. Bytes that are not UTF-8 are written in hex, in a field ending in
+/// `_hex`.
 pub(crate) fn to_json(record: &ConsumerRecord) -> Value {
     let mut object = Map::new();
     object.insert("topic".to_owned(), json!(&*record.topic));

@@ -1,6 +1,6 @@
-//! `kuorum groups`: who reads in a consumer group, and how far.
-//! Law: what a running consumer relies on is left alone. Offsets are reset, and groups deleted,
-//! only when nobody is in them.
+//! `kuorum groups`: lists, describes, resets and deletes consumer groups.
+//!
+//! Invariant: offsets are reset, and groups deleted, only while the group has no members.
 
 mod asked;
 mod description;
@@ -27,11 +27,11 @@ use crate::{Bootstrap, Global};
 pub(crate) enum Groups {
     /// List groups
     List(List),
-    /// Show who reads which partition of a group, how far, and how much is left to read
+    /// Show a group's assignments, committed offsets and lag
     Describe(Describe),
-    /// Let a group go on somewhere else; only shown unless --execute is said
+    /// Reset a group's offsets; a dry run unless --execute is given
     Reset(reset::Reset),
-    /// Delete groups, with all that they have committed
+    /// Delete groups and their committed offsets
     Delete(Delete),
 }
 
@@ -56,13 +56,13 @@ pub(crate) struct Delete {
     groups: Vec<String>,
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
 }
 
-/// Why somebody is in a group whose process is not there any more. Members may ask for other
-/// sessions, and brokers do not tell clients.
+/// Explains why a dead process is still a member. It quotes the default, because brokers do not
+/// expose members' session timeouts.
 const ENDED: &str = "One that was killed counts until its session ends: for up to 45 s by default";
 
 const ESTIMATED: &str = "note: lag is an upper bound where offsets were counted instead of records";
@@ -170,7 +170,7 @@ impl List {
     }
 }
 
-/// What a group's state means for whoever wonders why nothing is read.
+/// Returns an explanation for group states in which nothing is consumed.
 fn meaning(state: &str) -> Option<&'static str> {
     match state {
         "PreparingRebalance" | "CompletingRebalance" => Some(
@@ -299,7 +299,7 @@ impl Delete {
     }
 }
 
-/// Refuses what would pull the offsets away from under running consumers, and names these.
+/// Fails if the group has members, and names them in the error.
 fn empty_or_refused(group: &DescribedGroup, so: &str) -> Result<(), Failure> {
     if group.members.is_empty() {
         return Ok(());

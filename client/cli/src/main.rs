@@ -1,6 +1,8 @@
-//! `kuorum`, the tool: records in and out, and everything an operator asks of a cluster.
-//! Law: every call has a deadline. Answers go to stdout, notes to stderr, and the exit code says
-//! what happened: 0 done, 1 usage, 2 refused, 3 unreachable or out of time, 4 done in part.
+//! The `kuorum` command line tool: produces, consumes and administers a cluster.
+//!
+//! Invariant: every request has a deadline. Results go to stdout and notes to stderr. The exit code
+//! is 0 for success, 1 for a usage error, 2 if refused, 3 if unreachable or timed out, and 4 for
+//! partial success.
 
 mod admin;
 mod assignments;
@@ -48,10 +50,10 @@ struct Cli {
     command: Command,
 }
 
-/// How long a command tries if nobody says.
+/// The default timeout of a command.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What every command takes.
+/// Options common to all commands.
 #[derive(Clone, Debug, Args)]
 struct Global {
     /// Where the controllers serve the admin API; several separated by commas, of which any that
@@ -64,11 +66,11 @@ struct Global {
     profile: Option<String>,
     #[arg(skip)]
     target: Target,
-    /// Seconds after which the command gives up, 30 by default; what follows the cluster (consume
-    /// without -e, events --follow) goes on until it is stopped
+    /// Timeout in seconds, 30 by default; without it, consume (unless -e is given) and events
+    /// --follow run until stopped
     #[arg(long, global = true, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
     timeout: Option<u64>,
-    /// How answers are written
+    /// The output format
     #[arg(short, long, global = true, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
@@ -95,8 +97,8 @@ impl Global {
 /// Where the brokers are.
 #[derive(Clone, Debug, Args)]
 struct Bootstrap {
-    /// Brokers to begin with, host:port separated by commas or spaces. By default those of the
-    /// profile or KUORUM_BOOTSTRAP, or else localhost:9092 to 9094
+    /// Bootstrap brokers, host:port separated by commas or spaces. By default those of the profile
+    /// or KUORUM_BOOTSTRAP, or else localhost:9092 to 9094
     #[arg(short, long)]
     bootstrap_server: Option<String>,
 }
@@ -120,7 +122,7 @@ enum Command {
     /// List, describe, reset and delete consumer groups
     #[command(subcommand)]
     Groups(groups::Groups),
-    /// List, describe and abort transactions, and find those that nobody will end
+    /// List, describe and abort transactions, and find hanging ones
     #[command(subcommand)]
     Transactions(transactions::Transactions),
     /// Show and change settings, with the options of kafka-configs
@@ -136,9 +138,9 @@ enum Command {
     /// Move replicas to other brokers: plan, run, list, cancel
     #[command(subcommand)]
     Reassignments(reassignments::Reassignments),
-    /// Show what happened in the cluster, and follow what happens
+    /// List or follow cluster events
     Events(events::Events),
-    /// Show, export, replay and delete what an unclean election made replicas cut off
+    /// Show, export, replay and delete records truncated after an unclean election
     #[command(subcommand)]
     Salvage(salvage::Salvage),
     /// Show the cluster's health, its controllers and its brokers
@@ -165,12 +167,11 @@ fn main() -> ExitCode {
         Err(mut error) => {
             let tip = tip(&error);
             if tip.is_some() {
-                // Clap's own guess would lead elsewhere.
+                // Clap's own suggestion would be misleading.
                 error.remove(ContextKind::Suggested);
                 error.remove(ContextKind::SuggestedArg);
             }
-            // Clap writes help to stdout and mistakes to stderr; if neither can be written there is
-            // nobody to tell.
+            // Clap writes help to stdout and errors to stderr. A failed write cannot be reported.
             let _ = error.print();
             if let Some(tip) = tip {
                 output::note(tip);
@@ -197,7 +198,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// What clap cannot know about a wrong command line: how kcat and Kafka's tools say the same.
+/// Returns a tip for arguments that are written as in kcat or Kafka's tools.
 fn tip(error: &clap::Error) -> Option<&'static str> {
     let argument = match error.get(ContextKind::InvalidArg) {
         Some(ContextValue::String(argument)) => argument.as_str(),

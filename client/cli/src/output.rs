@@ -1,7 +1,7 @@
-//! How answers are written.
-//! Law: stdout carries the answer and nothing else; a reader that stops reading ends the command
-//! quietly, except `produce`, which still has its input to write. Names that users chose never
-//! steer the terminal.
+//! Output helpers for tables, JSON, notes and prompts.
+//!
+//! Invariant: stdout carries only results. A closed pipe ends the command quietly, except for
+//! `produce`, which still has input to send. Control characters in user-chosen names are escaped.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
@@ -15,7 +15,7 @@ use tokio::net::unix::pipe::Sender;
 
 use crate::failure::Failure;
 
-/// The forms of an answer.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
     /// For people
@@ -24,8 +24,8 @@ pub(crate) enum Output {
     Json,
 }
 
-/// The text with its control characters as escapes: `\r`, `\u{1b}`. Names of groups and clients may
-/// hold any, and the terminal would obey them.
+/// Escapes control characters, as in `\r` or `\u{1b}`. Group and client names may contain them, and
+/// the terminal would interpret them.
 pub(crate) fn visible(text: &str) -> Cow<'_, str> {
     if !text.contains(char::is_control) {
         return text.into();
@@ -44,7 +44,7 @@ pub(crate) fn visible(text: &str) -> Cow<'_, str> {
 /// has to be [`visible`] already.
 pub(crate) fn note(text: &str) {
     let lines: Vec<_> = text.split('\n').map(visible).collect();
-    // Without stderr there is nobody to tell.
+    // A failed write to stderr cannot be reported.
     let _ = writeln!(io::stderr().lock(), "{}", lines.join("\n"));
 }
 
@@ -56,15 +56,16 @@ pub(crate) fn written(result: io::Result<()>) -> Result<(), Failure> {
     }
 }
 
-/// Waits until whoever reads stdout through a pipe is gone. A command that waits for more to write
-/// would not notice otherwise.
+/// Completes when the reader of stdout closes the pipe. An idle command would otherwise not notice
+/// until its next write.
 pub(crate) async fn unread() {
     reader_gone(&io::stdout()).await;
 }
 
-/// Waits until nobody can read from this end of a pipe; for ever if it is no pipe.
+/// Completes when the pipe's read end is closed. Never completes for a regular file.
 async fn reader_gone(written_to: &impl AsFd) {
-    // Unchecked leaves it a blocking one. A file cannot be watched, nor does it go away.
+    // The unchecked constructor keeps the descriptor blocking. A regular file cannot be polled, but
+    // has no reader to lose either.
     let end = written_to.as_fd().try_clone_to_owned();
     if let Ok(end) = end.and_then(Sender::from_owned_fd_unchecked)
         && end.ready(Interest::ERROR).await.is_ok()
@@ -91,7 +92,7 @@ pub(crate) fn json(value: &impl Serialize) -> Result<(), Failure> {
     exactly(&text)
 }
 
-/// Writes a table, without frames when nobody looks at it.
+/// Writes a table, with borders only if stdout is a terminal.
 pub(crate) fn table(
     header: &[&str],
     rows: impl IntoIterator<Item = Vec<String>>,
@@ -111,8 +112,7 @@ pub(crate) fn table(
     exactly(&lines.join("\n"))
 }
 
-/// A name that a row of a table has room for: of a very long one the beginning and the end, which
-/// tell it from others.
+/// Shortens a long name for a table cell, keeping its beginning and end.
 pub(crate) fn shortened(name: &str) -> String {
     const MOST: usize = 48;
     let letters: Vec<char> = name.chars().collect();
@@ -148,8 +148,8 @@ pub(crate) fn or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// Asks a person a question that `yes` answers; without a terminal nobody is asked and the answer
-/// is no.
+/// Prompts for confirmation unless `yes` is set. Fails without prompting if stdin is not a
+/// terminal.
 pub(crate) fn confirmed(question: &str, yes: bool) -> Result<(), Failure> {
     if yes {
         return Ok(());

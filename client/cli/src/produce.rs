@@ -1,7 +1,8 @@
-//! `kuorum produce`: lines become records.
-//! Law: lines of one key, or of one partition, are written in their order; a line that was not
-//! acknowledged is said so. What editors add to a text is no part of a record, and what is no text
-//! stays byte for byte.
+//! `kuorum produce`: sends input lines as records.
+//!
+//! Invariant: lines with the same key or partition are written in order, and unacknowledged lines
+//! are reported. Editor artifacts such as a byte order mark are stripped, and binary data is
+//! preserved.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
@@ -29,15 +30,16 @@ use crate::{Bootstrap, Global, waiting};
 
 /// Lines read ahead of the producer.
 const READ_AHEAD: usize = 1024;
-/// Lines from the oldest one whose outcome is open; the producer's memory bounds them too.
+/// Maximum lines in flight, counted from the oldest pending one. The producer's buffer also bounds
+/// them.
 const MAX_OPEN: usize = 100_000;
-/// How many failures are told one by one.
+/// How many failures are reported individually.
 const TOLD: u64 = 10;
 /// A longer line is refused instead of filling the memory.
 const MAX_LINE: u64 = 100 * 1024 * 1024;
-/// How long what is still to be read may take to be counted, when nothing of it is sent any more.
+/// Time limit for counting the remaining input after sending has stopped.
 const COUNTING: Duration = Duration::from_secs(2);
-/// How long a topic that was just made elsewhere may be unknown to the broker that is asked.
+/// How long a newly created topic may take to appear in a broker's metadata.
 const TO_BE_KNOWN: Duration = Duration::from_millis(200);
 
 /// Write lines as records
@@ -58,12 +60,11 @@ pub(crate) struct Produce {
     /// The file to read lines from; stdin by default
     #[arg(short, long)]
     file: Option<PathBuf>,
-    /// Take lines byte for byte. Without it a byte order mark, the CR of CRLF and blank lines at
-    /// the end are no part of the records, and UTF-16 is refused
+    /// Take lines byte for byte. Otherwise a byte order mark, the CR of CRLF and trailing blank
+    /// lines are stripped, and UTF-16 is rejected
     #[arg(long)]
     raw: bool,
-    /// Who must have a record before it counts: all, 1 or 0 (all: on the disks of the replicas in
-    /// sync)
+    /// Required acknowledgements: all, 1 or 0 (all: on the disks of the in-sync replicas)
     #[arg(long, default_value = "all")]
     acks: String,
     /// none, gzip, snappy, lz4 or zstd
@@ -72,18 +73,18 @@ pub(crate) struct Produce {
     /// A header for every record, name=value
     #[arg(short = 'H', long, value_name = "NAME=VALUE")]
     header: Vec<String>,
-    /// A value that stands for none: a tombstone is written instead
+    /// Write a tombstone for lines with this value
     #[arg(long)]
     null_value: Option<String>,
-    /// A setting of the producer, by Kafka's name
+    /// A producer setting, by its Kafka name
     #[arg(short = 'X', long = "property", value_name = "NAME=VALUE")]
     property: Vec<String>,
-    /// Say where each record went
+    /// Print each record's partition and offset
     #[arg(short, long)]
     verbose: bool,
 }
 
-/// What has become of the records so far.
+/// Counts of written and failed records.
 #[derive(Debug, Default)]
 struct Tally {
     written: u64,
@@ -170,7 +171,7 @@ impl Produce {
                 },
             }
         }
-        // Nothing more comes: what lingers need not.
+        // The input has ended, so do not wait for `linger.ms`.
         let flush = producer.flush();
         tokio::pin!(flush);
         let mut flushed = false;
@@ -192,7 +193,7 @@ impl Produce {
         }
     }
 
-    /// Sends the first record, and says so if that makes the topic.
+    /// Sends the first record, and prints a note if that auto-creates the topic.
     async fn send_first(
         &self,
         producer: &Producer,
@@ -215,8 +216,7 @@ impl Produce {
         Ok(sent)
     }
 
-    /// Whether the topic is not there yet. A second look keeps one that was made a moment ago from
-    /// being taken for new.
+    /// Whether the topic does not exist yet. Checks twice, in case it was created a moment ago.
     async fn is_new(&self, cluster: &Cluster, patience: Duration) -> Result<bool, ProduceError> {
         let request = MetadataRequest {
             topics: Some(vec![MetadataRequestTopic {
@@ -245,11 +245,11 @@ impl Produce {
         Ok(true)
     }
 
-    /// How lines are cut out of the input.
+    /// Returns the options for splitting the input into lines.
     fn cut(&self) -> Cut {
         Cut {
             raw: self.raw,
-            // Without a key a blank line may be said to stand for none.
+            // Without a key separator, `--null-value ''` makes a blank line a tombstone.
             blank_counts: self.raw
                 || (self.key_separator.is_none() && self.null_value.as_deref() == Some("")),
         }
@@ -260,7 +260,7 @@ impl Produce {
         config.set("client.id", "kuorum-cli")?;
         config.set("acks", &self.acks)?;
         config.set("compression.type", &self.compression)?;
-        // The limit of the whole command is the limit of every wait in it.
+        // The command's timeout bounds each of the producer's waits.
         config.own.delivery_timeout = global.timeout();
         config.own.max_block = global.timeout();
         assignments::properties(&self.property, |name, value| config.set(name, value))?;
@@ -352,7 +352,7 @@ impl Produce {
 }
 
 impl Tally {
-    /// The input was given up before its end.
+    /// Returns the failure for input that could not be read to its end.
     fn cut_short(&self, why: &str) -> Failure {
         let written = counted(self.written, "record", "records");
         let failed = match self.failed {
@@ -387,7 +387,8 @@ impl Tally {
     }
 }
 
-/// The input is still written when nobody reads these lines any more, as after `| head`.
+/// Prints a record's position. Ignores a closed pipe, as after `| head`, so that producing
+/// continues.
 fn print_place(line: &str) -> Result<(), Failure> {
     match writeln!(io::stdout().lock(), "{line}") {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
@@ -395,12 +396,13 @@ fn print_place(line: &str) -> Result<(), Failure> {
     }
 }
 
-/// Whether the next record would be refused too: there is no topic, no memory, no producer.
+/// Whether the error would also fail later records, as with a missing topic, a full buffer or a
+/// closed producer.
 fn refuses_all(error: &ProduceError) -> bool {
     !matches!(error, ProduceError::RecordTooLarge { .. })
 }
 
-/// How many lines are still to come, as far as they come at once.
+/// Counts the remaining input lines, for at most `COUNTING`.
 async fn count_rest(lines: &mut mpsc::Receiver<Result<Bytes, String>>) -> u64 {
     let mut count = 0;
     let counting = async {
@@ -408,21 +410,21 @@ async fn count_rest(lines: &mut mpsc::Receiver<Result<Bytes, String>>) -> u64 {
             count += 1;
         }
     };
-    // Who types, or writes without end, is not waited for.
+    // Interactive or endless input would never finish.
     let _ = tokio::time::timeout(COUNTING, counting).await;
     count
 }
 
-/// How lines are cut out of the input.
+/// Options for splitting the input into lines.
 #[derive(Clone, Copy, Debug, Default)]
 struct Cut {
-    /// Nothing but LF is taken off.
+    /// Strip only the trailing LF.
     raw: bool,
-    /// Blank lines at the end are lines.
+    /// Keep blank lines at the end of the input.
     blank_counts: bool,
 }
 
-/// Reads lines in a thread of its own, because a read from a terminal cannot be given up.
+/// Reads lines on a dedicated thread, because a read from a terminal cannot be cancelled.
 fn read_lines(source: Box<dyn Read + Send>, cut: Cut) -> mpsc::Receiver<Result<Bytes, String>> {
     let (sender, receiver) = mpsc::channel(READ_AHEAD);
     std::thread::spawn(move || {
@@ -435,7 +437,7 @@ fn read_lines(source: Box<dyn Read + Send>, cut: Cut) -> mpsc::Receiver<Result<B
                 Ok(None) => return,
                 Ok(Some(line)) => line,
                 Err(why) => {
-                    // If nobody hears it, nobody waits for it.
+                    // If the receiver is gone, the error no longer matters.
                     let _ = sender.blocking_send(Err(why));
                     return;
                 }
@@ -456,7 +458,7 @@ fn read_lines(source: Box<dyn Read + Send>, cut: Cut) -> mpsc::Receiver<Result<B
     receiver
 }
 
-/// The next line, without its end, if there is one.
+/// Reads the next line without its terminator. Returns `None` at the end of the input.
 fn next_line(reader: &mut impl BufRead, cut: Cut, is_first: bool) -> Result<Option<Bytes>, String> {
     let mut line = Vec::new();
     let read = reader.take(MAX_LINE).read_until(b'\n', &mut line);
@@ -488,7 +490,7 @@ fn next_line(reader: &mut impl BufRead, cut: Cut, is_first: bool) -> Result<Opti
     Ok(Some(line.slice_ref(text::line(text))))
 }
 
-/// A count on stderr, if somebody looks at it.
+/// Creates a progress counter on stderr, shown only if stderr is a terminal and stdin is not.
 fn progress() -> ProgressBar {
     let target = match io::stderr().is_terminal() && !io::stdin().is_terminal() {
         true => ProgressDrawTarget::stderr_with_hz(10),

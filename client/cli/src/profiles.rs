@@ -1,6 +1,7 @@
-//! Profiles: clusters by name, and which cluster a command talks to.
-//! Law: a profile is never completed from the environment or the local cluster. Otherwise a command
-//! could read from one cluster and change another.
+//! Named cluster profiles, and the choice of the cluster that a command uses.
+//!
+//! Invariant: a profile's missing addresses never default to the environment or the local cluster.
+//! Otherwise a command could read from one cluster and change another.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -147,7 +148,8 @@ impl Target {
     }
 }
 
-/// Not clap's `env`, with which usage lines would list whatever the environment happens to set.
+/// Reads a non-empty environment variable. Clap's `env` is avoided because usage lines would then
+/// depend on the environment.
 fn variable(name: &str) -> Option<String> {
     let value = std::env::var(name).ok()?;
     Some(value.trim().to_owned()).filter(|value| !value.is_empty())

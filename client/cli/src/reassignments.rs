@@ -1,5 +1,6 @@
-//! `kuorum reassignments`: replicas move to other brokers.
-//! Law: `plan` changes nothing, and what it writes as JSON is what `run --file` reads.
+//! `kuorum reassignments`: moves replicas between brokers.
+//!
+//! Invariant: `plan` changes nothing, and its JSON output is valid input for `run --file`.
 
 use std::path::PathBuf;
 
@@ -23,32 +24,32 @@ pub(crate) enum Reassignments {
     Plan(Targets),
     /// Move replicas
     Run(Run),
-    /// Show what is on the move, and how far it is
+    /// List ongoing reassignments and their progress
     List,
-    /// Take moves back
+    /// Cancel reassignments
     Cancel(Cancel),
 }
 
-/// Which topics go where.
+/// The topics to reassign and their target brokers.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Targets {
     /// The topics, separated by commas
     #[arg(long, value_delimiter = ',', required = true)]
     topics: Vec<String>,
-    /// The brokers that are to hold them, and no others
+    /// The brokers to place all replicas on
     #[arg(long, value_delimiter = ',', required = true)]
     brokers: Vec<i32>,
 }
 
-// The group names its members: one of the struct's own would have all of its arguments in it, also
-// --throttle.
+// The argument group lists its members, because the struct's implicit group would include every
+// argument, even `--throttle`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("what").required(true).multiple(true).args(["topics", "file", "partition"])))]
 pub(crate) struct Run {
     /// The topics to plan for, separated by commas, together with --brokers
     #[arg(long, value_delimiter = ',', requires = "brokers", conflicts_with_all = ["file", "partition"])]
     topics: Vec<String>,
-    /// The brokers that are to hold them, and no others
+    /// The brokers to place all replicas on
     #[arg(long, value_delimiter = ',', requires = "topics")]
     brokers: Vec<i32>,
     /// A plan: what plan -o json wrote, or the JSON of kafka-reassign-partitions
@@ -58,7 +59,7 @@ pub(crate) struct Run {
     /// repeated
     #[arg(long, value_parser = assignment, conflicts_with = "file")]
     partition: Vec<PartitionAssignment>,
-    /// Bytes a second that copying may cost each broker, in each direction
+    /// Replication throttle in bytes per second, per broker and direction
     #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
     throttle: Option<i64>,
     /// Partitions may get more or fewer replicas than they have
@@ -78,12 +79,12 @@ pub(crate) struct Cancel {
     /// The partitions of the topic, separated by commas
     #[arg(long, value_delimiter = ',', requires = "topic")]
     partition: Vec<i32>,
-    /// Everything that is on the move
+    /// All ongoing reassignments
     #[arg(long)]
     all: bool,
 }
 
-/// A plan's file. Kafka's has `version`, and `log_dirs` with each partition.
+/// A reassignment plan file. Kafka's `version` and `log_dirs` fields are ignored.
 #[derive(Debug, Deserialize)]
 struct Plan {
     #[serde(alias = "items")]
@@ -98,7 +99,7 @@ struct PlanItem {
 }
 
 impl Plan {
-    /// Reads a file as it was saved.
+    /// Parses the contents of a plan file.
     fn read(file: &[u8]) -> Result<Self, String> {
         let text = text::read(file).map_err(|error| error.to_string())?;
         serde_json::from_str(text).map_err(|error| error.to_string())
@@ -230,7 +231,7 @@ async fn ask(admin: &Admin, request: &ReassignmentRequest, output: Output) -> Re
     Ok(())
 }
 
-/// What was done, or would be, in a sentence.
+/// Summarizes a reassignment report in one line.
 fn told(report: &ReassignmentReport) -> String {
     let (under_way, others): (Vec<_>, Vec<_>) =
         report.items.iter().partition(|item| item.under_way);
@@ -280,7 +281,7 @@ fn told(report: &ReassignmentReport) -> String {
     parts.join("; ")
 }
 
-/// Everything on the move, the limit on it, and who did not say how far it is.
+/// Returns the ongoing reassignments, the throttle, and the brokers that did not report progress.
 async fn moving(admin: &Admin) -> Result<(Vec<Reassignment>, Option<i64>, Vec<i32>), Failure> {
     let (mut items, mut unreachable) = (Vec::new(), Vec::new());
     let mut path = "/reassignments".to_owned();
@@ -289,7 +290,7 @@ async fn moving(admin: &Admin) -> Result<(Vec<Reassignment>, Option<i64>, Vec<i3
         items.extend(page.items);
         unreachable.extend(page.unreachable_brokers);
         match page.next_page_token {
-            // A token is hexadecimal digits.
+            // Tokens are hexadecimal, so they need no escaping.
             Some(token) => path = format!("/reassignments?page_token={token}"),
             None => {
                 unreachable.sort_unstable();

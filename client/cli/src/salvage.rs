@@ -1,6 +1,6 @@
-//! `kuorum salvage`: what unclean elections made replicas cut off, looked at, taken out, and
-//! brought back.
-//! Law: an export is whole or not there. A replay may be asked for as often as one likes.
+//! `kuorum salvage`: inspects, exports and replays records truncated after unclean elections.
+//!
+//! Invariant: an export to a file is atomic, and a replay is idempotent.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -20,21 +20,21 @@ use crate::output::{Output, confirmed, counted, exactly, json, list, note, or_da
 use crate::time::rfc3339;
 use crate::{Global, topics};
 
-/// Raw bytes asked for at once.
+/// Bytes fetched per request in a segment export.
 const CHUNK: u64 = 4 * 1024 * 1024;
-/// What follows where a broker did not tell what it holds.
+/// Appended to the error when a broker did not report its items.
 const HIDDEN: &str = "there may be more";
 
-/// Show, export, replay and delete what an unclean election made replicas cut off
+/// Show, export, replay and delete records truncated after an unclean election
 #[derive(Debug, Subcommand)]
 pub(crate) enum Salvage {
-    /// List what is set aside
+    /// List salvaged items
     List,
     /// Show one item
     Show(Show),
     /// Write an item to a file: as a log segment, or as lines of JSON
     Export(Export),
-    /// Bring an item's records back into a topic, each once however often this is asked for
+    /// Replay an item's records into a topic; repeating this writes no duplicates
     Replay(Replay),
     /// Delete an item on every broker
     Delete(Delete),
@@ -44,7 +44,7 @@ pub(crate) enum Salvage {
 pub(crate) struct Show {
     /// The item's id
     id: String,
-    /// Also so many of its records
+    /// Also show this many of its records
     #[arg(long, default_value_t = 0)]
     records: usize,
 }
@@ -52,9 +52,9 @@ pub(crate) struct Show {
 /// The forms of an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
-    /// The batches as they lay in the log: for dump-log and Kafka's own tools
+    /// The original batches, readable by dump-log and Kafka's tools
     Segment,
-    /// A line of JSON for each record that counts
+    /// One line of JSON per replayable record
     Jsonl,
 }
 
@@ -62,13 +62,13 @@ enum Format {
 pub(crate) struct Export {
     /// The item's id
     id: String,
-    /// The form
+    /// The export format
     #[arg(long, value_enum, default_value_t = Format::Segment)]
     format: Format,
     /// The file or the directory to write to, - for stdout; the working directory by default
     #[arg(long, value_name = "PATH")]
     to: Option<PathBuf>,
-    /// Replace a file that is there
+    /// Overwrite an existing file
     #[arg(long)]
     force: bool,
 }
@@ -77,7 +77,7 @@ pub(crate) struct Export {
 pub(crate) struct Replay {
     /// The item's id
     id: String,
-    /// The topic to replay into; the one the records were of by default
+    /// The topic to replay into; the original topic by default
     #[arg(long)]
     target: Option<String>,
 }
@@ -87,7 +87,7 @@ pub(crate) struct Delete {
     /// The items' ids
     #[arg(required = true)]
     ids: Vec<String>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
 }
@@ -117,7 +117,7 @@ fn named(brokers: &[i32]) -> String {
     }
 }
 
-/// Ends with the code for "in part" if somebody did not answer.
+/// Returns a partial failure if any broker was unreachable.
 fn partial(mut unreachable: Vec<i32>, consequence: &str) -> Result<(), Failure> {
     unreachable.sort_unstable();
     unreachable.dedup();
@@ -227,7 +227,7 @@ impl Show {
     }
 }
 
-/// An item in words, each with its name.
+/// Returns an item's fields as label-value pairs.
 fn lines(item: &SalvageItem) -> Vec<(&'static str, String)> {
     let time = |at: Option<i64>| or_dash(at.map(rfc3339));
     let epochs = item.epochs.iter();
@@ -273,7 +273,7 @@ fn sentence(replay: &SalvageReplay) -> String {
     format!("{records} replayed into {target}, partition {partition}, {state}")
 }
 
-/// Gives every record that counts as a line of JSON to `take`, until it has enough.
+/// Passes each of the item's records to `take` as a line of JSON, until `take` returns false.
 async fn each_record(
     global: &Global,
     path: &str,
@@ -285,7 +285,7 @@ async fn each_record(
             None => format!("{path}/records"),
             Some(token) => format!("{path}/records?page_token={}", escaped(token)),
         };
-        // The deadline is that of a page, however long the item.
+        // Each page gets its own deadline.
         let page: SalvageRecords = Admin::new(global)?.get(&path).await?;
         for record in &page.items {
             let line = serde_json::to_string(record)
@@ -334,7 +334,7 @@ impl Export {
         match written.await {
             Ok(what) => say(&format!("{}: {what}", file.display()))?,
             Err(failure) => {
-                // Half an export is none.
+                // Remove the incomplete export.
                 let _ = fs::remove_file(&unfinished);
                 return Err(failure);
             }
@@ -363,7 +363,7 @@ impl Export {
         }
     }
 
-    /// Writes the item; answers with what was written, in words.
+    /// Writes the item to `out` and returns a summary.
     async fn write(
         &self,
         global: &Global,
@@ -376,7 +376,7 @@ impl Export {
             Format::Segment => {
                 let mut at = 0;
                 while at < item.bytes {
-                    // The deadline is that of a page, however long the item.
+                    // Each page gets its own deadline.
                     let admin = Admin::new(global)?;
                     let page = format!("{path}/segment?from={at}&max_bytes={CHUNK}");
                     let bytes = admin.bytes(&page).await?;
@@ -415,7 +415,7 @@ impl Replay {
             target: self.target,
         };
         loop {
-            // As long as it goes on, the time begins anew.
+            // Restart the timeout while the replay is running.
             let admin = Admin::new(global)?;
             let replay: SalvageReplay = admin.send(Method::POST, &path, &request).await?;
             if replay.state == ReplayState::Done {
@@ -432,7 +432,8 @@ impl Replay {
     }
 }
 
-/// Replayed records keep their timestamps, so the target's retention may delete them at once.
+/// Returns a warning if the target's retention may delete the replayed records at once, since they
+/// keep their timestamps.
 async fn expiry(admin: &Admin, id: &str, target: &str) -> Result<Option<String>, Failure> {
     let detail: SalvageDetail = admin.get(&path_of(id)).await?;
     let path = format!("/topics/{}/configs", escaped(target));

@@ -1,5 +1,5 @@
-//! `kuorum status`: is everything well, and if not, what to do.
-//! Law: reads only; what is not well gives exit code 4.
+//! `kuorum status`: shows the cluster's health and suggested fixes. Exits with code 4 if the
+//! cluster is unhealthy.
 
 use clap::Args;
 use kuorum_admin_api::{Broker, Health, Page, Quorum, QuorumRole};
@@ -20,7 +20,8 @@ impl Status {
         let admin = Admin::new(global)?;
         let health: Health = admin.get("/cluster/health").await?;
         let quorum: Quorum = admin.get("/quorum").await?;
-        // Without an active controller nobody lists brokers; what is known all the same is shown.
+        // Listing brokers needs an active controller. Without one, try once and show the rest
+        // anyway.
         let brokers: Result<Vec<Broker>, Failure> = match lacks_a_controller(&health) {
             true => admin
                 .get_now::<Page<Broker>>("/brokers")
@@ -53,7 +54,7 @@ fn lacks_a_controller(health: &Health) -> bool {
     reasons.any(|reason| reason.code == "NO_ACTIVE_CONTROLLER")
 }
 
-/// The first of so many things, and how many more there are.
+/// Joins a sample of `count` items, adding how many are omitted.
 fn sample(shown: &[String], count: usize) -> String {
     let more = count.saturating_sub(shown.len());
     let shown = shown.join(", ");
@@ -101,7 +102,7 @@ fn show(health: &Health, quorum: &Quorum, brokers: Option<&[Broker]>) -> Result<
                 role.to_owned(),
                 voter.address.clone(),
                 or_dash(voter.log_end_offset),
-                // How far it was when it last answered says nothing of now.
+                // An unreachable voter's lag is stale.
                 or_dash(voter.lag.filter(|_| !silent)),
             ]
         }),

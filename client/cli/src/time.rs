@@ -1,12 +1,11 @@
-//! Moments on the command line.
-//! Law: pure. A time since 1970 in any usual unit, `2026-01-31T12:00:00Z`, or how long ago: `10m`.
-//! What has no zone is in UTC.
+//! Parses and formats times: a Unix timestamp in any common unit, `2026-01-31T12:00:00Z`, or an age
+//! such as `10m`. Times without a zone are in UTC.
 
 use kuorum_admin_api::moment::{self, MILLISECONDS, SECONDS};
 
 use crate::failure::Failure;
 
-/// Reads a moment, in milliseconds since 1970.
+/// Parses a time into milliseconds since 1970.
 pub(crate) fn parse(text: &str, now_ms: i64) -> Result<i64, Failure> {
     let text = text.trim();
     let moment = since_1970(text).or_else(|| ago(text, now_ms));
@@ -21,7 +20,7 @@ pub(crate) fn parse(text: &str, now_ms: i64) -> Result<i64, Failure> {
     })
 }
 
-/// Reads a number whose size tells its unit.
+/// Parses a Unix timestamp, inferring the unit from its magnitude.
 fn since_1970(text: &str) -> Option<i64> {
     if let Some((seconds, fraction)) = text.split_once('.') {
         let seconds: i64 = seconds.parse().ok()?;
@@ -29,7 +28,7 @@ fn since_1970(text: &str) -> Option<i64> {
         return is_seconds.then_some(seconds * 1_000 + thousandths(fraction)?);
     }
     let number: i64 = text.parse().ok()?;
-    // Kafka's protocol has meanings of its own for those below 0: the first record, the last.
+    // Negative timestamps have special meanings in the Kafka protocol, such as earliest and latest.
     (number >= 0).then(|| moment::milliseconds(number))
 }
 
@@ -154,7 +153,7 @@ fn date_and_time(text: &str) -> Option<i64> {
     })
 }
 
-/// How far a zone lies from UTC: `Z`, `+01:00`, `-0530` or `+01`.
+/// Parses a UTC offset into minutes: `Z`, `+01:00`, `-0530` or `+01`.
 fn minutes_east(zone: &str) -> Option<i64> {
     if zone.eq_ignore_ascii_case("Z") {
         return Some(0);

@@ -1,5 +1,5 @@
-//! `kuorum topics`: create, list, describe, delete, add partitions.
-//! Law: what cannot be undone is asked for, unless --yes says so.
+//! `kuorum topics`: creates, lists, describes and deletes topics, and adds partitions. Irreversible
+//! changes need confirmation or `--yes`.
 
 use std::collections::BTreeMap;
 
@@ -28,11 +28,11 @@ pub(crate) enum Topics {
     List(List),
     /// Show a topic's partitions and settings
     Describe(Describe),
-    /// Show who led a partition in which epoch, from where, since when and why
+    /// Show a partition's leader epochs: leader, offsets, start time and cause
     Epochs(Epochs),
     /// Delete topics with all their records
     Delete(Delete),
-    /// Add partitions to a topic; keys will move
+    /// Add partitions to a topic; this changes which partition keys map to
     AddPartitions(Add),
 }
 
@@ -49,17 +49,17 @@ pub(crate) struct Create {
     /// A setting of the topic; a list is written cleanup.policy=compact,delete
     #[arg(long, value_name = "NAME=VALUE")]
     config: Vec<String>,
-    /// Only check
+    /// Validate without creating the topic
     #[arg(long)]
     dry_run: bool,
-    /// A topic that is there already is no mistake
+    /// Succeed if the topic already exists
     #[arg(long)]
     if_not_exists: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Also the cluster's own topics
+    /// Include internal topics
     #[arg(long)]
     internal: bool,
 }
@@ -84,7 +84,7 @@ pub(crate) struct Delete {
     /// The topics' names
     #[arg(required = true)]
     names: Vec<String>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
 }
@@ -93,13 +93,13 @@ pub(crate) struct Delete {
 pub(crate) struct Add {
     /// The topic's name
     name: String,
-    /// How many partitions there are to be in all
+    /// The new total number of partitions
     #[arg(long, visible_alias = "partitions")]
     count: i32,
     /// Only say what would happen
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
 }
@@ -306,7 +306,7 @@ impl Epochs {
     }
 }
 
-/// Why an epoch began, and that it was uncleanly, said once.
+/// Appends `unclean` to an epoch's cause if it applies and is not mentioned yet.
 fn cause_of(cause: String, unclean: Option<bool>) -> String {
     match unclean {
         Some(true) if !cause.contains("unclean") => cause + ", unclean",
@@ -314,8 +314,7 @@ fn cause_of(cause: String, unclean: Option<bool>) -> String {
     }
 }
 
-/// Says what settings that were just accepted do not do; `replicas` is how many each partition has,
-/// if that is known.
+/// Prints caveats about newly set configs. `replicas` is the replication factor, if known.
 pub(crate) fn note_of_settings(set: &BTreeMap<String, String>, replicas: Option<usize>) {
     for text in notes_of_settings(set, replicas) {
         note(&format!("note: {text}"));
@@ -333,7 +332,7 @@ fn notes_of_settings(set: &BTreeMap<String, String>, replicas: Option<usize>) ->
     notes
 }
 
-/// What a minimum means that is more than there are replicas.
+/// Returns a note if `min.insync.replicas` exceeds the replication factor.
 fn capped(min_isr: usize, replicas: usize) -> Option<String> {
     (min_isr > replicas).then(|| {
         let all = counted(replicas as u64, "replica", "replicas");
@@ -343,8 +342,8 @@ fn capped(min_isr: usize, replicas: usize) -> Option<String> {
     })
 }
 
-/// What the columns are, and a row for each partition. Only the logs of topics that are compacted
-/// are dirty.
+/// Returns the column headers and one row per partition. The dirty columns appear only for
+/// compacted topics.
 fn rows(
     partitions: &[Partition],
     is_compacted: bool,
@@ -449,15 +448,15 @@ pub(crate) fn source(source: ConfigSource) -> &'static str {
     }
 }
 
-/// What decides over loss and availability is shown wherever it comes from; of the rest what
-/// somebody has set.
+/// Configs that affect durability and availability. Others are shown only if they were set
+/// explicitly.
 const ALWAYS_SHOWN: [&str; 3] = [
     ACKS_DURABILITY,
     "min.insync.replicas",
     "unclean.leader.election.enable",
 ];
 
-/// The settings worth a line each, and what they mean for acknowledged records.
+/// Formats the notable configs and the resulting durability, one per line.
 fn settings(configs: &[ConfigEntry], replicas: usize) -> Vec<String> {
     let line = |entry: &ConfigEntry| {
         let value = or_dash(entry.value.as_ref());
@@ -475,8 +474,7 @@ fn settings(configs: &[ConfigEntry], replicas: usize) -> Vec<String> {
     always.chain(survival).chain(others.map(line)).collect()
 }
 
-/// What a record of this topic survives that acks=all has acknowledged, where a partition has as
-/// few as `replicas`.
+/// Describes which failures an `acks=all` record survives, given the smallest replica count.
 fn surviving(configs: &[ConfigEntry], replicas: usize) -> Option<String> {
     let unclean = value(configs, "unclean.leader.election.enable") == Some("true");
     let min_isr = min_isr(configs).min(replicas);
@@ -494,7 +492,7 @@ fn min_isr(configs: &[ConfigEntry]) -> usize {
         .unwrap_or(1)
 }
 
-/// Says where writes are refused although there is a leader.
+/// Warns about partitions that have a leader but are below `min.insync.replicas`.
 fn warn_of_refusals(configs: &[ConfigEntry], partitions: &[Partition]) {
     let wanted = min_isr(configs);
     for partition in partitions {
@@ -509,7 +507,7 @@ fn warn_of_refusals(configs: &[ConfigEntry], partitions: &[Partition]) {
     }
 }
 
-/// Says what two settings together do not do.
+/// Warns about misleading combinations of configs.
 fn warn(configs: &[ConfigEntry], replicas: usize) {
     let wanted = min_isr(configs);
     if let Some(text) = capped(wanted, replicas) {
@@ -524,7 +522,7 @@ fn warn(configs: &[ConfigEntry], replicas: usize) {
     }
 }
 
-/// What goes with the brokers' own topics.
+/// Returns an extra warning for deleting an internal topic.
 fn also_lost(topic: &str) -> String {
     let lost = match topic {
         "__consumer_offsets" => "every consumer group forgets how far it has read",
@@ -587,7 +585,7 @@ impl Add {
             plan
         } else {
             confirmed("This cannot be undone.", self.yes)?;
-            // A person may have thought about it for long: the time begins anew.
+            // Restart the timeout, because the prompt may have taken a long time.
             Admin::new(global)?
                 .send(Method::POST, &path, &request(false))
                 .await?

@@ -1,5 +1,7 @@
-//! `kuorum transactions`: which are open and for how long, and which of them nobody will end.
-//! Law: a transaction is aborted everywhere or nowhere, unless no coordinator counts on it.
+//! `kuorum transactions`: lists, describes and aborts transactions, and finds hanging ones.
+//!
+//! Invariant: an abort covers all of a transaction's partitions, unless no coordinator tracks the
+//! transaction.
 
 use std::collections::BTreeSet;
 
@@ -16,14 +18,14 @@ use crate::failure::Failure;
 use crate::output::{Output, confirmed, counted, json, list, note, or_dash, say, shortened, table};
 use crate::time;
 
-/// List, describe and abort transactions, and find those that nobody will end
+/// List, describe and abort transactions, and find hanging ones
 #[derive(Debug, Subcommand)]
 pub(crate) enum Transactions {
     /// List the transactions that are open
     List(List),
     /// Show a transactional id, and which partitions its transaction has written to
     Describe(Describe),
-    /// Find open transactions that nobody will end: consumers of committed records wait there
+    /// Find hanging transactions, which block read_committed consumers
     FindHanging,
     /// Abort an open transaction everywhere, or a hanging one in its partition
     Abort(Abort),
@@ -34,7 +36,7 @@ pub(crate) struct List {
     /// Also transactional ids whose last transaction has ended
     #[arg(long, conflicts_with = "open_for")]
     all: bool,
-    /// Only those that have been open for so long: 90s, 10m, 2h
+    /// Only transactions open for at least this long: 90s, 10m, 2h
     #[arg(long, value_name = "TIME", value_parser = time::length)]
     open_for: Option<u64>,
     /// Those in this state, open or not: Ongoing, PrepareCommit, CompleteAbort, …
@@ -55,7 +57,7 @@ pub(crate) struct Abort {
     /// The transactional.id of its producer, which is fenced
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     id: Option<String>,
-    /// A topic in which a transaction hangs; `find-hanging` says which, and where it begins
+    /// The topic of a hanging transaction, as shown by `find-hanging`
     #[arg(short, long, requires = "partition", requires = "start_offset")]
     topic: Option<String>,
     /// The partition
@@ -64,7 +66,7 @@ pub(crate) struct Abort {
     /// The first offset of the transaction in this partition
     #[arg(long, requires = "topic")]
     start_offset: Option<i64>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
 }
@@ -80,7 +82,7 @@ impl Transactions {
     }
 }
 
-/// Ends with the code for "in part" if coordinators could not be asked.
+/// Returns a partial failure if any coordinator was unreachable.
 fn partial(unreachable: &[i32], missing: &[i32]) -> Result<(), Failure> {
     let silent = match unreachable {
         [] => String::new(),
@@ -101,7 +103,7 @@ fn span(ms: i64) -> String {
 }
 
 impl List {
-    /// What is asked for, but for the page.
+    /// Returns the query parameters, without the page token.
     fn query(&self) -> String {
         let is_open = !self.all && self.state.is_none();
         let open_for = self.open_for.or(is_open.then_some(0));
@@ -264,7 +266,7 @@ impl Abort {
                 )
             }
             (None, Some(topic)) => {
-                // clap sees to it that they are there.
+                // Clap requires both together with `--topic`.
                 let (partition, start) = (
                     self.partition.unwrap_or_default(),
                     self.start_offset.unwrap_or_default(),
@@ -281,7 +283,7 @@ impl Abort {
             (None, None) => return Err(Failure::usage("a transaction is named by its id")),
         };
         confirmed(&question, self.yes)?;
-        // A person may have thought about it for long: the time begins anew.
+        // Restart the timeout, because the prompt may have taken a long time.
         Admin::new(global)?.order(Method::POST, &path).await?;
         match global.output {
             Output::Json => json(&serde_json::json!({ "aborted": true })),

@@ -1,5 +1,4 @@
-//! What a command says while it waits for somebody to answer.
-//! Law: silence is explained after a second, and once.
+//! Prints a one-time progress note when no broker has responded within a second.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,12 +7,12 @@ use kuorum_client::Cluster;
 
 use crate::output::note;
 
-/// How long a command may be silent before it says whom it asks.
+/// How long a command waits before it prints a progress note.
 pub(crate) const SILENCE: Duration = Duration::from_secs(1);
-/// How often it is looked whether somebody has answered.
+/// How often to check whether a broker has responded.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Does the work, and says whom it asks if no broker has answered after a second.
+/// Awaits `work`, printing the addresses being tried if no broker responds within a second.
 pub(crate) async fn for_brokers<T>(cluster: &Cluster, work: impl Future<Output = T>) -> T {
     let explain = async {
         tokio::time::sleep(SILENCE).await;

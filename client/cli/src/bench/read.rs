@@ -26,7 +26,7 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Fixes the offsets at once, so that nothing written afterwards is missed.
+    /// Resolves the start offsets immediately, so that no record written afterwards is missed.
     pub(super) async fn open(
         config: ConsumerConfig,
         topic: &str,
@@ -49,7 +49,7 @@ impl Reader {
         })
     }
 
-    /// The leader of each partition, as last heard.
+    /// Returns each partition's leader from the cached metadata.
     pub(super) fn leaders(&self) -> Vec<Option<i32>> {
         let view = self.consumer.cluster().view();
         let leader = |of: &TopicPartition| Some(view.leader(&of.topic, of.partition)?.0);
@@ -74,7 +74,7 @@ impl Reader {
         }
     }
 
-    /// Reads while the run is written, and then until it has all that was acknowledged.
+    /// Consumes during the run, and afterwards until all acknowledged records are read.
     pub(super) async fn follow(
         &mut self,
         run: Run,
@@ -87,7 +87,7 @@ impl Reader {
                 polled = self.poll(run, &mut seen) => polled?,
             }
         };
-        // Asking for the ends would delay the last records, so that is the last resort.
+        // Requesting the end offsets would delay the last records, so do that only as a fallback.
         if !self.wait_for(run, &acknowledged, &mut seen).await? {
             let ends = self.ends().await?;
             self.read_to(ends, |record| count(run, record, &mut seen))

@@ -137,7 +137,7 @@ impl Report {
         )
     }
 
-    /// Fails if the figures leave records out.
+    /// Returns an error if any records failed, were never sent or are missing.
     pub(super) fn verdict(&self) -> Result<(), Failure> {
         let mut problems = Vec::new();
         if let Some(produced) = &self.produced {

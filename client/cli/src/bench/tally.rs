@@ -28,7 +28,7 @@ impl Run {
         }
     }
 
-    /// How many records the rate asks for.
+    /// Returns the number of records to send, if the run has a rate.
     pub(super) fn planned(&self) -> Option<u64> {
         Some(self.length.as_secs().saturating_mul(self.rate?.into()))
     }
@@ -42,7 +42,7 @@ impl Run {
         value[8..STAMP].copy_from_slice(&number.to_be_bytes());
     }
 
-    /// The number of a record, unless somebody else wrote it.
+    /// Returns a record's sequence number, or `None` if it is not from this run.
     pub(super) fn number(&self, value: &[u8]) -> Option<u64> {
         let number =
             u64::from_be_bytes(*value.strip_prefix(&self.id.to_be_bytes())?.first_chunk()?);
@@ -75,7 +75,7 @@ impl Numbers {
     }
 }
 
-/// Microseconds, to three digits.
+/// A latency histogram in microseconds, with three significant digits.
 #[derive(Debug)]
 pub(super) struct Latencies(Histogram<u64>);
 
@@ -128,7 +128,7 @@ impl Stall {
     }
 }
 
-/// What became of the records that were written.
+/// The outcomes of the produced records.
 #[derive(Debug, Default)]
 pub(super) struct Written {
     pub(super) acknowledged: Numbers,
@@ -150,7 +150,8 @@ impl Written {
         }
     }
 
-    /// Records go to the partitions in turn. Those of one partition must be counted in order.
+    /// Counts one record's outcome. Partitions are used round-robin, and the records of each must
+    /// be counted in order.
     pub(super) fn outcome(
         &mut self,
         number: u64,

@@ -19,10 +19,10 @@ use crate::waiting;
 
 /// Values are cut from this many random bytes: more than a batch holds, so they do not compress.
 const NOISE: usize = 2 << 20;
-/// Records of a partition without an outcome. Normally `buffer.memory` is the tighter bound.
+/// Maximum pending records per partition. Normally `buffer.memory` is the tighter bound.
 const MAX_OPEN: usize = 1 << 20;
 
-/// A record's number, when it was due, and its outcome to come.
+/// A record's number, scheduled send time and pending delivery.
 type Sent = (u64, Duration, Result<Delivery, ProduceError>);
 
 pub(super) struct Writer {
@@ -69,7 +69,8 @@ impl Writer {
 
     pub(super) async fn write(self, run: Run) -> Written {
         let written = Arc::new(Mutex::new(Written::new(self.partitions, self.size)));
-        // One for each partition, so that a stalled partition does not delay the others' timing.
+        // One collector per partition, so that a stalled partition does not skew the others'
+        // timing.
         let mut collectors = JoinSet::new();
         let mut queues = Vec::new();
         for _ in 0..self.partitions {
@@ -132,7 +133,8 @@ async fn collect(run: Run, mut sent: mpsc::Receiver<Sent>, written: Arc<Mutex<Wr
     }
 }
 
-/// The task lasts as long as the process: once Ctrl-C is caught, it no longer ends it by itself.
+/// Returns a flag that Ctrl-C sets. The task runs until the process exits, because installing the
+/// handler disables the default of terminating on Ctrl-C.
 fn stop_on_ctrl_c() -> Arc<AtomicBool> {
     let stop = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&stop);

@@ -1,6 +1,7 @@
-//! `kuorum consume -G`: as a member of a consumer group.
-//! Law: an offset is committed only after its record was written to stdout. Whatever ends the
-//! reading, the member leaves.
+//! `kuorum consume -G`: consumes as a member of a consumer group.
+//!
+//! Invariant: an offset is committed only after its record was written to stdout. The member leaves
+//! the group however the command ends.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
@@ -17,22 +18,21 @@ use crate::format::Format;
 use crate::output::{note, unread};
 use crate::{Global, waiting};
 
-/// How long the last commit and the goodbye may take.
+/// Timeout for the final commit and for leaving the group.
 const LEAVE: Duration = Duration::from_secs(10);
 
-/// How long a member may be without partitions before it is said what it waits for.
+/// How long a member may have no partitions before a note explains why.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How long the group may take to share its partitions out when the session of a member that was
-/// killed has ended.
+/// Time allowed for the rebalance after a killed member's session expires.
 const AFTER_SESSION: Duration = Duration::from_secs(15);
 
 /// What a member without partitions waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Waits {
-    /// To hear which are its own.
+    /// The rebalance has not finished.
     ForGroup,
-    /// For somebody to leave one to it.
+    /// All partitions are assigned to other members.
     ForPartition,
 }
 
@@ -45,7 +45,7 @@ impl Waits {
         }
     }
 
-    /// Why there is nothing to read. `trouble` is what went wrong last, if anything did.
+    /// Explains why there is nothing to read. `trouble` is the latest error, if any.
     fn why(self, trouble: Option<&str>) -> String {
         match (self, trouble) {
             (Self::ForPartition, _) => "the others of the group have them all".to_owned(),
@@ -57,7 +57,7 @@ impl Waits {
         }
     }
 
-    /// How long it is waited for, if no record may be missing for longer than `idle`.
+    /// Returns how long to wait in this state, given the `idle` timeout.
     fn limit(self, idle: Duration, session: Duration) -> Duration {
         match self {
             Self::ForGroup => idle.max(session + AFTER_SESSION),
@@ -68,23 +68,23 @@ impl Waits {
 
 /// Why the reading ended.
 enum End {
-    /// All that was asked for is there.
+    /// The requested records were read, or a signal arrived.
     Done,
     /// No record came for too long.
     Idle(Duration),
-    /// Nobody reads stdout any more.
+    /// The reader of stdout closed the pipe.
     Unread,
 }
 
 /// What one command has read.
 struct Progress {
     left: u64,
-    /// Where the next record stands in each partition that the last poll brought, unless all of it
-    /// was written.
+    /// The next offset to print in each partition of the last poll, or `None` if the whole poll was
+    /// printed.
     cut: Option<BTreeMap<TopicPartition, i64>>,
-    /// The ends of the partitions as they were first told.
+    /// The first end offset reported for each partition.
     ends: BTreeMap<TopicPartition, i64>,
-    /// What it waits for, if that was said.
+    /// The wait reason that was already printed, if any.
     told: Option<Waits>,
 }
 
@@ -138,7 +138,7 @@ impl Consume {
         };
         let left = tokio::select! {
             left = leaving => left,
-            // Whoever asks twice does not want to wait for the coordinator.
+            // A second signal exits without waiting for the coordinator.
             () = asked_to_end(&mut interrupt, &mut terminate) => Ok(()),
         };
         match end? {
@@ -162,7 +162,7 @@ impl Consume {
         })
     }
 
-    /// Writes what comes until there is a reason to end.
+    /// Polls and prints records until a stop condition is met.
     async fn follow(
         &self,
         consumer: &mut GroupConsumer,
@@ -227,7 +227,7 @@ impl Consume {
         Ok(End::Done)
     }
 
-    /// Writes as many as are still wanted.
+    /// Prints records up to the remaining `--count`.
     fn write(
         &self,
         records: &[ConsumerRecord],
@@ -277,8 +277,8 @@ async fn asked_to_end(interrupt: &mut Signal, terminate: &mut Signal) {
     }
 }
 
-/// Whether all partitions of this member have been read up to the ends that their leaders told
-/// first. One that has none yet waits for them.
+/// Whether every assigned partition has been read up to its first reported end offset. Returns
+/// false while no partitions are assigned.
 fn is_at_end(
     consumer: &GroupConsumer,
     ends: &mut BTreeMap<TopicPartition, i64>,
@@ -295,7 +295,7 @@ fn is_at_end(
     Ok(is_at_end.unwrap_or(false))
 }
 
-/// `assigned payments-0, payments-1; given back payments-2`.
+/// Formats assignment changes: `assigned: payments-0, payments-1; given back: payments-2`.
 fn told_changes(changes: &BTreeMap<TopicPartition, PartitionChange>) -> String {
     let words = [
         (PartitionChange::Assigned, "assigned"),

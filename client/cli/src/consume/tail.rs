@@ -1,6 +1,7 @@
 //! `--offset -N`: finds where the last N records of each partition begin.
-//! Law: it counts records, not offsets. Markers, aborted records and compacted ones have offsets
-//! too, so it reads backwards in windows that double until it has seen enough.
+//!
+//! Transaction markers, aborted records and compacted records also occupy offsets, so subtracting N
+//! is not enough. The search reads backwards in doubling windows until it has counted N records.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -19,7 +20,7 @@ struct Search {
     log_start: i64,
     /// The offsets that are being read.
     window: std::ops::Range<i64>,
-    /// How many records are wanted beyond those of the later windows.
+    /// How many records are still needed after counting the windows already read.
     wanted: usize,
     /// The last offsets of this window that are records, at most `wanted`.
     seen: VecDeque<i64>,
@@ -34,7 +35,7 @@ impl Search {
             wanted: usize::try_from(count).unwrap_or(usize::MAX),
             seen: VecDeque::new(),
         };
-        // A log with no more offsets than that is wanted whole, and need not be read twice.
+        // If the log has at most `count` offsets, all of it is needed, so skip the search.
         if u64::try_from(end - log_start).unwrap_or(0) <= count {
             search.window = log_start..log_start;
         }
@@ -50,7 +51,8 @@ impl Search {
         }
     }
 
-    /// The window has been read. Returns where to begin, or moves to the window before it.
+    /// Finishes the current window. Returns the start offset if found, or else moves to the
+    /// preceding window.
     fn advance(&mut self) -> Option<i64> {
         let std::ops::Range { start, end } = self.window;
         if self.seen.len() == self.wanted || start <= self.log_start {

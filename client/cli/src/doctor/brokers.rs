@@ -91,8 +91,8 @@ pub(super) async fn examine(
     Ok(first)
 }
 
-/// Whether `address` accepts a connection and then neither responds nor closes it, for which
-/// neither a firewall nor a wrong address is to blame.
+/// Whether `address` accepts a connection and then neither responds nor closes it. That rules out a
+/// firewall or a wrong address.
 async fn accepts_and_ignores(address: &str) -> bool {
     const TIMEOUT: Duration = Duration::from_secs(1);
     /// ApiVersions, version 0, without a client id.
@@ -109,7 +109,8 @@ async fn accepts_and_ignores(address: &str) -> bool {
     matches!(error, Ok(Some(ErrorKind::WouldBlock | ErrorKind::TimedOut)))
 }
 
-/// Dials a broker's advertised address, and says so if something else answers there.
+/// Connects to a broker's advertised address. Returns a message if another broker or cluster
+/// responds.
 async fn mismatch(
     cluster: &Cluster,
     id: i32,
@@ -124,7 +125,7 @@ async fn mismatch(
     if link.call(&request, deadline).await?.cluster_id != cluster.view().cluster_id {
         return Ok(Some("another cluster answers there".to_owned()));
     }
-    // No response names its sender, but a broker describes no settings except its own.
+    // Responses do not identify their sender, but a broker describes only its own configs.
     let request = DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
             resource_type: BROKER_RESOURCE,

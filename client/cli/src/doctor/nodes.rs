@@ -12,7 +12,8 @@ use crate::Global;
 use crate::admin::{self, Admin};
 use crate::failure::Failure;
 
-/// `view` is the cluster as clients see it, if a broker answered.
+/// Probes the controllers and brokers over HTTP. `view` is the client metadata, if a broker
+/// responded.
 pub(super) async fn examine(
     global: &Global,
     view: Option<&View>,

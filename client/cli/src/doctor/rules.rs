@@ -1,4 +1,4 @@
-//! What `doctor` concludes from what it saw. Pure.
+//! Pure rules that turn `doctor`'s probe results into findings.
 
 use std::net::IpAddr;
 
@@ -60,14 +60,14 @@ impl Check {
 }
 
 impl Finding {
-    /// Adds what to do, if something is wrong.
+    /// Attaches advice if the finding is a warning or failure.
     pub(super) fn advise(mut self, advice: &'static str) -> Self {
         self.advice = matches!(self.level, Level::Warning | Level::Failed).then_some(advice);
         self
     }
 }
 
-/// Whether `host:port` means the machine of whoever dials it.
+/// Whether `host:port` is a loopback or unspecified address.
 fn is_local(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     match host.trim_matches(['[', ']']).parse::<IpAddr>() {
@@ -103,8 +103,8 @@ pub(super) fn listener(
         .advise(ADVERTISED)
 }
 
-/// Judges an HTTP `Date` by when the request left and the answer came, all in seconds since 1970.
-/// The date is rounded down and the answer may be slow, so only the certain difference counts.
+/// Checks clock skew from an HTTP `Date` and the send and receive times, all in Unix seconds. The
+/// date is rounded down and the response may be slow, so only the provable skew counts.
 pub(super) fn clock(subject: &str, sent: f64, date: f64, received: f64) -> Finding {
     let (ahead, behind) = (date - received, sent - (date + 1.0));
     let skew = ahead.max(behind);

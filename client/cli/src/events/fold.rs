@@ -1,28 +1,27 @@
-//! Events as lines for people.
-//! Law: pure. What happens to many partitions of an internal topic at once is one line, which says
-//! how many they are.
+//! Pure conversion of events to output lines. Similar events on many partitions of an internal
+//! topic are merged into one line with a partition count.
 
 use std::collections::BTreeSet;
 
 use kuorum_admin_api::Event;
 use serde_json::Value;
 
-/// So long after the first of them events may be on its line.
+/// How long after a line's first event further events may be merged into it.
 const TOGETHER_MS: i64 = 10_000;
 
-/// One event, or several that say the same.
+/// One event, or several similar events merged.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Line {
-    /// The newest, so that whoever goes on after its id sees none of them again.
+    /// The newest event, so that resuming after its id repeats none of the merged events.
     pub(super) event: Event,
-    /// What it says without its partition, if it may stand for others.
+    /// The message without the partition, if the event can be merged.
     same: Option<String>,
     partitions: BTreeSet<i32>,
     begun_ms: i64,
 }
 
 impl Line {
-    /// A line for one event, which may stay alone.
+    /// Creates a line from one event.
     fn new(event: Event, same: Option<String>) -> Self {
         Self {
             same,
@@ -32,7 +31,7 @@ impl Line {
         }
     }
 
-    /// What happened, in one sentence.
+    /// Returns the line's message.
     pub(super) fn message(&self) -> String {
         match (&self.same, self.partitions.len(), &self.event.topic) {
             (Some(same), 2.., Some(topic)) => {
@@ -51,12 +50,12 @@ impl Line {
     }
 }
 
-/// Lines that may still grow.
+/// Lines into which more events may still be merged.
 #[derive(Debug, Default)]
 pub(super) struct Lines(Vec<Line>);
 
 impl Lines {
-    /// Adds the next event, unless it has to be a line of its own: then it is given back.
+    /// Merges or buffers an event. If it cannot be merged, returns it as a line of its own.
     pub(super) fn take(&mut self, event: Event) -> Option<Line> {
         let Some(same) = same(&event) else {
             return Some(Line::new(event, None));
@@ -73,7 +72,7 @@ impl Lines {
         None
     }
 
-    /// What has been gathered.
+    /// Removes and returns the buffered lines in id order.
     pub(super) fn end(&mut self) -> Vec<Line> {
         let mut lines = std::mem::take(&mut self.0);
         lines.sort_by_key(|line| line.event.id);
@@ -81,7 +80,7 @@ impl Lines {
     }
 }
 
-/// The lines of these events, which come oldest first.
+/// Merges events, given oldest first, into lines.
 pub(super) fn folded(events: impl IntoIterator<Item = Event>) -> Vec<Line> {
     let mut growing = Lines::default();
     let mut lines: Vec<Line> = Vec::new();
@@ -99,17 +98,16 @@ pub(super) fn each(events: impl IntoIterator<Item = Event>) -> Vec<Line> {
     lines.collect()
 }
 
-/// Whether no event older than those at hand, the oldest of which is of `oldest_ms`, could belong
-/// to these lines.
+/// Whether no event older than `oldest_ms` could be merged into these lines.
 pub(super) fn are_whole(lines: &[Line], oldest_ms: i64) -> bool {
     let may_grow = |line: &Line| line.same.is_some() && line.begun_ms - oldest_ms <= TOGETHER_MS;
     !lines.iter().any(may_grow)
 }
 
-/// What is said of a partition that many others of its topic go through as well. Epochs differ, and
-/// so does the order of replicas: who came and who went does not.
+/// Returns the partition-independent message by which events are merged, if this event can be. It
+/// omits epochs and replica order, which differ between partitions.
 fn same(event: &Event) -> Option<String> {
-    // Kafka's names of topics of its own begin so.
+    // Kafka's internal topics have this prefix.
     let is_internal = event.topic.as_ref()?.starts_with("__");
     if !is_internal || event.partition.is_none() {
         return None;

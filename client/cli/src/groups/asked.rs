@@ -1,5 +1,5 @@
-//! The brokers, asked about groups.
-//! Law: every broker is asked for its groups, and a group's coordinator for everything else.
+//! Kafka protocol requests for the group commands. ListGroups goes to every broker, and requests
+//! about one group go to its coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -22,16 +22,15 @@ use super::lag::Lag;
 use crate::failure::Failure;
 use crate::{Bootstrap, Global, waiting};
 
-/// How long some brokers may be silent before what the others know is shown.
+/// How long to wait for unresponsive brokers before showing partial results.
 const FOR_ALL: Duration = Duration::from_secs(5);
-/// How long one broker may take over its groups.
+/// Timeout for listing one broker's groups.
 const ANSWER: Duration = Duration::from_secs(2);
 /// The pause between two tries.
 const PAUSE: Duration = Duration::from_millis(200);
-/// How long brokers may say that there is no such topic before they are believed: one that was just
-/// made is new to some.
+/// How long to retry an unknown topic, since a new topic takes time to reach all brokers.
 const TO_BE_KNOWN: Duration = Duration::from_secs(1);
-/// How many groups are described in one answer.
+/// Maximum number of groups per DescribeGroups request.
 const AT_ONCE: usize = 500;
 
 /// A group in a list.
@@ -39,24 +38,23 @@ const AT_ONCE: usize = 500;
 pub(super) struct Listed {
     pub(super) group: String,
     pub(super) state: String,
-    /// How many there are, unless the group has just moved to another broker.
+    /// The member count, or `None` if the group has just moved to another coordinator.
     pub(super) members: Option<usize>,
-    /// Which of Kafka's group protocols it speaks: `classic` or `consumer`. Empty if its
-    /// coordinator does not say.
+    /// The group protocol: `classic` or `consumer`. Empty if the coordinator does not report it.
     #[serde(rename = "type")]
     pub(super) kind: String,
-    /// What its members share out; empty if it never had any.
+    /// The protocol type, such as `consumer`. Empty if the group never had members.
     pub(super) protocol_type: String,
     pub(super) coordinator: i32,
     #[serde(flatten)]
     pub(super) lag: Lag,
-    /// Why nobody should expect it to read on by itself.
+    /// Why the group is stuck, if it is.
     pub(super) stuck: Option<String>,
 }
 
 impl Listed {
-    /// The protocol in one word, and what its members share out if that is not partitions. None if
-    /// it never had members.
+    /// Returns the group protocol, followed by the protocol type unless that is `consumer`. `None`
+    /// if the group never had members.
     pub(super) fn protocol(&self) -> Option<String> {
         match (self.kind.as_str(), self.protocol_type.as_str()) {
             (_, "") => None,
@@ -87,12 +85,13 @@ impl Brokers {
         self.consumer.cluster().view().cluster_id.clone()
     }
 
-    /// Does the work, and says whom it asks if nobody answers.
+    /// Awaits `work`, printing a progress note if no broker responds.
     pub(super) async fn patiently<T>(&self, work: impl Future<Output = T>) -> T {
         waiting::for_brokers(self.consumer.cluster(), work).await
     }
 
-    /// All groups by name, and the brokers that did not tell theirs, with the reasons.
+    /// Returns all groups sorted by name, and the error of each broker that did not list its
+    /// groups.
     pub(super) async fn list(&self) -> Result<(Vec<Listed>, BTreeMap<i32, String>), Failure> {
         let cluster = self.consumer.cluster();
         let mut seen = 0;
@@ -118,7 +117,7 @@ impl Brokers {
                     Err(error) => return Err(error.into()),
                 }
             }
-            // Groups move away from a broker that is gone: then all are asked anew.
+            // A failed broker's groups move to other coordinators, so a retry queries all brokers.
             if silent.is_empty() || Instant::now() + PAUSE >= until {
                 return Ok((groups.into_values().collect(), silent));
             }
@@ -169,7 +168,7 @@ impl Brokers {
         Ok(listed)
     }
 
-    /// One group with its coordinator, if it is there.
+    /// Returns a group's coordinator id and description, or `None` if it does not exist.
     pub(super) async fn describe(
         &self,
         group: &str,
@@ -251,7 +250,7 @@ impl Brokers {
         Ok(committed)
     }
 
-    /// Those of these partitions that are (still) there.
+    /// Returns those of `partitions` that still exist.
     pub(super) async fn existing(
         &self,
         partitions: BTreeSet<TopicPartition>,
@@ -269,8 +268,8 @@ impl Brokers {
         Ok(partitions.into_iter().filter(is_there).collect())
     }
 
-    /// Where these partitions begin and end, as far as that can be told soon, and why others are
-    /// missing.
+    /// Returns the offset range of each partition whose leader responds in time, and the error for
+    /// the others.
     pub(super) async fn logs(
         &self,
         partitions: BTreeSet<TopicPartition>,
@@ -288,7 +287,8 @@ impl Brokers {
         Ok((logs.collect(), no_end.or(no_start)))
     }
 
-    /// Finds a place in all of these partitions; −1 where there is no record so late.
+    /// Looks up the offset of `place` in each partition; −1 if no record is at or after the
+    /// timestamp.
     pub(super) async fn places(
         &self,
         partitions: &[TopicPartition],
@@ -312,7 +312,7 @@ impl Brokers {
         Ok(i32::try_from(known.partitions.len()).unwrap_or(i32::MAX))
     }
 
-    /// Commits offsets for a group without members. Returns what was refused.
+    /// Commits offsets for an empty group. Returns the errors by partition.
     pub(super) async fn commit(
         &self,
         group: &str,
@@ -343,7 +343,8 @@ impl Brokers {
         let cluster = self.consumer.cluster();
         let (_, answer) = cluster
             .ask_coordinator(group, &request, self.deadline, |answer| {
-                // Offsets that were taken are written again to the same effect.
+                // Retrying the whole request is safe: committing an offset again has no further
+                // effect.
                 let all = answer.topics.iter().flat_map(|topic| &topic.partitions);
                 let mut codes = all.map(|at| ErrorCode::from(at.error_code));
                 codes.find(|code| code.is_retriable()).unwrap_or_default()
@@ -381,14 +382,14 @@ impl Brokers {
         let result = answer.results.first().ok_or_else(empty)?;
         match ErrorCode::from(result.error_code) {
             ErrorCode::NonEmptyGroup => Err(has_members_now(group)),
-            // It was there a moment ago: an earlier try did it, or somebody else.
+            // The group existed a moment ago, so an earlier attempt or another client deleted it.
             ErrorCode::GroupIdNotFound => Ok(()),
             _ => Ok(refused(result.error_code, || format!("group {group}"))?),
         }
     }
 }
 
-/// Somebody joined after it was looked.
+/// The error for a member that joined after the group was checked to be empty.
 fn has_members_now(group: &str) -> Failure {
     Failure::refused(format!(
         "nothing was changed: somebody has just joined group {group}; `kuorum groups describe` says who"
@@ -399,7 +400,7 @@ fn empty() -> Failure {
     Failure::refused("the broker's answer is empty")
 }
 
-/// An error in an answer that says no more than its code.
+/// Converts a response's error code, which has no message, to a `Result`.
 fn refused(code: i16, doing: impl FnOnce() -> String) -> Result<(), ClientError> {
     match ErrorCode::from(code) {
         ErrorCode::None => Ok(()),

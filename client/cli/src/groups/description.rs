@@ -1,5 +1,4 @@
-//! A group as `kuorum groups describe` shows it.
-//! Law: pure. Of a partition it is told what is known, and what is not is named as such.
+//! Builds the output of `kuorum groups describe`, without I/O. Unknown values are shown as unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -13,21 +12,21 @@ use super::members::Member;
 use super::members_of;
 use crate::output::{counted, or_dash};
 
-/// How far a group is in one partition, and who reads it.
+/// A group's offset, lag and assigned member for one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Reading {
     topic: String,
     partition: i32,
-    /// The next record that the group will read, if it has committed one.
+    /// The committed offset, if any.
     committed: Option<i64>,
     end: Option<i64>,
     /// How many records are left to read, if that is known.
     pub(super) lag: Option<i64>,
     /// `lag` is an upper bound: it may include offsets that hold no record.
     pub(super) lag_estimated: bool,
-    /// The group has left the topic.
+    /// The group no longer subscribes to the topic.
     unsubscribed: bool,
-    /// The log ends before what is committed: it was cut or made anew.
+    /// The committed offset is beyond the log end, because the log was truncated or recreated.
     past_end: bool,
     member_id: Option<String>,
 }
@@ -35,16 +34,16 @@ pub(super) struct Reading {
 /// How many offsets of a log are left to read, if that is known.
 fn left(log: &Range<i64>, committed: Option<i64>) -> Option<i64> {
     match committed {
-        // Nobody knows where its reader goes on.
+        // The consumer's reset position is unknown.
         Some(committed) if committed > log.end => None,
         Some(committed) => Some(log.end - committed.max(log.start)),
-        // Its reader may begin anywhere.
+        // Without a committed offset, the consumer may start anywhere.
         None => log.is_empty().then_some(0),
     }
 }
 
-/// All partitions that the group has committed offsets of or reads, in order. Where the
-/// coordinator has `counted` the unread records, its figures replace the difference of offsets.
+/// Returns the group's committed or assigned partitions, in order. The coordinator's record counts
+/// in `counted` take precedence over offset differences.
 pub(super) fn readings(
     members: &[Member],
     committed: &BTreeMap<TopicPartition, i64>,
@@ -100,13 +99,12 @@ pub(super) struct Description {
     pub(super) group: String,
     pub(super) state: String,
     pub(super) protocol_type: String,
-    /// How the members share the partitions out.
+    /// The assignor's name.
     pub(super) protocol: String,
     pub(super) coordinator: i32,
     #[serde(flatten)]
     pub(super) lag: Lag,
-    /// Why nobody should expect it to read on by itself; none if it is not stuck, or nobody could
-    /// say.
+    /// Why the group is stuck. `None` if it is not stuck or that is unknown.
     pub(super) stuck: Option<String>,
     pub(super) members: Vec<Member>,
     pub(super) partitions: Vec<Reading>,
@@ -139,7 +137,8 @@ impl Description {
         )
     }
 
-    /// What the columns of [`Self::rows`] are. Only static members have names of their own.
+    /// Returns the column headers of [`Self::rows`]. `INSTANCE` appears only if there are static
+    /// members.
     pub(super) fn columns(&self) -> Vec<&'static str> {
         let mut columns = vec![
             "TOPIC",

@@ -1,27 +1,28 @@
-//! How much a group has left to read.
-//! Law: a partition whose lag is not known counts as one more that is not known, never as one
-//! without.
+//! Consumer group lag, summed over partitions.
+//!
+//! Invariant: a partition with unknown lag is counted as unknown, never as zero.
 
 use std::fmt;
 
 use kuorum_admin_api::Group;
 use serde::Serialize;
 
-/// The lag of several partitions: `55`, `55+` if it is not known of all, `-` if of none.
+/// The total lag of several partitions. Displayed as `55`, as `55+` if some are unknown, or as `-`
+/// if all are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Lag {
-    /// Records left to read, in all partitions of which that is known; none if it is known of none.
+    /// The sum of the known lags, or `None` if none is known.
     #[serde(rename = "lag")]
     pub(super) records: Option<i64>,
     /// `records` is an upper bound.
     #[serde(rename = "lag_estimated")]
     pub(super) estimated: bool,
-    /// How many partitions are not in it; none if nobody could say.
+    /// The number of partitions with unknown lag, if available.
     pub(super) unknown_partitions: Option<usize>,
 }
 
 impl Lag {
-    /// Whether there may be more.
+    /// Whether the lag of some partitions is unknown.
     pub(super) fn is_partial(self) -> bool {
         self.unknown_partitions.is_some_and(|count| count > 0)
     }

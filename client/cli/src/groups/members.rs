@@ -1,5 +1,5 @@
-//! Who is in a group, and what each member reads.
-//! Law: pure. An assignment that cannot be read is told apart from one of nothing.
+//! Decodes a group's members and their assignments. An undecodable assignment is distinguished from
+//! an empty one.
 
 use bytes::Bytes;
 use kuorum_client::TopicPartition;
@@ -9,14 +9,14 @@ use serde::{Serialize, Serializer};
 
 use crate::output::visible;
 
-/// What the members of a group speak that share partitions out. Others, as Kafka Connect's workers,
-/// share out something else.
+/// The protocol type of groups that assign partitions. Others, such as Kafka Connect workers,
+/// assign other resources.
 const CONSUMER: &str = "consumer";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Member {
     pub(super) member_id: String,
-    /// The name of a static member.
+    /// The `group.instance.id` of a static member.
     pub(super) instance_id: Option<String>,
     pub(super) client_id: String,
     pub(super) host: String,
@@ -63,15 +63,14 @@ fn host(member: &DescribedGroupMember) -> &str {
     host.strip_prefix('/').unwrap_or(host)
 }
 
-/// `reader on 10.0.0.1 (reader-5f0c)`, to tell a person whom to stop.
+/// Formats a member for error messages: `reader on 10.0.0.1 (reader-5f0c)`.
 pub(super) fn name(member: &DescribedGroupMember) -> String {
     let (client, id) = (&member.client_id, &member.member_id);
     visible(&format!("{client} on {} ({id})", host(member))).into_owned()
 }
 
-/// The partitions in an assignment of the consumer protocol: a version, and the partitions of each
-/// topic. What later versions have comes behind that. Between two generations a member has no
-/// assignment, which is empty.
+/// Decodes the partitions of a consumer protocol assignment, ignoring the fields after them. The
+/// assignment is empty between generations.
 fn assigned(assignment: &Bytes) -> Result<Vec<TopicPartition>, WireError> {
     let mut partitions = Vec::new();
     if assignment.is_empty() {

@@ -1,6 +1,7 @@
-//! `kuorum groups reset`: where a group begins to read when it is next started.
-//! Law: everything is planned before anything is written, and written only with --execute. An
-//! offset that is not in the log is moved to the nearest that is, and that is said.
+//! `kuorum groups reset`: changes a group's committed offsets.
+//!
+//! Invariant: all offsets are computed first, and committed only with `--execute`. An out-of-range
+//! offset is clamped to the log, with a remark.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -15,8 +16,8 @@ use crate::failure::Failure;
 use crate::output::{Output, json, note, or_dash, table};
 use crate::{Bootstrap, time};
 
-// The groups name their members: one of the struct's own would have all of its arguments in it,
-// also --execute.
+// The argument groups list their members, because the struct's implicit group would include every
+// argument, even `--execute`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("to").required(true).args(
     ["to_earliest", "to_latest", "to_offset", "to_time", "shift_by"])))]
@@ -29,13 +30,13 @@ pub(crate) struct Reset {
     /// A topic, or some of its partitions: payments, payments:0,1; may be repeated
     #[arg(short, long, value_name = "TOPIC[:PARTITIONS]", value_parser = chosen)]
     topic: Vec<Chosen>,
-    /// Everything that the group has committed offsets of
+    /// All partitions for which the group has committed offsets
     #[arg(long)]
     all_topics: bool,
-    /// To the first record that is there
+    /// To the earliest offset
     #[arg(long)]
     to_earliest: bool,
-    /// To what is written from now on
+    /// To the latest offset
     #[arg(long)]
     to_latest: bool,
     /// To this offset, a number from 0 on
@@ -50,10 +51,10 @@ pub(crate) struct Reset {
         allow_hyphen_values = true
     )]
     to_time: Option<String>,
-    /// So many records on, or back if negative
+    /// Shift by this many records, backwards if negative
     #[arg(long, value_name = "RECORDS", allow_negative_numbers = true)]
     shift_by: Option<i64>,
-    /// Do it; otherwise it is only shown
+    /// Apply the reset; otherwise it is only shown
     #[arg(long)]
     execute: bool,
     /// Only show what would be done, which is the default
@@ -89,25 +90,26 @@ fn chosen(text: &str) -> Result<Chosen, String> {
     }
 }
 
-/// Reads an offset. Elsewhere one below 0 counts from the end, so it is told what does that here.
+/// Parses an offset. Negative offsets count from the end in `consume`, so the error points to
+/// `--shift-by`.
 fn offset(text: &str) -> Result<i64, String> {
     text.parse().ok().filter(|offset| *offset >= 0).ok_or_else(|| {
         "an offset is a number from 0 on; --shift-by -5 goes five records back from what is committed".to_owned()
     })
 }
 
-/// Where a group is to go on.
+/// The target of a reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum To {
     Earliest,
     Latest,
     Offset(i64),
-    /// Where the first record from some time on is, if there is one.
+    /// The offset found for a timestamp, if any.
     Time(Option<i64>),
     Shift(i64),
 }
 
-/// What is known of a partition.
+/// A partition's log range and committed offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Known {
     start: i64,
@@ -115,7 +117,7 @@ struct Known {
     committed: Option<i64>,
 }
 
-/// The new offset, if there is to be one, and what a person should know of it.
+/// Returns the new offset, if any, and an optional remark for the user.
 fn planned(to: To, known: Known) -> (Option<i64>, Option<String>) {
     let Known {
         start,
@@ -145,15 +147,15 @@ fn planned(to: To, known: Known) -> (Option<i64>, Option<String>) {
     (Some(wanted.max(start).min(end)), remark)
 }
 
-/// What is to become of one partition.
+/// The planned reset of one partition.
 #[derive(Debug, Serialize)]
 struct Step {
     topic: String,
     partition: i32,
     committed: Option<i64>,
-    /// Where the group is to go on; none if that stays as it is.
+    /// The new offset, or `None` if it is unchanged.
     new: Option<i64>,
-    /// How much there is to read from there.
+    /// The lag after the reset.
     lag: Option<i64>,
     remark: Option<String>,
 }
@@ -167,7 +169,7 @@ struct Report {
 
 impl Reset {
     pub(super) async fn run(&self, brokers: &Brokers, output: Output) -> Result<(), Failure> {
-        // A time that cannot be read is told before anybody is asked.
+        // Report an invalid time before sending any request.
         let at = self.to_time.as_deref().map(moment).transpose()?;
         let is_there = match brokers.describe(&self.group).await? {
             Some((_, group)) => {
@@ -175,7 +177,8 @@ impl Reset {
                 true
             }
             None if self.all_topics => return Err(no_group(&self.group)),
-            // It would be made, and nobody who types its name would find it.
+            // Do not create a group whose name has surrounding whitespace: it would be hard to
+            // find.
             None if self.group.trim() != self.group => return Err(no_group(&self.group)),
             None => false,
         };
@@ -242,7 +245,7 @@ impl Reset {
         Ok(())
     }
 
-    /// What was asked for, in a partition where `at_time` is what was found by time.
+    /// Returns the reset target for a partition. `at_time` is the result of its timestamp lookup.
     fn to(&self, at_time: Option<i64>) -> To {
         match (self.to_offset, self.shift_by) {
             (Some(offset), _) => To::Offset(offset),
@@ -253,7 +256,7 @@ impl Reset {
         }
     }
 
-    /// The partitions that are meant.
+    /// Returns the partitions selected by `--topic` or `--all-topics`.
     async fn partitions(
         &self,
         brokers: &Brokers,

@@ -1,6 +1,7 @@
-//! What controllers know of groups and brokers do not tell clients: how much all have left to read,
-//! and which are stuck.
-//! Law: nobody waits long for it, and what another cluster says is not believed.
+//! Fetches group lag and stuck status from the admin API, since brokers do not expose them to
+//! clients.
+//!
+//! Requests have a short timeout, and results from a different cluster are rejected.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +11,17 @@ use crate::Global;
 use crate::admin::{Admin, escaped};
 use crate::failure::Failure;
 
-/// How many seconds controllers have.
+/// Timeout for the admin API, in seconds.
 const PATIENCE: u64 = 3;
 
-/// What was found, and in which cluster.
+/// A result and the id of the cluster that returned it.
 pub(super) struct Found<T> {
     cluster_id: String,
     found: T,
 }
 
 impl<T> Found<T> {
-    /// What was found, if it is of this cluster.
+    /// Returns the result, or an error if it came from a different cluster.
     pub(super) fn of(self, cluster_id: Option<String>) -> Result<T, Failure> {
         match cluster_id {
             Some(id) if id != self.cluster_id => Err(Failure::usage(format!(
