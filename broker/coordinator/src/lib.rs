@@ -1,7 +1,10 @@
-//! Consumer groups and transactions as replicated state machines, one for each partition of
+//! The group and transaction coordinators as replicated state machines, one for each partition of
 //! `__consumer_offsets` and `__transaction_state`.
-//! Law: pure. Time, names and what was committed are handed in; records to write and answers are
-//! handed out. What must survive a failover changes only when its record is committed.
+//!
+//! The crate does no I/O. The caller supplies time, unique ids and commit results, and receives
+//! records to write and responses to send.
+//!
+//! Invariant: state that must survive a failover is final only once its record is committed.
 
 #[cfg(feature = "mutations")]
 #[macro_use(without)]

@@ -1,6 +1,6 @@
-//! What consumer groups and transactions have in common: a replicated state machine for each
-//! partition of a topic of their own.
-//! Law: pure. Whoever runs a machine appends its writes in their order, and tells it when each is
+//! The state machine interface shared by the group and transaction coordinators.
+//!
+//! A machine does no I/O. Its caller must append the writes in order and report when each is
 //! committed.
 
 use std::time::Duration;
@@ -20,26 +20,27 @@ pub struct Write {
     pub number: u64,
     /// Keys and values; without a value it is a tombstone.
     pub records: Vec<(Bytes, Option<Bytes>)>,
-    /// They count when the transaction of this producer is committed.
+    /// If set, the records take effect only when this producer's transaction commits.
     pub producer: Option<TransactionalProducer>,
 }
 
-/// Who has a transaction, as it is known in every partition that the transaction writes to.
+/// The id and epoch of a transactional producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionalProducer {
     pub id: ProducerId,
     pub epoch: ProducerEpoch,
 }
 
-/// Everything that one or more calls have led to. `T` is who waits for an `A`.
+/// The output of one or more calls. `T` identifies a pending request, `A` is a response and `E` an
+/// event.
 #[must_use]
 #[derive(Debug)]
 pub struct Effects<T, A, E> {
-    /// Requests that are over.
+    /// Responses to completed requests.
     pub answers: Vec<(T, Result<A, ErrorCode>)>,
     /// To be appended in this order.
     pub writes: Vec<Write>,
-    /// What happened, for others to act on.
+    /// Events for the caller to act on.
     pub events: Vec<E>,
 }
 
@@ -57,23 +58,23 @@ impl<T, A, E> Default for Effects<T, A, E> {
 pub type EffectsOf<M> =
     Effects<<M as Machine>::Token, <M as Machine>::Answer, <M as Machine>::Event>;
 
-/// Everything that one partition coordinates, while this broker leads it.
+/// The coordinator state of one partition, while this broker leads it.
 pub trait Machine: Sized {
-    /// Who waits for an answer.
+    /// Identifies a pending request.
     type Token;
-    /// What a request that succeeded hears.
+    /// A successful response.
     type Answer;
-    /// What others act on.
+    /// An event for the caller to act on.
     type Event;
 
-    /// Takes over one record of the log.
+    /// Applies one record from the log.
     ///
     /// # Errors
     /// If it cannot be read.
     fn replay(&mut self, key: &Bytes, value: Option<&Bytes>, now: Now) -> Result<(), WireError>;
 
-    /// The same, if it counts when the transaction of that producer is committed. Only groups write
-    /// such records.
+    /// Applies a record that takes effect when its producer's transaction commits. Only the group
+    /// coordinator writes such records.
     ///
     /// # Errors
     /// If it cannot be read.
@@ -87,13 +88,13 @@ pub trait Machine: Sized {
         self.replay(key, value, now)
     }
 
-    /// The transaction of that producer has ended: its marker is in the log, and committed.
+    /// Called when a producer's transaction marker is committed in the log.
     fn transaction_ended(&mut self, _producer: ProducerId, _committed: bool) {}
 
-    /// All is replayed, however long that took.
+    /// Called once the whole log has been replayed.
     fn loaded(&mut self, now: Now, fx: &mut EffectsOf<Self>);
 
-    /// The next write in order is committed, or was refused before anything was written.
+    /// Called, in write order, when a write is committed or was rejected before being appended.
     fn written(
         &mut self,
         number: u64,
@@ -102,17 +103,16 @@ pub trait Machine: Sized {
         fx: &mut EffectsOf<Self>,
     );
 
-    /// Does what is due. To be called every [`TICK_AT_LEAST`], or more often.
+    /// Handles expired timers. Must be called at least every [`TICK_AT_LEAST`].
     fn tick(&mut self, now: Now, fx: &mut EffectsOf<Self>);
 
-    /// This broker does not lead the partition any more: nobody here can say what becomes of what
-    /// was asked.
+    /// Called when this broker loses leadership. The outcome of pending requests is then unknown.
     fn resign(self, fx: &mut EffectsOf<Self>);
 
-    /// How many groups or transactional ids it knows.
+    /// Returns the number of groups or transactional ids.
     fn len(&self) -> usize;
 
-    /// Whether it knows none.
+    /// Whether there are no groups or transactional ids.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -1,30 +1,32 @@
-//! How often what happens again and again is worth an event: the cluster remembers so many in all.
-//! Law: the last for a while says so, or it would seem to have come to an end.
+//! Rate limiting of recurring events, since the cluster retains only a limited number.
+//!
+//! Invariant: the last event before a suppression says so. Otherwise the problem would seem to have
+//! stopped.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use kuorum_protocol::Timestamp;
 
-/// So many events an hour are worth one group or one transactional id.
+/// Maximum events per hour for one group or transactional id.
 const EVENTS: usize = 10;
 const HOUR_MS: i64 = 60 * 60 * 1_000;
 
-/// When the last [`EVENTS`] happened that were worth one.
+/// Timestamps of the last [`EVENTS`] recorded events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ration(VecDeque<Timestamp>);
 
-/// Whether the cluster is to remember something.
+/// Whether an occurrence is recorded as a cluster event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Worth {
     Event,
-    /// And for so long it remembers no other of its kind.
+    /// Record it, and suppress further events for this long.
     LastFor(Duration),
     Nothing,
 }
 
 impl Ration {
-    /// It happened once more.
+    /// Counts an occurrence and returns whether to record it.
     pub fn take(&mut self, now: Timestamp) -> Worth {
         let is_recent = |at: &Timestamp| (0..HOUR_MS).contains(&now.millis_since(*at));
         self.0.retain(is_recent);
@@ -43,7 +45,7 @@ impl Ration {
 }
 
 impl Worth {
-    /// What the cluster is to remember, if anything.
+    /// Returns the event message, or `None` if it is suppressed.
     #[must_use]
     pub fn event(self, why: impl FnOnce() -> String) -> Option<String> {
         match self {

@@ -1,6 +1,6 @@
-//! The records of `__consumer_offsets`, in Kafka's formats, so that Kafka's tools read them.
-//! Law: what is written here is read here, and every version that Kafka has written is read too.
-//! What a newer version adds is skipped.
+//! The records of `__consumer_offsets`, in Kafka's formats so that Kafka's tools can read them.
+//!
+//! Decoding accepts every version that Kafka has written, and skips fields that newer versions add.
 
 pub mod consumer;
 
@@ -11,7 +11,7 @@ use kuorum_protocol::{LeaderEpoch, Offset, Timestamp, TopicId};
 use crate::group::offsets::CommittedOffset;
 use consumer::ConsumerRecord;
 
-/// The version of a key says what it is the key of.
+/// The key version identifies the record type.
 const OFFSET_KEY: i16 = 1;
 const GROUP_KEY: i16 = 2;
 /// The versions of values that are written.
@@ -24,22 +24,22 @@ const FLEXIBLE_VALUE: i16 = 4;
 /// The tag of the topic's id in the value of an offset.
 const TOPIC_ID: u32 = 0;
 
-/// One record. Without a value it takes back what the key stood for.
+/// One record. A value of `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// How far a group has read a partition.
+    /// A group's committed offset for a partition.
     Offset {
         group: String,
         topic: String,
         partition: i32,
         value: Option<CommittedOffset>,
     },
-    /// Who is in a group, and what everybody was assigned.
+    /// A classic group's members and assignments.
     Group {
         group: String,
         value: Option<GroupValue>,
     },
-    /// A part of a group whose partitions the coordinator assigns.
+    /// A record of a KIP-848 group.
     Consumer {
         group: String,
         record: ConsumerRecord,
@@ -58,7 +58,7 @@ pub struct GroupValue {
     pub members: Vec<MemberValue>,
 }
 
-/// A member of such a group.
+/// A member in a classic group's record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberValue {
     pub member_id: String,
@@ -72,8 +72,7 @@ pub struct MemberValue {
 }
 
 impl Entry {
-    /// A record that changes nothing: it removes the members of the group with the empty id, which
-    /// nobody can join.
+    /// Returns a no-op record: a tombstone for the empty group id, which cannot be joined.
     pub fn nothing() -> Self {
         Self::Group {
             group: String::new(),
@@ -90,7 +89,7 @@ impl Entry {
         }
     }
 
-    /// As key and value.
+    /// Encodes the record as a key and value.
     ///
     /// # Errors
     /// If a string is too long for its length field.
@@ -260,7 +259,7 @@ fn decode_group(value: &Bytes) -> Result<GroupValue, WireError> {
     if version >= 2 {
         group.since = Timestamp(input.get_i64()?);
     }
-    // The least that a member takes: its strings and byte strings, empty.
+    // 14 bytes is a member's minimum size, with all strings and byte arrays empty.
     let count = input
         .get_count(14, size_of::<MemberValue>())?
         .ok_or(WireError::UnexpectedNull)?;

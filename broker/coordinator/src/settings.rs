@@ -1,4 +1,4 @@
-//! What an operator decides about groups.
+//! Group coordinator configuration.
 
 use std::borrow::Cow;
 use std::fmt::Debug;
@@ -26,7 +26,7 @@ pub struct Settings {
     pub consumer: ConsumerSettings,
 }
 
-/// What holds for groups of KIP-848.
+/// Settings for KIP-848 groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerSettings {
     /// `group.consumer.session.timeout.ms`
@@ -39,7 +39,7 @@ pub struct ConsumerSettings {
     pub heartbeat_intervals: RangeInclusive<Duration>,
     /// `group.consumer.max.size`
     pub max_size: usize,
-    /// `group.consumer.assignors`: the first is the one for members that wish for none.
+    /// `group.consumer.assignors`: the first is the default.
     pub assignors: Vec<Assignor>,
     /// `group.consumer.migration.policy`
     pub migration_policy: MigrationPolicy,
@@ -81,7 +81,7 @@ impl MigrationPolicy {
     }
 }
 
-/// What is set for one group.
+/// Per-group config overrides.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupOverrides {
     /// `consumer.session.timeout.ms`

@@ -1,5 +1,4 @@
-//! What groups ask for, and what follows.
-//! Law: nothing is done here.
+//! The responses and writes that a group produces. They are only collected here, not executed.
 
 use kuorum_protocol::error_code::ErrorCode;
 
@@ -14,10 +13,10 @@ use crate::records::consumer::ConsumerRecord;
 use crate::shard::offsets::OffsetsWanted;
 use crate::transaction::Partitions;
 
-/// What a parked request hears.
+/// The result of a pending request.
 pub type Outcome = Result<Answer, ErrorCode>;
 
-/// A request that waited and succeeded.
+/// A successful response to a pending request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// The member is part of a new generation.
@@ -26,11 +25,11 @@ pub enum Answer {
     JoinAs(String),
     /// The member's assignment.
     Synced(Synced),
-    /// Where a member of KIP-848 stands.
+    /// A KIP-848 member's epoch and assignment.
     Stands(Standing),
-    /// How far the group has read.
+    /// The group's committed offsets.
     Offsets(FoundOffsets),
-    /// What was asked for is committed.
+    /// The request's records are committed.
     Done,
 }
 
@@ -64,34 +63,32 @@ impl FoundOffsets {
     }
 }
 
-/// Everything that one or more calls have led to. The events are generations that began, with their
-/// groups.
+/// The output of one or more calls. The events are rebalances, with their group ids.
 pub type Effects<T> = machine::Effects<T, Answer, (String, Rebalance)>;
 
-/// What follows when a write is committed, or failed.
+/// What to do when a write commits or fails.
 #[derive(Clone, Debug)]
 pub(crate) enum Then<T> {
-    /// Somebody waits for it.
+    /// Respond to this request.
     Answer(T),
-    /// Somebody waits to hear what is committed by then.
+    /// Respond with the offsets committed by then.
     Find { token: T, wanted: OffsetsWanted },
     /// The members of this generation wait for their assignment.
     Assign { generation: i32 },
-    /// A static member came back under a new id and waits to hear that nothing changed for it.
+    /// Respond to a static member that rejoined under a new id without a rebalance.
     Return { token: T, joined: Joined },
-    /// The members know it already. Who waits hears it now, and if nothing was written it is taken
-    /// back.
+    /// The change is already applied in memory. Respond on success, and undo it on failure.
     Tell {
         answers: Vec<(T, Answer)>,
         undo: Vec<ConsumerRecord>,
         /// The group before this write changed its protocol. `undo` applies to that.
         previous: Option<Box<Members<T>>>,
     },
-    /// Nobody waits.
+    /// No request is waiting.
     Nothing,
 }
 
-/// What a group asks for. The shard makes [`Effects`] of it.
+/// A group's output, which the shard converts to [`Effects`].
 #[derive(Debug)]
 pub(crate) struct Step<T> {
     pub answers: Vec<(T, Outcome)>,
@@ -114,7 +111,7 @@ impl<T> Step<T> {
         self.answers.push((token, outcome));
     }
 
-    /// Writes what members of KIP-848 know already.
+    /// Queues the write of changes already applied to a KIP-848 group.
     pub fn tell(&mut self, group: &str, changes: Changes, answer: Option<(T, Answer)>) {
         self.rebalances.extend(changes.rebalance);
         let then = Then::Tell {

@@ -1,7 +1,6 @@
-//! What consumers say when they join, and what they are told: the topics that they subscribe to,
-//! the partitions that they get.
-//! In a classic group the coordinator only relays these bytes. In a KIP-848 group it reads and
-//! writes them for its classic members.
+//! The embedded consumer protocol: subscriptions and assignments. In a classic group the
+//! coordinator only relays these bytes. In a KIP-848 group it decodes and encodes them for the
+//! classic members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +22,7 @@ pub type NamedPartitions = BTreeMap<String, Vec<i32>>;
 pub(crate) struct Subscription {
     pub version: i16,
     pub topics: BTreeSet<String>,
-    /// What it goes on reading during the rebalance. An eager consumer has released everything.
+    /// The partitions that the consumer keeps during the rebalance. Empty for an eager consumer.
     pub owned: NamedPartitions,
     pub rack_id: Option<String>,
 }
@@ -97,7 +96,7 @@ fn get_partitions(input: &mut Decoder) -> Option<NamedPartitions> {
     Some(topics)
 }
 
-/// The metadata of a consumer that subscribes to these topics, in the first version of its form.
+/// Encodes a version 0 subscription to these topics.
 ///
 /// # Errors
 /// If a name is too long.

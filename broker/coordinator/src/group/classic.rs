@@ -1,13 +1,14 @@
-//! The classic protocol: members join, one of them assigns the partitions, all of them hear of it.
+//! The classic group protocol: members join, the leader computes the assignment, and all members
+//! receive it through SyncGroup.
 //!
 //! ```text
 //! Empty ──join──▶ PreparingRebalance ──all have joined──▶ CompletingRebalance ──assigned──▶ Stable
-//!   ▲                     ▲   │ nobody is left                     │                           │
+//!   ▲                     ▲   │ no members remain                  │                           │
 //!   └─────────────────────┼───┘                                    │                           │
-//!                         └────── somebody joins, leaves or is not heard of ───────────────────┘
+//!                         └────── a member joins, leaves or times out ─────────────────────────┘
 //! ```
-//! Law: one generation at a time. What a member of an older one asks for is refused, and an
-//! assignment is told only when its record is committed.
+//! Invariant: requests from an older generation are rejected, and an assignment is returned only
+//! after its record is committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,22 +25,22 @@ use crate::settings::Settings;
 use crate::step::{Answer, Step, Then};
 use crate::subscription;
 
-/// How long a new member that waits for the others is believed to be there.
+/// How long a new member may wait in its first JoinGroup before it is expired.
 const NEW_MEMBER_PATIENCE: Duration = Duration::from_secs(5 * 60);
 
-/// A way to share partitions out, with what a member says about itself in it.
+/// An assignment protocol and the member's metadata for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protocol {
     pub name: String,
     pub metadata: Bytes,
 }
 
-/// A member that wants to take part in the next generation.
+/// A JoinGroup request.
 #[derive(Clone, Debug, Default)]
 pub struct Join {
-    /// Empty if it has none yet.
+    /// Empty if the member has no id yet.
     pub member_id: String,
-    /// The name of a static member (KIP-345).
+    /// The `group.instance.id` of a static member (KIP-345).
     pub instance_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
@@ -49,13 +50,13 @@ pub struct Join {
     pub protocols: Vec<Protocol>,
     /// A new member must come back with the id that it is given (v4+).
     pub id_required: bool,
-    /// A static leader that comes back understands that nothing is to be assigned (v9+).
+    /// Whether the client supports `skip_assignment` as a returning static leader (v9+).
     pub may_skip_assignment: bool,
     /// What makes a new member id unique.
     pub unique: String,
 }
 
-/// What a member hears when a generation begins.
+/// A JoinGroup response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Joined {
     pub member_id: String,
@@ -64,23 +65,23 @@ pub struct Joined {
     pub protocol: Option<String>,
     pub leader: String,
     pub skip_assignment: bool,
-    /// All members, for the one that leads: id, instance id and metadata.
+    /// Each member's id, instance id and metadata. Filled only for the leader.
     pub members: Vec<(String, Option<String>, Bytes)>,
 }
 
-/// A member that asks for its assignment; the leader brings everybody's.
+/// A SyncGroup request. The leader's request carries all assignments.
 #[derive(Clone, Debug, Default)]
 pub struct Sync {
     pub member_id: String,
     pub instance_id: Option<String>,
     pub generation: i32,
-    /// Told since v5.
+    /// Present since v5.
     pub protocol_type: Option<String>,
     pub protocol: Option<String>,
     pub assignments: Vec<(String, Bytes)>,
 }
 
-/// An assignment.
+/// A SyncGroup response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Synced {
     pub protocol_type: Option<String>,
@@ -88,28 +89,28 @@ pub struct Synced {
     pub assignment: Bytes,
 }
 
-/// A member that goes, or that an operator removes by its instance id.
+/// One member in a LeaveGroup request. An operator may name only the instance id.
 #[derive(Clone, Debug, Default)]
 pub struct Leaving {
     pub member_id: String,
     pub instance_id: Option<String>,
 }
 
-/// What a group is doing.
+/// The state of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     Empty,
     PreparingRebalance,
     CompletingRebalance,
     Stable,
-    /// KIP-848: the partitions are to be shared out anew.
+    /// KIP-848: a new target assignment must be computed.
     Assigning,
-    /// KIP-848: members are on their way to their new partitions.
+    /// KIP-848: members are converging on the target assignment.
     Reconciling,
 }
 
 impl State {
-    /// Kafka's name of it.
+    /// Returns Kafka's name for the state.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -126,33 +127,34 @@ impl State {
 #[derive(Clone, Debug)]
 enum Phase {
     Empty,
-    /// Until then members may join.
+    /// Members may join until `until`.
     Preparing {
         until: Monotonic,
         first: Option<First>,
     },
-    /// Until then each member must have asked for its assignment. `None`: each has, and it is being
-    /// written.
+    /// Each member must send SyncGroup by `until`. `None` once that has passed and only the write
+    /// is pending.
     Completing {
         until: Option<Monotonic>,
-        /// The leader's is being written. A generation has one: what it sends later may differ.
+        /// The leader's assignment is being written. Later ones in this generation are ignored,
+        /// since they may differ.
         is_assigned: bool,
     },
     Stable,
 }
 
-/// The first members of a group are waited for, so that it does not rebalance for each of them.
+/// The initial rebalance delay, which avoids one rebalance per member when a group starts.
 #[derive(Clone, Debug)]
 struct First {
-    /// How much longer they are waited for each time.
+    /// The length of each extension.
     delay: Duration,
-    /// Somebody has joined since the wait was last made longer.
+    /// Whether a member has joined since the last extension.
     joined: bool,
-    /// It is not made longer than this.
+    /// The delay is never extended past this time.
     latest: Monotonic,
 }
 
-/// The members of one group.
+/// The membership of a classic group.
 #[derive(Clone, Debug)]
 pub struct Classic<T> {
     group: String,
@@ -165,7 +167,7 @@ pub struct Classic<T> {
     members: BTreeMap<String, Member<T>>,
     /// Member ids by instance id.
     statics: BTreeMap<String, String>,
-    /// Ids that were given out and not used yet, and until when.
+    /// Pending member ids (issued but not yet used), with their expiry times.
     promised: BTreeMap<String, Monotonic>,
     rebalances: Rebalances,
 }
@@ -187,7 +189,7 @@ impl<T> Classic<T> {
         }
     }
 
-    /// A stable group whose assignment the coordinator computed under KIP-848, and its record. It
+    /// Creates a stable group and its record from an assignment computed under KIP-848. The group
     /// has no leader until its next generation.
     pub(crate) fn without_leader(
         group: &str,
@@ -229,7 +231,7 @@ impl<T> Classic<T> {
         }
     }
 
-    /// Since when it has been in its state.
+    /// Returns when the group entered its current state.
     #[must_use]
     pub fn since(&self) -> Timestamp {
         self.since
@@ -240,25 +242,25 @@ impl<T> Classic<T> {
         self.generation
     }
 
-    /// What its members speak among themselves; `None` if it never had any.
+    /// Returns the protocol type, or `None` if the group never had members.
     #[must_use]
     pub fn protocol_type(&self) -> Option<&str> {
         self.protocol_type.as_deref()
     }
 
-    /// How partitions are shared out in this generation.
+    /// Returns the assignment protocol of this generation.
     #[must_use]
     pub fn protocol(&self) -> Option<&str> {
         self.protocol.as_deref()
     }
 
-    /// Its rebalances since this coordinator has it.
+    /// Returns the rebalance history since this coordinator loaded the group.
     #[must_use]
     pub fn rebalances(&self) -> &Rebalances {
         &self.rebalances
     }
 
-    /// Whether it has no members and none to come.
+    /// Whether the group is empty and has no pending member ids.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         matches!(self.phase, Phase::Empty) && self.promised.is_empty()
@@ -293,7 +295,7 @@ impl<T> Classic<T> {
         Some(topics)
     }
 
-    /// A member joins. It is answered when all others have, too.
+    /// Handles JoinGroup. The response is delayed until all members have joined.
     pub(crate) fn join(
         &mut self,
         join: Join,
@@ -374,7 +376,7 @@ impl<T> Classic<T> {
         }
     }
 
-    /// Whether this is a member, by the name that it has now.
+    /// Checks that the member exists and that its instance id is not fenced.
     fn known(&self, member_id: &str, instance_id: Option<&str>) -> Result<(), ErrorCode> {
         if let Some(instance) = instance_id {
             match self.statics.get(instance) {
@@ -422,7 +424,7 @@ impl<T> Classic<T> {
         let member = &self.members[&join.member_id];
         let is_leader = self.leader.as_ref() == Some(&join.member_id);
         let unchanged = member.protocols == join.protocols;
-        // It did not hear the answer, or has nothing new to say: it is told again.
+        // The member missed the response or has not changed, so resend it without rebalancing.
         let again = match self.phase {
             Phase::Completing { .. } => unchanged,
             Phase::Stable => unchanged && !is_leader,
@@ -443,8 +445,8 @@ impl<T> Classic<T> {
         self.rebalance(now, settings, step);
     }
 
-    /// Takes over what a member says of itself now. Who still waited under its id has lost its
-    /// connection.
+    /// Updates a member from its JoinGroup. An earlier pending request is from a lost connection,
+    /// and is failed.
     fn update(&mut self, join: Join, token: T, now: Now, step: &mut Step<T>) {
         let member_id = join.member_id.clone();
         let waiting = Waiting::Join { token, until: None };
@@ -460,7 +462,7 @@ impl<T> Classic<T> {
         }
     }
 
-    /// A static member starts again: it takes over its place, and whoever had it is fenced.
+    /// Replaces a restarted static member's old id, and fences the old instance.
     #[allow(clippy::too_many_arguments)] // one more than the others: who it was
     fn come_back(
         &mut self,
@@ -498,12 +500,12 @@ impl<T> Classic<T> {
             self.rebalances.note(member_id, Change::JoinedAgain);
             return self.rebalance(now, settings, step);
         }
-        // Nothing changes for anybody but its id, which the log must know before it is told.
+        // Only the member id changed. Commit it before responding.
         let mut joined = self.joined(member_id);
         if may_skip {
             joined.skip_assignment = self.leader.as_deref() == Some(member_id);
         } else {
-            // An older leader would assign anew: it is told that somebody else leads.
+            // An older client would reassign as leader, so report the previous leader id.
             joined.leader = leader_before.unwrap_or_default();
             joined.members.clear();
         }
@@ -512,7 +514,7 @@ impl<T> Classic<T> {
         step.writes.push((vec![entry], then));
     }
 
-    /// Begins a rebalance unless one is being prepared; ends that if all are there.
+    /// Starts a rebalance unless one is being prepared, and completes the join phase if it is due.
     pub(crate) fn rebalance(&mut self, now: Now, settings: &Settings, step: &mut Step<T>) {
         let patience = self.rebalance_timeout();
         let at = now.monotonic;
@@ -560,7 +562,7 @@ impl<T> Classic<T> {
         timeouts.max().unwrap_or_default()
     }
 
-    /// Begins the next generation if all have joined, or if the others were waited for long enough.
+    /// Starts the next generation if all members have joined or the join phase has timed out.
     fn complete_if_due(&mut self, now: Now, step: &mut Step<T>) {
         let Phase::Preparing { until, first } = &mut self.phase else {
             return;
@@ -605,7 +607,7 @@ impl<T> Classic<T> {
         }
         let joining = |(_, member): &(&String, &Member<T>)| member.is_joining();
         let Some((first, _)) = self.members.iter().find(joining) else {
-            // Only static members that are away: they may still come back within their sessions.
+            // Only absent static members remain. They may still return within their sessions.
             self.phase = Phase::Preparing {
                 until: now.monotonic + self.rebalance_timeout(),
                 first: None,
@@ -641,7 +643,7 @@ impl<T> Classic<T> {
         step.rebalances.push(began);
     }
 
-    /// What all members can speak and most like best.
+    /// Selects the most preferred protocol among those that all members support.
     fn select_protocol(&self) -> Option<String> {
         let understood = |name: &str| self.members.values().all(|member| member.speaks(name));
         let mut votes = BTreeMap::<&str, usize>::new();
@@ -678,7 +680,7 @@ impl<T> Classic<T> {
         }
     }
 
-    /// A member asks for its assignment. It is answered when the leader's is committed.
+    /// Handles SyncGroup. The response is delayed until the leader's assignment is committed.
     pub(crate) fn sync(&mut self, sync: Sync, token: T, now: Now, step: &mut Step<T>) {
         if let Err(error) = self.may_sync(&sync) {
             return step.answer(token, Err(error));
@@ -716,7 +718,7 @@ impl<T> Classic<T> {
             return Err(ErrorCode::IllegalGeneration);
         }
         let differs = |told: &Option<String>, own: &Option<String>| told.is_some() && told != own;
-        // Without a leader, the member joined under KIP-848 and was told its own first protocol.
+        // Without a leader, the member joined under KIP-848 and received its own first protocol.
         if differs(&sync.protocol_type, &self.protocol_type)
             || self.has_leader() && differs(&sync.protocol, &self.protocol)
         {
@@ -740,7 +742,7 @@ impl<T> Classic<T> {
         }
     }
 
-    /// The assignment of a generation is committed, or could not be written.
+    /// Handles the result of writing a generation's assignment.
     pub(crate) fn assigned(
         &mut self,
         generation: i32,
@@ -781,7 +783,7 @@ impl<T> Classic<T> {
         }
     }
 
-    /// A member says that it is there.
+    /// Handles Heartbeat.
     pub(crate) fn heartbeat(&mut self, who: &Committer, now: Now) -> Result<(), ErrorCode> {
         self.is_member(who)?;
         if let Some(member) = self.members.get_mut(&who.member_id) {
@@ -794,7 +796,7 @@ impl<T> Classic<T> {
         }
     }
 
-    /// Whether this is a member in its generation.
+    /// Checks that `who` is a member of the current generation.
     fn is_member(&self, who: &Committer) -> Result<(), ErrorCode> {
         self.known(&who.member_id, who.instance_id.as_deref())?;
         match who.generation == self.generation {
@@ -809,9 +811,9 @@ impl<T> Classic<T> {
         Some(&mut member.commits_over)
     }
 
-    /// Whether offsets may be committed: by a member in its generation, or without a generation
-    /// while the group is empty. The member id does not matter then: librdkafka makes one up even
-    /// if it never joins.
+    /// Checks an offset commit. It must come from a member of the current generation, or have no
+    /// generation while the group is empty. In that case the member id is ignored, because
+    /// librdkafka generates one even if it never joins.
     pub(crate) fn may_commit(&mut self, who: &Committer, now: Now) -> Result<(), ErrorCode> {
         if who.generation < 0 && matches!(self.phase, Phase::Empty) {
             return Ok(());
@@ -820,7 +822,7 @@ impl<T> Classic<T> {
         self.member_may_commit(heartbeat)
     }
 
-    /// The same in a transaction, which is also accepted while a rebalance completes.
+    /// Checks a transactional offset commit, which is also accepted while a rebalance completes.
     pub(crate) fn may_commit_in_transaction(&self, who: &Committer) -> Result<(), ErrorCode> {
         if who.generation < 0 && (who.is_anonymous() || matches!(self.phase, Phase::Empty)) {
             return Ok(());
@@ -828,7 +830,7 @@ impl<T> Classic<T> {
         self.is_member(who)
     }
 
-    /// Whether a member whose heartbeat is answered so may commit.
+    /// Decides from a member's heartbeat result whether it may commit offsets.
     #[cfg_attr(feature = "mutations", without(
         OldGenerationsCommit
             if matches!(heartbeat, Err(ErrorCode::IllegalGeneration | ErrorCode::UnknownMemberId))
@@ -836,7 +838,7 @@ impl<T> Classic<T> {
     ))]
     fn member_may_commit(&self, heartbeat: Result<(), ErrorCode>) -> Result<(), ErrorCode> {
         match heartbeat {
-            // The partitions are still those of this generation until the next one begins.
+            // Members keep their partitions until the next generation begins.
             Err(ErrorCode::RebalanceInProgress) => Ok(()),
             Ok(()) if matches!(self.phase, Phase::Completing { .. }) => {
                 Err(ErrorCode::RebalanceInProgress)
@@ -845,7 +847,7 @@ impl<T> Classic<T> {
         }
     }
 
-    /// Members go. Each hears for itself.
+    /// Handles LeaveGroup. Returns one result per member.
     pub(crate) fn leave(
         &mut self,
         leaving: &[Leaving],
@@ -858,7 +860,7 @@ impl<T> Classic<T> {
             .iter()
             .map(|who| self.leave_one(who, step))
             .collect();
-        // A rebalance may wait for one that was only promised an id.
+        // The rebalance may have been waiting for a pending member id.
         if self.members.len() < before || matches!(self.phase, Phase::Preparing { .. }) {
             self.members_left(now, settings, step);
         }
@@ -899,7 +901,7 @@ impl<T> Classic<T> {
         }
     }
 
-    /// Begins a rebalance if the members are not those of the generation any more.
+    /// Starts or advances a rebalance after members were removed.
     fn members_left(&mut self, now: Now, settings: &Settings, step: &mut Step<T>) {
         match self.phase {
             Phase::Empty => {}
@@ -910,7 +912,7 @@ impl<T> Classic<T> {
         }
     }
 
-    /// When [`Self::tick`] has something to do at the latest.
+    /// Returns the next deadline for [`Self::tick`].
     pub(crate) fn due(&self) -> Option<Monotonic> {
         let phase = match self.phase {
             Phase::Preparing { until, .. } => Some(until),
@@ -922,8 +924,7 @@ impl<T> Classic<T> {
         members.chain(promised).chain(phase).min()
     }
 
-    /// Does what is due: members that were not heard of are dead, and who waits is waited for no
-    /// longer.
+    /// Expires members and pending ids, and ends rebalance phases that have timed out.
     pub(crate) fn tick(&mut self, now: Now, settings: &Settings, step: &mut Step<T>) {
         let at = now.monotonic;
         self.promised.retain(|_, until| *until > at);
@@ -954,20 +955,20 @@ impl<T> Classic<T> {
         }
     }
 
-    /// Nobody could be heard of before.
+    /// Restarts every member's session, after a period without heartbeats.
     pub(crate) fn begin_sessions(&mut self, now: Now) {
         for member in self.members.values_mut() {
             member.seen(now.monotonic);
         }
     }
 
-    /// Everybody who waits for an answer.
+    /// Removes and returns all pending requests.
     pub(crate) fn take_all_waiting(&mut self) -> Vec<T> {
         let members = self.members.values_mut();
         members.filter_map(Member::take_waiting).collect()
     }
 
-    /// The group for the log, with the assignments that `assignment` gives.
+    /// Builds the group's log record, taking each member's assignment from `assignment`.
     fn record(&self, since: Timestamp, assignment: impl Fn(&str, &Member<T>) -> Bytes) -> Entry {
         let protocol = self.protocol.as_deref();
         let members = self
@@ -987,7 +988,7 @@ impl<T> Classic<T> {
         }
     }
 
-    /// The group as its last record says. Every member has a full session to be heard of.
+    /// Restores a group from its latest record. Every member starts a new session.
     pub(crate) fn of_record(group: &str, value: &GroupValue, now: Now) -> Self {
         let mut this = Self::new(group, now);
         let protocol = value.protocol.as_deref();

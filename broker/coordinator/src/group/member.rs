@@ -9,17 +9,16 @@ use super::classic::Protocol;
 use super::{ELSEWHERE, from_millis, to_millis};
 use crate::records::MemberValue;
 
-/// What a member waits for.
+/// A member's pending request.
 #[derive(Clone, Debug)]
 pub(crate) enum Waiting<T> {
     Nothing,
-    /// For the others to join. One that is new may have given up without a word: it is kept until
-    /// then.
+    /// A pending JoinGroup. A new member may have gone away silently, so it expires at `until`.
     Join {
         token: T,
         until: Option<Monotonic>,
     },
-    /// For its assignment.
+    /// A pending SyncGroup.
     Sync(T),
 }
 
@@ -31,13 +30,13 @@ pub(crate) struct Member<T> {
     pub client_host: String,
     pub session_timeout: Duration,
     pub rebalance_timeout: Duration,
-    /// What it can speak, best first.
+    /// The supported protocols, in order of preference.
     pub protocols: Vec<Protocol>,
     pub assignment: Bytes,
     pub waiting: Waiting<T>,
-    /// It is dead if it was not heard of until then, unless it waits for an answer.
+    /// When the session expires. Ignored while a request is pending.
     pub deadline: Monotonic,
-    /// The latest connection over which it has committed.
+    /// The latest connection on which the member committed offsets.
     pub commits_over: u64,
 }
 
@@ -55,12 +54,12 @@ impl<T> Member<T> {
         matches!(self.waiting, Waiting::Sync(_))
     }
 
-    /// It was heard of.
+    /// Renews the member's session.
     pub fn seen(&mut self, now: Monotonic) {
         self.deadline = now + self.session_timeout;
     }
 
-    /// When it is dead unless something happens.
+    /// Returns when the member expires, if a timer applies.
     pub fn expires(&self) -> Option<Monotonic> {
         match self.waiting {
             Waiting::Nothing => Some(self.deadline),
@@ -69,7 +68,7 @@ impl<T> Member<T> {
         }
     }
 
-    /// Takes out who waits for an answer.
+    /// Removes and returns the pending request's token.
     pub fn take_waiting(&mut self) -> Option<T> {
         match std::mem::replace(&mut self.waiting, Waiting::Nothing) {
             Waiting::Nothing => None,
@@ -77,7 +76,7 @@ impl<T> Member<T> {
         }
     }
 
-    /// What it says in this protocol.
+    /// Returns the member's metadata for `protocol`.
     pub fn metadata(&self, protocol: Option<&str>) -> Bytes {
         let spoken = self
             .protocols
@@ -90,7 +89,7 @@ impl<T> Member<T> {
         self.protocols.iter().any(|spoken| spoken.name == protocol)
     }
 
-    /// A member as the log knows it; it has a full session to be heard of.
+    /// Restores a member from its record, with a new session.
     pub fn of_record(value: &MemberValue, protocol: Option<&str>, now: Monotonic) -> Self {
         let session_timeout = from_millis(value.session_timeout_ms);
         Self {
@@ -110,7 +109,7 @@ impl<T> Member<T> {
         }
     }
 
-    /// The member for the log, with an assignment that may not be its own yet.
+    /// Builds the member's record, with an assignment that may not be in effect yet.
     pub fn to_record(
         &self,
         member_id: &str,

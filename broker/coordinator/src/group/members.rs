@@ -1,5 +1,7 @@
-//! The members of a group, in one of the two protocols.
-//! Law: a group is of one protocol at a time. A KIP-848 group may have classic members.
+//! A group's membership under either protocol.
+//!
+//! Invariant: a group uses one protocol at a time, although a KIP-848 group may have classic
+//! members.
 
 use std::collections::BTreeSet;
 
@@ -19,14 +21,14 @@ use crate::subscription::CONSUMER;
 /// The protocol that a group speaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// One of the members shares the partitions out.
+    /// The group leader computes the assignment.
     Classic,
-    /// The coordinator does (KIP-848).
+    /// The coordinator computes the assignment (KIP-848).
     Consumer,
 }
 
 impl Kind {
-    /// Kafka's name of it.
+    /// Returns Kafka's name for the protocol.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -44,8 +46,8 @@ pub enum Members<T> {
 }
 
 impl<T> Members<T> {
-    /// Nobody. Until somebody joins, the group is of neither protocol; it is kept as one of the
-    /// classic.
+    /// Creates an empty membership. It is stored as classic until the first member decides the
+    /// protocol.
     pub(crate) fn new(group: &str, now: Now) -> Self {
         Self::Classic(Classic::new(group, now))
     }
@@ -66,8 +68,8 @@ impl<T> Members<T> {
         }
     }
 
-    /// Since when it has been in its state. If the coordinator assigns the partitions, it is when
-    /// it last did.
+    /// Returns when the group entered its state or, under KIP-848, when its assignment was last
+    /// computed.
     #[must_use]
     pub fn since(&self) -> Timestamp {
         match self {
@@ -85,7 +87,7 @@ impl<T> Members<T> {
         }
     }
 
-    /// What its members speak among themselves; `None` if it never had any.
+    /// Returns the protocol type, or `None` if the group never had members.
     #[must_use]
     pub fn protocol_type(&self) -> Option<&str> {
         match self {
@@ -94,7 +96,7 @@ impl<T> Members<T> {
         }
     }
 
-    /// Its rebalances since this coordinator has it.
+    /// Returns the rebalance history since this coordinator loaded the group.
     #[must_use]
     pub fn rebalances(&self) -> &Rebalances {
         match self {
@@ -103,7 +105,7 @@ impl<T> Members<T> {
         }
     }
 
-    /// Whether it has no members and none to come.
+    /// Whether the group is empty and, if classic, has no pending member ids.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         match self {
@@ -112,7 +114,7 @@ impl<T> Members<T> {
         }
     }
 
-    /// How many there are.
+    /// Returns the number of members.
     #[must_use]
     pub fn len(&self) -> usize {
         match self {
@@ -134,7 +136,7 @@ impl<T> Members<T> {
         }
     }
 
-    /// Nobody could be heard of before.
+    /// Restarts every member's session, after a period without heartbeats.
     pub(crate) fn begin_sessions(&mut self, now: Now) {
         match self {
             Self::Classic(members) => members.begin_sessions(now),
@@ -163,8 +165,8 @@ impl<T> Members<T> {
         }
     }
 
-    /// The same in a transaction. Older producers do not say for whom they commit: their own epoch
-    /// is what fences them.
+    /// Checks a transactional offset commit. Older producers send no member id, and are fenced only
+    /// by their producer epoch.
     #[cfg_attr(feature = "mutations", without(OldGenerationsCommit => Ok(())))]
     pub(crate) fn may_commit_in_transaction(
         &self,
@@ -176,14 +178,14 @@ impl<T> Members<T> {
             Self::Classic(members) => members.may_commit_in_transaction(who),
             Self::Consumer(_) if who.generation == -1 && who.is_anonymous() => Ok(()),
             Self::Consumer(members) => match members.may_commit(who, commits, topics) {
-                // The request knows generations only.
+                // TxnOffsetCommit has no error code for member epochs.
                 Err(ErrorCode::StaleMemberEpoch) => Err(ErrorCode::IllegalGeneration),
                 other => other,
             },
         }
     }
 
-    /// When timers are to be looked at next.
+    /// Returns the next timer deadline.
     pub(crate) fn due(&self, settings: &Settings) -> Option<Monotonic> {
         match self {
             Self::Classic(members) => members.due(),
@@ -191,7 +193,7 @@ impl<T> Members<T> {
         }
     }
 
-    /// Takes a classic group back. The records of the other kind have tombstones of their own.
+    /// Returns the tombstone of a classic group. KIP-848 records have their own tombstones.
     pub(crate) fn tombstone(&self, group: &str) -> Option<Entry> {
         let is_classic = matches!(self, Self::Classic(_));
         is_classic.then(|| Entry::Group {
@@ -200,7 +202,7 @@ impl<T> Members<T> {
         })
     }
 
-    /// Those of the classic protocol, if they speak it.
+    /// Returns the classic group, if this is one.
     pub(crate) fn classic(&mut self) -> Option<&mut Classic<T>> {
         match self {
             Self::Classic(members) => Some(members),
@@ -208,7 +210,7 @@ impl<T> Members<T> {
         }
     }
 
-    /// The others, if they are.
+    /// Returns the KIP-848 group, if this is one.
     pub(crate) fn consumer(&mut self) -> Option<&mut Consumer> {
         match self {
             Self::Consumer(members) => Some(members),

@@ -1,7 +1,8 @@
-//! When a group changes its protocol. The first KIP-848 member upgrades a classic group, and the
-//! group is downgraded when only classic members remain.
-//! Law: a conversion is one batch with the request that caused it. If the batch is refused, the
-//! group is as before.
+//! Online migration between group protocols. The first KIP-848 member upgrades a classic group, and
+//! the group is downgraded when only classic members remain.
+//!
+//! Invariant: a conversion is written in one batch with the request that caused it. If the write
+//! fails, the group is restored.
 
 use std::mem::replace;
 
@@ -148,7 +149,8 @@ impl<T> Group<T> {
         for waiting in classic.take_all_waiting() {
             step.answer(waiting, Err(ErrorCode::RebalanceInProgress));
         }
-        // Those that waited sent no heartbeats, and stay in this group if the write is refused.
+        // Members with pending requests sent no heartbeats, and this group is restored if the write
+        // fails.
         classic.begin_sessions(now);
         let previous = replace(&mut self.members, Members::Consumer(members));
         let tombstone = previous.protocol_type().and(previous.tombstone(&self.id));

@@ -1,7 +1,8 @@
-//! How far a group has read.
-//! Law: the last commit in the log wins, whoever answered first. One of a transaction has its place
-//! in the log where it was written and not where the transaction ended, so that a log that was
-//! compacted says the same.
+//! A group's committed offsets.
+//!
+//! Invariant: the last commit in log order wins, regardless of response order. A transactional
+//! commit is ordered by its record and not by its marker, so that a compacted log gives the same
+//! result.
 
 use std::collections::BTreeMap;
 
@@ -13,17 +14,17 @@ pub struct CommittedOffset {
     pub offset: Offset,
     /// The epoch of the record before it, for finding out that a log was cut (KIP-320).
     pub leader_epoch: LeaderEpoch,
-    /// The application's note.
+    /// Application-defined metadata.
     pub metadata: String,
     pub committed_at: Timestamp,
     /// Replaces `offsets.retention.minutes`, if the commit named its own retention.
     pub expires_at: Option<Timestamp>,
-    /// The topic that was read. Records of earlier versions do not say it.
+    /// The topic's id. Absent in older record versions.
     pub topic_id: Option<TopicId>,
 }
 
 impl CommittedOffset {
-    /// Whether it may be of this topic, and not of a deleted one that had the same name.
+    /// Whether the offset may belong to `topic`, and not to a deleted topic of the same name.
     pub fn is_of(&self, topic: TopicId) -> bool {
         self.topic_id.is_none_or(|id| id == topic)
     }
@@ -41,16 +42,16 @@ pub struct Commit {
     pub retention_ms: Option<i64>,
 }
 
-/// What is known of one partition.
+/// The committed and pending offsets of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Place {
     committed: Option<CommittedOffset>,
-    /// What open transactions have committed, each producer's last, in the order of the log.
+    /// Each producer's latest offset in an open transaction, in log order.
     staged: Vec<(ProducerId, CommittedOffset)>,
 }
 
 impl Place {
-    /// What counts, and what may come to count.
+    /// Iterates over the committed offset and the pending ones.
     pub fn all(&self) -> impl Iterator<Item = &CommittedOffset> {
         let staged = self.staged.iter().map(|(_, value)| value);
         self.committed.iter().chain(staged)
@@ -61,8 +62,8 @@ impl Place {
         !self.staged.is_empty()
     }
 
-    /// What a transaction has staged counts as if it had been committed where it stands in the log:
-    /// what others staged before it never will.
+    /// Ends a producer's transaction. On commit, its offset takes effect and supersedes the offsets
+    /// staged before it.
     fn end(&mut self, producer: ProducerId, committed: bool) {
         let found = self
             .staged
@@ -86,7 +87,7 @@ pub struct Offsets {
 }
 
 impl Offsets {
-    /// Takes over a committed record. What was staged before it will not count any more.
+    /// Applies a committed record, which supersedes all offsets staged before it.
     pub fn replay(&mut self, topic: String, partition: i32, value: Option<CommittedOffset>) {
         if value.is_some() {
             *self.place_mut(topic, partition) = Place {
@@ -101,7 +102,7 @@ impl Offsets {
         }
     }
 
-    /// Takes over a record that counts when the transaction of its producer is committed.
+    /// Stages an offset that takes effect when its producer's transaction commits.
     pub(crate) fn stage(
         &mut self,
         producer: ProducerId,
@@ -114,7 +115,7 @@ impl Offsets {
         staged.push((producer, value));
     }
 
-    /// The transaction of a producer has ended.
+    /// Commits or discards the offsets that a producer has staged.
     pub(crate) fn end(&mut self, producer: ProducerId, committed: bool) {
         self.topics.retain(|_, partitions| {
             partitions.retain(|_, place| {
@@ -130,7 +131,7 @@ impl Offsets {
         partitions.entry(partition).or_default()
     }
 
-    /// What is known of a partition, if anything is.
+    /// Returns a partition's committed and pending offsets, if any.
     pub fn place(&self, topic: &str, partition: i32) -> Option<&Place> {
         self.topics.get(topic)?.get(&partition)
     }
@@ -145,7 +146,7 @@ impl Offsets {
         self.topics.is_empty()
     }
 
-    /// Every partition of which something is known, by topic.
+    /// Iterates over the partitions that have a committed or pending offset.
     pub fn places(&self) -> impl Iterator<Item = (&str, i32, &Place)> {
         self.topics.iter().flat_map(|(topic, partitions)| {
             let topic = topic.as_str();

@@ -1,5 +1,7 @@
-//! Why a group shares its partitions out anew, and how often it did.
-//! Law: only told. Nothing is decided by it, and a new coordinator begins to count again.
+//! The causes and counts of a group's rebalances.
+//!
+//! The history is for diagnostics only: it affects no decisions, and a new coordinator starts it
+//! afresh.
 
 use std::collections::VecDeque;
 use std::fmt::Write;
@@ -8,42 +10,40 @@ use kuorum_protocol::Timestamp;
 
 use crate::ration::{Ration, Worth};
 
-/// So many rebalances of late are remembered.
+/// How many recent rebalances are tracked.
 pub const REMEMBERED: usize = 10;
 
-/// So many members are remembered of what led to one rebalance.
+/// Maximum number of causes kept per rebalance.
 const MOST_CAUSES: usize = 10;
 
-/// The longest text about what led to a rebalance, in bytes. Events hold 256, and may say a little
-/// more.
+/// Maximum length of a rebalance's description, in bytes. Events hold 256 and may add a suffix.
 const WORDS: usize = 200;
 
-/// The longest part of a member's id in such a text, in letters.
+/// Maximum characters of a member id in a description.
 const ID_LETTERS: usize = 60;
 
 /// What happened to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// It is new.
+    /// A new member joined.
     Joined,
-    /// It was in the group and has joined again: it wants other topics, or it leads and asks for
-    /// another assignment.
+    /// An existing member rejoined, because its subscription changed or it is the leader.
     JoinedAgain,
-    /// It said so, or an operator did.
+    /// The member left, or an operator removed it.
     Left,
-    /// Its session is over.
+    /// The member's session expired.
     NotHeardOf,
-    /// It lives and did not join the next generation in time.
+    /// The member is alive but did not rejoin in time.
     DidNotRejoin,
-    /// It never asked for its assignment.
+    /// The member did not send SyncGroup in time.
     DidNotSync,
-    /// It leads, and what it assigned could not be written.
+    /// The leader's assignment could not be written.
     NotWritten,
-    /// KIP-848: it subscribes to other topics.
+    /// KIP-848: the member's subscription changed.
     ReadsOthers,
-    /// KIP-848: it kept too long what it had to give back.
+    /// KIP-848: the member did not revoke its partitions in time.
     GaveNothingBack,
-    /// KIP-848: not a member, but a topic is new, gone, or has more partitions.
+    /// KIP-848: a subscribed topic was created, deleted or given more partitions.
     IsNotAsBefore,
 }
 
@@ -64,22 +64,22 @@ impl Change {
     }
 }
 
-/// A generation began.
+/// A rebalance that started a new generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rebalance {
     pub generation: i32,
-    /// How many members it has.
+    /// The number of members in the new generation.
     pub members: usize,
-    /// What led to it, in the order in which it happened.
+    /// The causes, in chronological order.
     pub causes: Vec<(String, Change)>,
     /// How many more causes there were.
     pub more: usize,
-    /// Whether the cluster is to remember it.
+    /// Whether to record the rebalance as a cluster event.
     pub worth: Worth,
 }
 
 impl Rebalance {
-    /// What led to it, in words for people: `reader-1 joined, reader-2 was not heard of`.
+    /// Formats the causes: `reader-1 joined, reader-2 was not heard of`.
     #[must_use]
     pub fn why(&self) -> String {
         let mut text = String::new();
@@ -91,7 +91,7 @@ impl Rebalance {
             }
             let comma = if told == 0 { "" } else { ", " };
             let next = format!("{comma}{id} {}", change.words());
-            // Room is left for how many are not named.
+            // Leave room for the count of omitted causes.
             if text.len() + next.len() + 30 > WORDS {
                 break;
             }
@@ -112,7 +112,7 @@ impl Rebalance {
         text
     }
 
-    /// What the cluster is to remember of it, if anything.
+    /// Returns the event message, unless it is rate-limited.
     #[must_use]
     pub fn event(&self) -> Option<String> {
         self.worth.event(|| self.why())
@@ -124,16 +124,16 @@ impl Rebalance {
 pub struct Rebalances {
     causes: Vec<(String, Change)>,
     more: usize,
-    /// When the last [`REMEMBERED`] began that may be a sign of trouble.
+    /// Start times of the last [`REMEMBERED`] rebalances that may indicate trouble.
     began: VecDeque<Timestamp>,
-    /// Who joined with the last one.
+    /// The members that joined in the last rebalance.
     newcomers: Vec<String>,
     events: Ration,
     count: u64,
 }
 
 impl Rebalances {
-    /// Something happened that leads to a rebalance.
+    /// Records a cause of the next rebalance.
     pub(crate) fn note(&mut self, member_id: &str, change: Change) {
         match self.causes.len() < MOST_CAUSES {
             true => self.causes.push((member_id.to_owned(), change)),
@@ -141,7 +141,7 @@ impl Rebalances {
         }
     }
 
-    /// The next generation begins.
+    /// Records the start of a new generation.
     pub(crate) fn begin(&mut self, generation: i32, members: usize, now: Timestamp) -> Rebalance {
         self.count += 1;
         let causes = std::mem::take(&mut self.causes);
@@ -166,8 +166,8 @@ impl Rebalances {
         }
     }
 
-    /// Whether this is what consumers do that start and are closed in good order. Each start still
-    /// counts once, so that whoever starts without end is found.
+    /// Whether the causes are routine for consumers that start and close cleanly. Each start still
+    /// counts once, so that restart loops are detected.
     fn is_usual(&self, causes: &[(String, Change)]) -> bool {
         let is_usual = |(id, change): &(String, Change)| match change {
             Change::Left => true,
@@ -178,13 +178,13 @@ impl Rebalances {
         !causes.is_empty() && causes.iter().all(is_usual)
     }
 
-    /// How many there were since this coordinator has the group.
+    /// Returns the number of rebalances since this coordinator loaded the group.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// When the last [`REMEMBERED`] began that may be a sign of trouble, the first of them; `None`
+    /// Returns the start of the oldest of the last [`REMEMBERED`] suspicious rebalances, or `None`
     /// if there were fewer.
     #[must_use]
     pub fn tenth_last(&self) -> Option<Timestamp> {

@@ -1,6 +1,7 @@
-//! The records of groups whose partitions the coordinator assigns (KIP-848).
-//! Law: each is one place in a table. A value takes the place, a tombstone empties it, and nothing
-//! else follows from either.
+//! The records of KIP-848 groups.
+//!
+//! Invariant: each record sets one entry of the group's table, or clears it if it is a tombstone,
+//! and has no other effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use kuorum_protocol::{PartitionIndex, Timestamp, TopicId};
 use super::string;
 use crate::group::classic::Protocol;
 
-/// The version of a key says what it is the key of.
+/// The key version identifies the record type.
 const GROUP_KEY: i16 = 3;
 const MEMBER_KEY: i16 = 5;
 const TARGET_EPOCH_KEY: i16 = 6;
@@ -26,7 +27,7 @@ const ASSIGNMENT_EPOCHS: u32 = 0;
 /// The tag of a member's [`ClassicMetadata`].
 const CLASSIC_METADATA: u32 = 0;
 
-/// Partitions by topic. No topic is without any.
+/// Partitions by topic. The sets are never empty.
 pub type Partitions = BTreeMap<TopicId, BTreeSet<PartitionIndex>>;
 
 /// A member epoch for each partition.
@@ -38,36 +39,36 @@ pub(crate) fn flatten(all: &Partitions) -> impl Iterator<Item = (TopicId, Partit
         .flat_map(|(topic, partitions)| partitions.iter().map(|index| (*topic, *index)))
 }
 
-/// One place of a group's table and what is in it.
+/// One record of a KIP-848 group. A value of `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConsumerRecord {
     Epoch(Option<GroupEpoch>),
     Member(String, Option<MemberValue>),
     TargetEpoch(Option<TargetEpoch>),
-    /// What a member is to have.
+    /// A member's target assignment.
     Target(String, Option<Partitions>),
-    /// What a member has.
+    /// A member's current assignment.
     Current(String, Option<Current>),
-    /// The topics that an expression means.
+    /// The topics that a regex matches.
     Expression(String, Option<BTreeSet<String>>),
 }
 
-/// How often partitions had to be shared out anew, and for which topics.
+/// The group epoch and the topic metadata that it is based on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupEpoch {
     pub epoch: i32,
-    /// Another number if the topics that the group reads are others, or have more partitions.
+    /// A hash of the subscribed topics' ids and partition counts.
     pub topics: i64,
 }
 
-/// The group's epoch when partitions were last shared out.
+/// The group epoch and time at which the target assignment was computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TargetEpoch {
     pub epoch: i32,
     pub at: Timestamp,
 }
 
-/// What a member says of itself.
+/// A member's metadata and subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberValue {
     pub instance_id: Option<String>,
@@ -77,7 +78,7 @@ pub struct MemberValue {
     pub topics: BTreeSet<String>,
     pub expression: Option<String>,
     pub rebalance_timeout_ms: i32,
-    /// The name of the assignor that it wishes for.
+    /// The name of the member's preferred assignor.
     pub assignor: Option<String>,
     /// Present if the member uses the classic protocol.
     pub classic: Option<ClassicMetadata>,
@@ -91,14 +92,14 @@ pub struct ClassicMetadata {
     pub protocols: Vec<Protocol>,
 }
 
-/// Where a member stands.
+/// A member's epoch and current assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Current {
     pub epoch: i32,
-    /// The one before, in case the member has not heard of the new one.
+    /// The previous epoch, in case the member missed the response with the new one.
     pub previous_epoch: i32,
     pub assigned: Partitions,
-    /// It may still read these, and nobody else may until it has given them back.
+    /// Partitions pending revocation. No other member receives them until they are revoked.
     pub to_give_back: Partitions,
     /// For each partition of both sets, the epoch in which the member received it (KIP-1251).
     pub assignment_epochs: AssignmentEpochs,
@@ -113,7 +114,7 @@ impl MemberValue {
 }
 
 impl ConsumerRecord {
-    /// The same place without a value.
+    /// Returns a tombstone for this record's key.
     #[must_use]
     pub fn tombstone(&self) -> Self {
         match self {
@@ -126,7 +127,7 @@ impl ConsumerRecord {
         }
     }
 
-    /// Whether it empties its place.
+    /// Whether the record is a tombstone.
     #[must_use]
     pub fn is_tombstone(&self) -> bool {
         match self {
@@ -330,7 +331,7 @@ fn get_member(mut input: Decoder) -> Result<MemberValue, WireError> {
 }
 
 fn put_current(value: Option<&Current>, out: &mut Encoder) -> Result<(), WireError> {
-    /// Kafka's names for what can be seen from the rest.
+    /// Kafka's member states, derived here from the other fields.
     const STABLE: i8 = 0;
     const UNREVOKED: i8 = 1;
     let Some(current) = value else {
@@ -414,7 +415,7 @@ fn get_partitions(
     input: &mut Decoder,
     mut note: impl FnMut((TopicId, PartitionIndex), Option<i32>),
 ) -> Result<Partitions, WireError> {
-    // The least that a topic takes: its id, a count and no tagged fields.
+    // 18 bytes is a topic's minimum size: its id, a count and empty tagged fields.
     let count = input.get_count(18, size_of::<(TopicId, BTreeSet<PartitionIndex>)>())?;
     let mut all = Partitions::new();
     for _ in 0..count.unwrap_or(0) {

@@ -1,6 +1,6 @@
-//! What a shard does for transactions that commit offsets (KIP-98, KIP-447).
-//! Law: what a transaction has committed counts from when its marker is in the log and committed,
-//! and for nobody before.
+//! Transactional offset commits (KIP-98, KIP-447).
+//!
+//! Invariant: a transaction's offsets become visible only once its marker is committed in the log.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use crate::step::{Effects, Then};
 use crate::transaction::Producer;
 
 impl<T> Shard<T> {
-    /// Commits offsets in a transaction, which must be known to be open. A member that its group
-    /// has given up cannot.
+    /// Commits offsets in a transaction, which the caller must have verified as open. Fails for a
+    /// member that was removed from the group.
     #[allow(
         clippy::too_many_arguments,
         reason = "who, where, in which transaction, what"

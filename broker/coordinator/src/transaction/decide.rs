@@ -1,5 +1,6 @@
-//! What a producer asks for, and what becomes of its transaction.
-//! Law: decided from what is committed alone, so that a new coordinator decides the same.
+//! Producer requests and the transaction state transitions that they cause.
+//!
+//! Invariant: decisions depend only on committed state, so a new coordinator makes the same ones.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{ProducerEpoch, ProducerId, Timestamp};
@@ -8,19 +9,19 @@ use super::{
     LAST_EPOCH, NO_EPOCH, Partitions, Producer, RAISES_EPOCHS, Settings, State, Transaction,
 };
 
-/// What a producer asks for. `fresh` is an id that nobody has; without one the answer may be
-/// [`Answer::NeedsId`].
+/// A request to the transaction coordinator. `fresh` is an unused producer id; without one the
+/// result may be [`Answer::NeedsId`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ask {
     Init(Init),
     Add(Add),
     End(End),
-    /// An operator wants its transaction aborted.
+    /// An operator aborts the open transaction.
     Abort,
 }
 
 impl Ask {
-    /// Who its sender thinks to be.
+    /// Returns the producer id and epoch in the request, if any.
     pub(super) fn producer(&self) -> Option<Producer> {
         match self {
             Self::Init(init) => init.expected,
@@ -32,7 +33,7 @@ impl Ask {
 }
 
 impl Ask {
-    /// Whether it makes sense, whoever coordinates the transactional id.
+    /// Validates the request without consulting coordinator state.
     ///
     /// # Errors
     /// INVALID_REQUEST without an id; INVALID_TRANSACTION_TIMEOUT.
@@ -46,7 +47,7 @@ impl Ask {
         }
     }
 
-    /// Hands over an id that nobody has.
+    /// Supplies an unused producer id.
     pub fn give(&mut self, id: ProducerId) {
         match self {
             Self::Init(init) => init.fresh = Some(id),
@@ -56,16 +57,16 @@ impl Ask {
     }
 }
 
-/// A producer takes over a transactional id, or goes on in a new epoch (KIP-360).
+/// InitProducerId: a producer takes over a transactional id, or bumps its epoch (KIP-360).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Init {
     pub timeout_ms: i32,
-    /// Who it thinks that it is.
+    /// The producer's current id and epoch, if it has any.
     pub expected: Option<Producer>,
     pub fresh: Option<ProducerId>,
 }
 
-/// Partitions become part of its transaction, which begins with the first.
+/// Adds partitions to a transaction. The first one starts the transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Add {
     pub producer: Producer,
@@ -73,7 +74,7 @@ pub struct Add {
     pub version: i16,
 }
 
-/// The transaction is over.
+/// EndTxn: commits or aborts the transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct End {
     pub producer: Producer,
@@ -82,29 +83,29 @@ pub struct End {
     pub fresh: Option<ProducerId>,
 }
 
-/// What it hears.
+/// A successful response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// It goes on as this one.
+    /// The producer id and epoch to use from now on.
     Producer(Producer),
     /// The partitions are part of the transaction.
     Added,
-    /// It is to be asked again, with an id that nobody has.
+    /// The caller must retry with an unused producer id.
     NeedsId,
 }
 
-/// For so long after a transaction, an empty commit gets the answer that Kafka gives while it is
-/// still writing the markers.
+/// For this long after a transaction, an empty commit gets CONCURRENT_TRANSACTIONS, as in Kafka
+/// while it writes the markers.
 const JUST_ENDED_MS: std::ops::Range<i64> = 0..1000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
     Answer(Result<Answer, ErrorCode>),
-    /// This is recorded, then the answer is given.
+    /// Write this state, then respond.
     Record(Transaction, Answer),
-    /// This is recorded, then it is asked again.
+    /// Write this state, then process the request again.
     RecordFirst(Transaction),
-    /// What was before is not over yet.
+    /// Wait for the previous operation to finish.
     Wait,
 }
 
@@ -157,13 +158,13 @@ fn begin(id: ProducerId, timeout_ms: i32, now: Timestamp) -> Decision {
 }
 
 impl Transaction {
-    /// Whether somebody who thinks to be this producer is the one who has the id now, or was when
-    /// it last heard.
+    /// Whether `expected` is the current producer, at its current or previous epoch.
     pub(super) fn is_of(&self, expected: Producer) -> bool {
         let is_last = expected.epoch == self.last_epoch;
         match expected.id == self.producer.id {
             true => is_last || expected.epoch == self.producer.epoch,
-            // The epochs of that id are used up, and the answer that named the next may be lost.
+            // The old id's epochs are exhausted, and the response with the new id may have been
+            // lost.
             false => is_last && expected.id == self.previous_id && expected.epoch >= LAST_EPOCH,
         }
     }
@@ -177,7 +178,7 @@ impl Transaction {
     fn init(&self, init: &Init, now: Timestamp) -> Decision {
         let is_fenced = match init.expected {
             None => false,
-            // What is late from before the transaction does not end it.
+            // A delayed request from before the transaction must not abort it.
             Some(expected) if self.state == State::Ongoing => expected != self.producer,
             Some(expected) => !self.is_of(expected),
         };
@@ -203,7 +204,7 @@ impl Transaction {
         };
         let is_current = init.expected.is_none_or(|expected| expected == current);
         if !is_current && current.epoch <= LAST_EPOCH {
-            // It asks again because it did not hear the answer.
+            // A retry after a lost response: keep the epoch.
         } else if current.epoch >= LAST_EPOCH {
             let Some(id) = init.fresh else {
                 return Decision::Answer(Ok(Answer::NeedsId));
@@ -251,7 +252,7 @@ impl Transaction {
     }
 
     /// # Errors
-    /// If the id has another producer, or this one in another epoch.
+    /// If the producer id or epoch is not the current one.
     pub(super) fn is_from(&self, producer: Producer) -> Result<(), ErrorCode> {
         if producer.id != self.producer.id {
             Err(ErrorCode::InvalidProducerIdMapping)
@@ -262,8 +263,8 @@ impl Transaction {
         }
     }
 
-    /// Ends it for a client that keeps its epoch. An end that comes twice cannot be told from the
-    /// next.
+    /// Handles EndTxn without an epoch bump. A duplicate is indistinguishable from the next
+    /// transaction's EndTxn.
     fn end(&self, end: &End, now: Timestamp) -> Decision {
         if let Err(error) = self.is_from(end.producer) {
             return Decision::refuse(error);
@@ -275,14 +276,13 @@ impl Transaction {
         }
     }
 
-    /// Ends it for a client that gets a new epoch with each end, so that one that comes twice is
-    /// known by its epoch.
+    /// Handles EndTxn with an epoch bump, which makes duplicates recognizable by their epoch.
     fn end_and_raise(&self, end: &End, now: Timestamp) -> Decision {
         let (asks, current) = (end.producer, self.producer);
         let is_over = !self.state.is_prepared() && self.state.outcome().is_some();
         let is_again = match asks.id == current.id {
             true => asks.epoch.0.checked_add(1) == Some(current.epoch.0),
-            // The epochs of that id were used up, and this one followed.
+            // The previous id's epochs were exhausted, and the current id replaced it.
             false => {
                 is_over
                     && (asks.id, asks.epoch) == (self.previous_id, LAST_EPOCH)
@@ -293,14 +293,15 @@ impl Transaction {
             return Decision::refuse(ErrorCode::InvalidProducerIdMapping);
         }
         match self.state.outcome() {
-            // A successor or an operator has ended it.
+            // A newer producer or an operator ended the transaction.
             Some(_) if is_again && asks.epoch != self.last_epoch => {
                 Decision::refuse(ErrorCode::ProducerFenced)
             }
             Some(outcome) if is_again && outcome == end.is_commit => self.is_ended_already(end),
             Some(_) if is_again => Decision::refuse(ErrorCode::InvalidTxnState),
             _ if asks != current => Decision::refuse(ErrorCode::ProducerFenced),
-            // It ends a transaction that never got here, while the one before is still ending.
+            // The request ends a transaction that never began here, while the previous one is still
+            // completing.
             _ if self.state.is_prepared() => Decision::Wait,
             // Right after a transaction, Java's producer can send the next commit ahead of its
             // records. Told to retry, it sends the records first.
@@ -309,8 +310,8 @@ impl Transaction {
             {
                 Decision::refuse(ErrorCode::ConcurrentTransactions)
             }
-            // Without a partition there is nothing to commit, but a client that lost count may
-            // begin anew.
+            // Without partitions there is nothing to commit, but a client unsure of its state may
+            // abort.
             _ if self.state != State::Ongoing && end.is_commit => {
                 Decision::refuse(ErrorCode::InvalidTxnState)
             }
@@ -340,7 +341,7 @@ impl Transaction {
         Decision::Record(next, Answer::Producer(producer))
     }
 
-    /// The outcome is decided.
+    /// Moves the transaction to `PrepareCommit` or `PrepareAbort`.
     fn prepare(&self, end: &End, now: Timestamp) -> Decision {
         let mut next = self.clone();
         next.state = match end.is_commit {
@@ -366,14 +367,15 @@ impl Transaction {
         Decision::Record(next, answer)
     }
 
-    /// With a new epoch for each transaction, a late end cannot end the next one (KAFKA-17754).
+    /// Whether EndTxn bumps the epoch, so that a delayed one cannot end the next transaction
+    /// (KAFKA-17754).
     #[cfg_attr(feature = "mutations", without(LateEndsCount => false))]
     fn raises_epoch(end: &End) -> bool {
         end.version >= RAISES_EPOCHS
     }
 
-    /// Aborts the open transaction in an epoch that nobody has. A producer that `goes_on` can get
-    /// that epoch by presenting its old one, in InitProducerId or in an abort of version 2.
+    /// Aborts the open transaction and bumps the epoch. If `goes_on`, the producer can obtain the
+    /// new epoch by presenting its old one, in InitProducerId or a version 2 abort.
     pub(super) fn fence(&self, goes_on: bool, now: Timestamp) -> Self {
         let mut next = self.clone();
         next.state = State::PrepareAbort;
@@ -387,13 +389,13 @@ impl Transaction {
         next
     }
 
-    /// What the producer still sends in its epoch is refused from now on (KAFKA-6119).
+    /// Bumps the epoch, so that the producer's in-flight requests are rejected (KAFKA-6119).
     #[cfg_attr(feature = "mutations", without(LateProducersGoOn => {}))]
     fn shut_out_producer(&mut self) {
         self.producer.epoch = raised(self.producer.epoch);
     }
 
-    /// Who was cut off by [`Self::fence`].
+    /// Returns the producer that [`Self::fence`] fenced.
     pub(super) fn fenced(&self) -> Producer {
         let epoch = ProducerEpoch(self.producer.epoch.0 - 1);
         Producer {
@@ -402,7 +404,7 @@ impl Transaction {
         }
     }
 
-    /// Every partition knows the outcome.
+    /// Returns the state after all markers are written.
     pub(super) fn complete(&self, now: Timestamp) -> Self {
         let mut next = self.clone();
         next.state = match self.state {

@@ -1,43 +1,43 @@
-//! What happened in a shard, for others to act on.
+//! Events that a transaction shard emits.
 
 use super::{Partitions, Producer};
 use crate::ration::Worth;
 
-/// What others are to act on.
+/// An event for the shard's caller to act on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The outcome of a transaction is committed. [`Shard::marked`](super::Shard::marked) is to
-    /// hear of each partition that has taken it.
+    /// A transaction's outcome is committed. The caller must write the markers and report each to
+    /// [`Shard::marked`](super::Shard::marked).
     Decided(Markers),
     Fenced(Fenced),
 }
 
-/// A producer is cut off.
+/// A producer was fenced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fenced {
     pub id: String,
     pub producer: Producer,
     pub why: Why,
-    /// Whether the cluster is to remember it.
+    /// Whether to record this as a cluster event.
     pub worth: Worth,
 }
 
-/// Why a producer is cut off.
+/// Why a producer was fenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
-    /// It did not end its transaction in so many milliseconds, and that was aborted. It may
-    /// continue in the next epoch.
+    /// The transaction was aborted after this timeout, in milliseconds. The producer may continue
+    /// in the next epoch.
     TimedOut(i32),
-    /// Another one began with its id, and what it had not ended was aborted.
+    /// Another producer initialized the same transactional id, which aborted the open transaction.
     TakenOver,
-    /// An operator had its transaction aborted.
+    /// An operator aborted the transaction.
     Aborted,
-    /// It asked for something when it had lost its id already.
+    /// The producer sent a request after it had lost its transactional id.
     Late,
 }
 
 impl Why {
-    /// For people.
+    /// Returns a human-readable reason.
     #[must_use]
     pub fn words(self) -> &'static str {
         match self {
@@ -51,13 +51,13 @@ impl Why {
     }
 }
 
-/// What the partitions of a transaction are to be told.
+/// The markers to write to a transaction's partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Markers {
     pub id: String,
     pub producer: Producer,
     pub is_commit: bool,
     pub partitions: Partitions,
-    /// The version of transactions that it was ended with.
+    /// The transaction version with which the transaction ended.
     pub version: i16,
 }

@@ -1,7 +1,8 @@
-//! Transactions as replicated state machines, one for each partition of `__transaction_state`
-//! (KIP-98, KIP-360, KIP-890).
-//! Law: an outcome is committed here before any partition hears of it, and never changes after
-//! that.
+//! The transaction coordinator: one replicated state machine for each partition of
+//! `__transaction_state` (KIP-98, KIP-360, KIP-890).
+//!
+//! Invariant: an outcome is committed here before any marker is written, and never changes
+//! afterwards.
 
 mod decide;
 mod events;
@@ -28,22 +29,22 @@ pub const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 const NO_EPOCH: ProducerEpoch = ProducerEpoch(-1);
 
-/// From this version of transactions on every end of one raises the producer's epoch (KIP-890).
+/// From this transaction version on, every commit or abort bumps the producer epoch (KIP-890).
 pub const RAISES_EPOCHS: i16 = 2;
 
-/// Partitions by topic. No topic is without any.
+/// Partitions by topic. The sets are never empty.
 pub type Partitions = BTreeMap<String, BTreeSet<PartitionIndex>>;
 
-/// Where a transactional id stands, with Kafka's numbers and names.
+/// The state of a transactional id, with Kafka's numbers and names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// Its producer has begun nothing yet.
+    /// The producer has not started a transaction yet.
     Empty = 0,
     Ongoing = 1,
-    /// The outcome is decided, and partitions are being told.
+    /// The outcome is decided, and markers are being written.
     PrepareCommit = 2,
     PrepareAbort = 3,
-    /// Every partition knows.
+    /// All markers are written.
     CompleteCommit = 4,
     CompleteAbort = 5,
 }
@@ -58,7 +59,7 @@ impl State {
         Self::CompleteAbort,
     ];
 
-    /// As Kafka's tools call it.
+    /// Returns Kafka's name for the state.
     pub fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -79,33 +80,32 @@ impl State {
         }
     }
 
-    /// Whether consumers of committed records wait for it.
+    /// Whether the transaction blocks `read_committed` consumers.
     pub fn is_open(self) -> bool {
         self == Self::Ongoing || self.is_prepared()
     }
 
-    /// Whether partitions are still being told.
+    /// Whether markers are still being written.
     pub fn is_prepared(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 }
 
-/// What is recorded of a transactional id.
+/// The persistent state of a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
     pub producer: Producer,
     /// The id with which the last transaction ended.
     pub previous_id: ProducerId,
-    /// The id that follows when this transaction is complete, because the epochs of this one are
-    /// used up.
+    /// The producer id to switch to after this transaction, because the current id's epochs are
+    /// exhausted.
     pub next_id: ProducerId,
-    /// The epoch that the same producer had before: it may not have heard of the one that it has
-    /// now.
+    /// The producer's previous epoch, in case it missed the response with the current one.
     pub last_epoch: ProducerEpoch,
-    /// Of one transaction.
+    /// The transaction timeout.
     pub timeout_ms: i32,
     pub state: State,
-    /// Those that the transaction has written to, or is about to.
+    /// The partitions added to the transaction.
     pub partitions: Partitions,
     pub started_at: Timestamp,
     pub updated_at: Timestamp,

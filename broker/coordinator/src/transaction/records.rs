@@ -1,6 +1,6 @@
-//! The records of `__transaction_state`, in Kafka's formats, so that Kafka's tools read them.
-//! Law: what is written here is read here, and every version that Kafka has written is read too.
-//! What a newer version adds is skipped.
+//! The records of `__transaction_state`, in Kafka's formats so that Kafka's tools can read them.
+//!
+//! Decoding accepts every version that Kafka has written, and skips fields that newer versions add.
 
 use bytes::Bytes;
 use kuorum_protocol::wire::{Decoder, Encoder, Tagged, WireError};
@@ -18,10 +18,11 @@ const FLEXIBLE_VALUE: i16 = 1;
 const PREVIOUS_ID: u32 = 0;
 const NEXT_ID: u32 = 1;
 const CLIENT_VERSION: u32 = 2;
-/// Not one of Kafka's, whose coordinators forget it: far from those that are to come.
+/// A Kuorum-only tag, since Kafka does not persist the last epoch. The high number avoids Kafka's
+/// future tags.
 const LAST_EPOCH: u32 = 19_317;
 
-/// A transactional id and what is known of it, as key and value. Without a value it is forgotten.
+/// Encodes a transactional id's state as a key and value. `None` gives a tombstone.
 ///
 /// # Errors
 /// If a string is too long for its length field.
@@ -139,7 +140,7 @@ fn decode_value(value: &Bytes) -> Result<Option<Transaction>, WireError> {
 }
 
 fn decode_partitions(input: &mut Decoder) -> Result<Partitions, WireError> {
-    // The least that a topic takes: its name and its partitions, empty.
+    // 2 bytes is a topic's minimum size: an empty name and partition list.
     let topics = input.get_count(2, size_of::<(String, Vec<PartitionIndex>)>())?;
     let mut all = Partitions::new();
     for _ in 0..topics.unwrap_or(0) {

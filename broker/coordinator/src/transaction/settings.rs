@@ -1,4 +1,4 @@
-//! What an operator decides about transactions.
+//! Transaction coordinator configuration.
 
 use std::time::Duration;
 

@@ -1,6 +1,7 @@
-//! All transactional ids of one partition of `__transaction_state`.
-//! Law: what is committed is the truth. While something of an id is being written, or partitions
-//! hear of an outcome, whoever asks next waits for a moment.
+//! The transactional ids of one partition of `__transaction_state`.
+//!
+//! Invariant: decisions use only committed state. While an id has a write or markers in flight,
+//! further requests for it wait briefly.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -18,18 +19,18 @@ use super::{
 use crate::machine::{self, Machine, Write};
 use crate::ration::Ration;
 
-/// How long a request waits for what was before it, and then hears CONCURRENT_TRANSACTIONS: clients
-/// come back later than that.
+/// How long a request waits for the previous operation before it fails with
+/// CONCURRENT_TRANSACTIONS. A client's retry would take longer.
 const PATIENCE: Duration = Duration::from_millis(100);
 
-/// So many records go into one batch when ids expire.
+/// Maximum tombstones per batch when ids expire.
 const EXPIRED_AT_ONCE: usize = 1000;
 
-/// Everything that one or more calls have led to.
+/// The output of one or more calls.
 pub type Effects<T> = machine::Effects<T, Answer, Event>;
 
-/// Requests that wait for what was before them. Those that add partitions for the same producer
-/// wait as one.
+/// Requests that wait for the previous operation. Those that add partitions for the same producer
+/// are merged.
 #[derive(Clone, Debug)]
 struct Waiting<T> {
     ask: Ask,
@@ -41,9 +42,9 @@ struct Waiting<T> {
 #[derive(Clone, Debug)]
 enum Then<T> {
     Answer(Vec<T>, Answer),
-    /// It was in the way of this.
+    /// Process this request again, now that the blocking transaction is being aborted.
     AskAgain(Waiting<T>),
-    /// Its producer is cut off. Whoever has asked for that hears of it.
+    /// Report the producer as fenced, and respond to any abort requests.
     Fence(Why, Vec<T>),
     Nothing,
 }
@@ -56,16 +57,16 @@ struct Pending<T> {
     then: Then<T>,
 }
 
-/// A transactional id.
+/// The state of one transactional id.
 #[derive(Clone, Debug)]
 struct Place<T> {
-    /// As committed. `None` before the first record and after the last.
+    /// The committed state. `None` before the first record and after a tombstone.
     known: Option<Transaction>,
     is_being_written: bool,
     waiting: Vec<Waiting<T>>,
-    /// Those that have not taken the outcome yet.
+    /// Partitions whose marker is not written yet.
     unmarked: Partitions,
-    /// What the cluster hears of its producers.
+    /// Rate limit for this id's cluster events.
     events: Ration,
 }
 
@@ -81,17 +82,17 @@ impl<T> Default for Place<T> {
     }
 }
 
-/// The transactional ids of one partition, while this broker leads it. `T` is who waits for an
-/// answer.
+/// The transactional ids of one partition, while this broker leads it. `T` identifies a pending
+/// request.
 #[derive(Clone, Debug)]
 pub struct Shard<T> {
     settings: Settings,
     places: BTreeMap<String, Place<T>>,
     pending: VecDeque<Pending<T>>,
     next_write: u64,
-    /// Ids that somebody waits for.
+    /// Ids with waiting requests.
     crowded: BTreeSet<String>,
-    /// Ids whose last record could not be written, although every partition has taken the outcome.
+    /// Ids whose markers are all written, but whose completion record failed.
     unfinished: BTreeSet<String>,
     next_abort: Monotonic,
     next_expiry: Monotonic,
@@ -112,7 +113,7 @@ impl<T> Shard<T> {
         }
     }
 
-    /// A producer asks for something that makes sense ([`Ask::check`]).
+    /// Handles a request that has passed [`Ask::check`].
     pub fn ask(&mut self, id: &str, ask: Ask, token: T, now: Now, fx: &mut Effects<T>) {
         let waiting = Waiting {
             ask,
@@ -163,8 +164,8 @@ impl<T> Shard<T> {
         let Ask::Add(add) = &waiting.ask else {
             return place.waiting.push(waiting);
         };
-        // Leaders of partitions ask at the same moment when a transaction begins: one write is
-        // enough for them.
+        // Partition leaders send these concurrently when a transaction begins, so merge them into
+        // one write.
         for other in &mut place.waiting {
             if let Ask::Add(known) = &mut other.ask
                 && (known.producer, known.version) == (add.producer, add.version)
@@ -189,7 +190,7 @@ impl<T> Shard<T> {
             .iter()
             .map(|(id, next)| records::encode(id, next.as_ref()));
         let Ok(records) = records.collect() else {
-            // A string that came over the wire fits.
+            // Not expected: strings decoded from a request always fit.
             return refuse(then, ErrorCode::InvalidRequest, fx);
         };
         for (id, _) in &changes {
@@ -210,7 +211,7 @@ impl<T> Shard<T> {
         });
     }
 
-    /// Whoever waited for a write hears that it is committed.
+    /// Runs the follow-up action of a committed write.
     fn follow(
         &mut self,
         changes: &[(String, Option<Transaction>)],
@@ -224,13 +225,13 @@ impl<T> Shard<T> {
                 fx.answers.extend(tokens.map(|token| (token, Ok(answer))));
             }
             (Then::AskAgain(waiting), [(id, aborted), ..]) => {
-                // One that asked for it itself goes on.
+                // A producer that bumps its own epoch is not reported as fenced.
                 if waiting.ask.producer().is_none()
                     && let Some(aborted) = aborted
                 {
                     self.tell_fenced(id, aborted.fenced(), Why::TakenOver, now, fx);
                 }
-                // Before those that came meanwhile: it may be about to fence them.
+                // Queue it ahead of later requests, which it may be about to fence.
                 self.crowded.insert(id.clone());
                 let place = self.places.entry(id.clone()).or_default();
                 place.waiting.insert(0, waiting);
@@ -263,7 +264,7 @@ impl<T> Shard<T> {
         }
     }
 
-    /// What was being written of an id is committed, or was refused.
+    /// Resumes processing for an id after its write was committed or rejected.
     fn settle(&mut self, id: &str, is_written: bool, now: Now, fx: &mut Effects<T>) {
         let Some(place) = self.places.get_mut(id) else {
             return;
@@ -294,7 +295,7 @@ impl<T> Shard<T> {
         }
     }
 
-    /// The outcome is committed: every partition is to hear of it.
+    /// Requests markers for every partition of a transaction whose outcome is committed.
     fn tell_partitions(&mut self, id: &str, now: Now, fx: &mut Effects<T>) {
         let Some(place) = self.places.get_mut(id) else {
             return;
@@ -315,7 +316,7 @@ impl<T> Shard<T> {
         self.finish(id, now, fx);
     }
 
-    /// A partition has taken the outcome of that producer's transaction, or is gone.
+    /// Records that a partition has written the producer's marker, or no longer exists.
     pub fn marked(
         &mut self,
         id: &str,
@@ -341,7 +342,7 @@ impl<T> Shard<T> {
         self.finish(id, now, fx);
     }
 
-    /// When every partition knows the outcome the transaction is complete.
+    /// Completes the transaction once all markers are written.
     fn finish(&mut self, id: &str, now: Now, fx: &mut Effects<T>) {
         let Some(place) = self.places.get_mut(id) else {
             return;
@@ -365,7 +366,7 @@ impl<T> Shard<T> {
         self.write(changes, then, fx);
     }
 
-    /// Who has waited for long enough hears that there is another transaction.
+    /// Fails requests that have waited too long with CONCURRENT_TRANSACTIONS.
     fn tell_the_patient(&mut self, now: Monotonic, fx: &mut Effects<T>) {
         let places = &mut self.places;
         self.crowded.retain(|id| {
@@ -381,21 +382,21 @@ impl<T> Shard<T> {
         });
     }
 
-    /// Aborts what nobody has ended in time.
+    /// Aborts transactions that have exceeded their timeout.
     fn abort_late(&mut self, now: Timestamp, fx: &mut Effects<T>) {
         let is_late = |known: &Transaction| {
             let age = now.millis_since(known.started_at);
             known.state == State::Ongoing && age > i64::from(known.timeout_ms)
         };
         for (id, known) in self.settled(is_late) {
-            // Nobody else has claimed the id, so its producer may go on (KIP-588).
+            // No other producer has claimed the id, so this one may continue (KIP-588).
             let next = known.fence(true, now);
             let why = Why::TimedOut(next.timeout_ms);
             self.write(vec![(id, Some(next))], Then::Fence(why, Vec::new()), fx);
         }
     }
 
-    /// Forgets ids that nobody has used for long.
+    /// Deletes ids that have been idle for `transactional.id.expiration.ms`.
     fn expire(&mut self, now: Timestamp, fx: &mut Effects<T>) {
         let expiration = self.settings.expiration.as_millis() as i64;
         let is_over = |known: &Transaction| {
@@ -413,7 +414,7 @@ impl<T> Shard<T> {
         }
     }
 
-    /// Those of which nothing is being written.
+    /// Returns the matching transactions that have no write in flight.
     fn settled(&self, is_wanted: impl Fn(&Transaction) -> bool) -> Vec<(String, Transaction)> {
         let places = self.places.iter();
         let settled = places.filter(|(_, place)| !place.is_being_written);
@@ -445,12 +446,12 @@ impl<T> Shard<T> {
         }
     }
 
-    /// What is known of an id.
+    /// Returns the committed state of an id.
     pub fn get(&self, id: &str) -> Option<&Transaction> {
         self.places.get(id)?.known.as_ref()
     }
 
-    /// Every id, and what is known of it.
+    /// Iterates over all ids and their committed states.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Transaction)> {
         let places = self.places.iter();
         places.filter_map(|(id, place)| Some((id.as_str(), place.known.as_ref()?)))
@@ -475,7 +476,7 @@ impl<T> Machine for Shard<T> {
         Ok(())
     }
 
-    /// Partitions hear once more of outcomes that they may not have taken.
+    /// Resends the markers of prepared transactions, since some may not have been written.
     #[cfg_attr(feature = "mutations", without(OutcomesAreToldOnce => {}))]
     fn loaded(&mut self, now: Now, fx: &mut Effects<T>) {
         for (id, _) in self.settled(|known| known.state.is_prepared()) {

@@ -1,5 +1,6 @@
-//! Who is to read which partitions. The coordinator decides it and no member.
-//! Law: each partition of a topic that somebody subscribes to goes to exactly one subscriber.
+//! Server-side assignors (KIP-848).
+//!
+//! Invariant: each partition of a subscribed topic is assigned to exactly one subscriber.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,30 +8,30 @@ use kuorum_protocol::{PartitionIndex, TopicId};
 
 use crate::records::consumer::Partitions;
 
-/// A way to share partitions out.
+/// A partition assignment strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignor {
-    /// Everybody has as many as the others, and keeps what it has if that is possible.
+    /// Balances partition counts, keeping existing assignments where possible.
     Uniform,
-    /// Neighbouring partitions stay together, and the same ones of all topics.
+    /// Assigns contiguous ranges, co-locating equal partition numbers across topics.
     Range,
 }
 
-/// A member, for an assignor.
+/// A member as input to an assignor.
 #[derive(Clone, Debug, Default)]
 pub struct Subscriber<'a> {
     pub member_id: &'a str,
     pub instance_id: Option<&'a str>,
     pub topics: BTreeSet<TopicId>,
-    /// What it was to have before.
+    /// The member's previous target assignment.
     pub before: Option<&'a Partitions>,
 }
 
 impl Assignor {
-    /// All there are; the first is the one for members that wish for none.
+    /// All assignors. The first is the default.
     pub const ALL: [Self; 2] = [Self::Uniform, Self::Range];
 
-    /// Kafka's name of it.
+    /// Returns Kafka's name for the assignor.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -39,14 +40,14 @@ impl Assignor {
         }
     }
 
-    /// The one of that name.
+    /// Looks up an assignor by name.
     #[must_use]
     pub fn find(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|known| known.name() == name)
     }
 
-    /// Shares out the partitions of `topics`, which has how many each has. The answer is in the
-    /// order of the members.
+    /// Assigns the partitions of `topics`, which maps ids to partition counts. The result is in the
+    /// order of `members`.
     #[must_use]
     pub fn assign(
         self,
@@ -64,8 +65,7 @@ fn range(
     members: &[Subscriber<'_>],
     topics: &BTreeMap<TopicId, PartitionIndex>,
 ) -> Vec<Partitions> {
-    // Static members come first and in the order of their names, so that a new member id moves
-    // nothing.
+    // Sort static members first and by instance id, so that a new member id moves no partitions.
     let mut order: Vec<_> = (0..members.len()).collect();
     order.sort_by_key(|place| {
         let member = &members[*place];
@@ -125,7 +125,7 @@ fn uniform(
             readers.insert((load + 1, reader));
         }
     }
-    // Each move makes two loads more alike, so that this comes to an end.
+    // This terminates because each move reduces the imbalance.
     while topics
         .keys()
         .any(|topic| level(*topic, members, &mut loads, &mut assigned))
@@ -133,12 +133,12 @@ fn uniform(
     assigned
 }
 
-/// How many partitions these are.
+/// Counts the partitions across all topics.
 fn count(partitions: &Partitions) -> usize {
     partitions.values().map(BTreeSet::len).sum()
 }
 
-/// Who reads a topic, by how much they have.
+/// Returns a topic's subscribers as (load, index), least loaded first.
 fn readers(
     members: &[Subscriber<'_>],
     topic: TopicId,
@@ -149,7 +149,8 @@ fn readers(
     readers.map(|(place, _)| (loads[place], place)).collect()
 }
 
-/// Moves partitions of a topic from who has much to who has little. Returns whether there were any.
+/// Moves a topic's partitions from the most to the least loaded subscribers. Returns whether any
+/// moved.
 fn level(
     topic: TopicId,
     members: &[Subscriber<'_>],

@@ -27,7 +27,7 @@ impl ClassicMetadata {
     }
 }
 
-/// The same partitions by topic id, without those of unknown topics.
+/// Keys partitions by topic id, dropping unknown topics.
 pub(super) fn by_id(named: &NamedPartitions, topics: &dyn Topics) -> Partitions {
     let named = named.iter().filter(|(_, indexes)| !indexes.is_empty());
     named
@@ -87,7 +87,7 @@ impl Consumer {
             }
             advance(draft, beat, Some(classic), topics, look_up, now, settings)
         })?;
-        // It has a rebalance timeout in which to sync.
+        // The member must send SyncGroup within its rebalance timeout.
         if let Some(heard) = self.heard.get_mut(&id) {
             heard.asked = Some(now.monotonic);
         }
@@ -146,13 +146,15 @@ impl Consumer {
         let instance = sync.instance_id.as_deref();
         let (member, classic) = self.classic_member(&sync.member_id, instance, sync.generation)?;
         let (protocol_type, protocol) = (sync.protocol_type.as_ref(), sync.protocol.as_ref());
-        // If it joined before an upgrade, it was told the group's protocol and not its first.
+        // A member that joined before an upgrade uses the group's protocol, which may not be its
+        // first.
         if protocol_type.is_some_and(|name| name != CONSUMER)
             || protocol.is_some_and(|name| !classic.supports(name))
         {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        // A member keeps its old epoch while it revokes, and this answer tells it what to revoke.
+        // A member keeps its old epoch while revoking, and needs this response to know what to
+        // revoke.
         let is_outdated =
             member.current.epoch < self.target_epoch() && member.current.to_give_back.is_empty();
         let assignment = member.classic_assignment(topics);
@@ -191,7 +193,7 @@ impl Consumer {
     }
 
     fn must_rejoin(&self, member: Member<'_>, topics: &dyn Topics) -> bool {
-        // A rejoin stops an eager member, so it waits until all that it lacks has been released.
+        // Rejoining pauses an eager member, so wait until all its missing partitions are released.
         let missing = without(member.target, &member.current.assigned);
         let known_topics = self.table.epoch.unwrap_or_default().topics;
         member.current.epoch < self.epoch()
@@ -209,7 +211,7 @@ impl Consumer {
     ) -> Result<(Member<'_>, &ClassicMetadata), ErrorCode> {
         self.find(member_id, instance_id)?;
         let found = self.table.members.get_key_value(member_id);
-        // Only an instance id without its member id is found above and not here.
+        // This fails only if the request has an instance id but no member id.
         let (id, value) = found.ok_or(ErrorCode::FencedInstanceId)?;
         let classic = value.classic.as_ref().ok_or(ErrorCode::UnknownMemberId)?;
         self.is_member(id, generation)?;

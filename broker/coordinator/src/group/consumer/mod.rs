@@ -1,13 +1,13 @@
-//! The protocol of KIP-848: members say what they read, and the coordinator shares the partitions
-//! out.
+//! The KIP-848 consumer protocol: members send their subscriptions, and the coordinator computes
+//! the assignment.
 //!
 //! ```text
-//! somebody joins, leaves or reads other topics ──▶ the group's epoch grows ──▶ everybody has a new target
+//! a member joins, leaves or resubscribes ──▶ the group epoch is bumped ──▶ new target assignment
 //!                      ▲                                                                │
 //!                      └── each member comes to its target, one heartbeat at a time ◀───┘
 //! ```
-//! Law: a group is what its records say. A decision counts for the next one at once, and is told
-//! when its records are committed.
+//! Invariant: a group's state is defined by its records. A change applies in memory immediately,
+//! but the response waits until its records are committed.
 
 pub mod assignor;
 mod classic_members;
@@ -44,13 +44,13 @@ pub(crate) use table::Changes;
 pub const JOINS: i32 = 0;
 /// The epoch with which a member leaves.
 pub const LEAVES: i32 = -1;
-/// The epoch with which a static member leaves and keeps its place for a session.
+/// The epoch with which a static member leaves temporarily, keeping its assignment for one session.
 pub const LEAVES_FOR_A_MOMENT: i32 = -2;
 
-/// How often expressions are looked up among all topics, at most.
+/// Minimum interval between re-evaluations of regex subscriptions.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(10);
 
-/// What a member says. What it does not say is as before.
+/// A ConsumerGroupHeartbeat request. Fields that are `None` are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Heartbeat {
     pub member_id: String,
@@ -59,51 +59,51 @@ pub struct Heartbeat {
     pub rack_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
-    /// How long it may take to give partitions back, in milliseconds.
+    /// How long the member may take to revoke partitions, in milliseconds.
     pub rebalance_timeout_ms: Option<i32>,
     pub topics: Option<Vec<String>>,
-    /// An expression for more topics; empty for none.
+    /// The subscribed topic regex; empty for none.
     pub expression: Option<String>,
     pub assignor: Option<String>,
-    /// The partitions that it has.
+    /// The partitions that the member owns.
     pub owned: Option<Partitions>,
 }
 
-/// What a member hears.
+/// A ConsumerGroupHeartbeat response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
     pub member_id: String,
     pub epoch: i32,
-    /// Its partitions, if they are others than before or if it asked for all.
+    /// The member's partitions, if they changed or the request was a full heartbeat.
     pub assignment: Option<Partitions>,
 }
 
-/// When something was heard of a member. A new coordinator does not know, and begins anew.
+/// A member's timers. They are not persisted, so a new coordinator restarts them.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     last: Monotonic,
-    /// Since when it is to give partitions back or, if it is classic, to rejoin or sync.
+    /// When the member was asked to revoke partitions or, if classic, to rejoin or sync.
     asked: Option<Monotonic>,
-    /// The latest connection over which it has committed.
+    /// The latest connection on which the member committed offsets.
     commits_over: u64,
 }
 
-/// The members of one group.
+/// The membership of a KIP-848 group.
 #[derive(Clone, Debug, Default)]
 pub struct Consumer {
     table: Table,
     heard: BTreeMap<String, Heard>,
-    /// Ids that were given to classic members and not used yet, and until when.
+    /// Pending ids of classic members (issued but not yet used), with their expiry times.
     promised: BTreeMap<String, Monotonic>,
     looked_up: Monotonic,
     rebalances: Rebalances,
 }
 
 impl Heartbeat {
-    /// Whether it can be understood at all.
+    /// Validates the request's fields.
     ///
     /// # Errors
-    /// What is wrong with it, in words.
+    /// A message that describes the invalid field.
     pub fn check(&self) -> Result<(), &'static str> {
         let no_name = |name: &Option<String>| name.as_deref().is_some_and(is_blank);
         let says_topics = self.topics.is_some() || self.expression.is_some();
@@ -128,7 +128,7 @@ impl Heartbeat {
         }
     }
 
-    /// Whether the member says everything, and so wants to hear everything.
+    /// Whether this is a full heartbeat, whose response must include the assignment.
     fn is_full(&self) -> bool {
         let says_topics = self.topics.is_some() || self.expression.is_some();
         self.epoch == JOINS
@@ -136,19 +136,19 @@ impl Heartbeat {
     }
 }
 
-/// Whether there is nothing to see in a name. Kafka takes none of these.
+/// Whether a name has only spaces and control characters. Kafka rejects such names.
 pub(crate) fn is_blank(name: &str) -> bool {
     name.chars().all(|character| character <= ' ')
 }
 
 impl Consumer {
-    /// Takes over a record of the log, or takes back one that did not get there.
+    /// Applies a record from the log, or an undo record after a failed write.
     pub(crate) fn replay(&mut self, record: ConsumerRecord, now: Monotonic) {
         self.table.put(record);
         self.listen(now);
     }
 
-    /// Nobody could be heard of before.
+    /// Restarts every member's session, after a period without heartbeats.
     pub(crate) fn begin_sessions(&mut self, now: Monotonic) {
         self.heard.clear();
         self.listen(now);
@@ -157,7 +157,7 @@ impl Consumer {
         }
     }
 
-    /// Begins to wait for members that are new, and ends for those that are gone.
+    /// Starts timers for new members and drops those of removed members.
     fn listen(&mut self, now: Monotonic) {
         let table = &self.table;
         self.heard.retain(|id, _| table.members.contains_key(id));
@@ -175,7 +175,7 @@ impl Consumer {
         }
     }
 
-    /// Whether it is a group at all: something is recorded of it.
+    /// Whether the group has any records.
     #[must_use]
     pub fn is_known(&self) -> bool {
         !self.table.is_empty()
@@ -191,7 +191,7 @@ impl Consumer {
         self.table.members.is_empty()
     }
 
-    /// What the group is doing.
+    /// Returns the group's state.
     #[must_use]
     pub fn state(&self) -> State {
         let target_epoch = self.target_epoch();
@@ -209,32 +209,33 @@ impl Consumer {
         }
     }
 
-    /// How often partitions had to be shared out anew.
+    /// Returns the group epoch, which increases whenever a new assignment is needed.
     #[must_use]
     pub fn epoch(&self) -> i32 {
         self.table.epoch.map_or(0, |epoch| epoch.epoch)
     }
 
-    /// The group's epoch when they last were.
+    /// Returns the group epoch of the current target assignment.
     #[must_use]
     pub fn target_epoch(&self) -> i32 {
         self.table.target_epoch.map_or(0, |target| target.epoch)
     }
 
-    /// When that was. Of an empty group it is when its last member left.
+    /// Returns when the target assignment was computed. For an empty group, that is when its last
+    /// member left.
     pub(crate) fn since(&self) -> Timestamp {
         let at = self.table.target_epoch.map(|target| target.at);
         at.unwrap_or(Timestamp(0))
     }
 
-    /// How often they were since this coordinator has the group, and why.
+    /// Returns the rebalance history since this coordinator loaded the group.
     #[must_use]
     pub fn rebalances(&self) -> &Rebalances {
         &self.rebalances
     }
 
-    /// Remembers what led to a new assignment, and whether there is one. `left` is why a member is
-    /// gone.
+    /// Records any rebalance in `changes` and its causes. `left` gives the reason for a member's
+    /// removal.
     fn explain(&mut self, changes: &mut Changes, left: impl Fn(&str) -> Change, now: Timestamp) {
         let is_for_all = |record: &ConsumerRecord| matches!(record, ConsumerRecord::Epoch(Some(_)));
         if changes.records.iter().any(is_for_all) {
@@ -270,7 +271,7 @@ impl Consumer {
         });
     }
 
-    /// Everybody.
+    /// Iterates over all members.
     pub fn members(&self) -> impl Iterator<Item = Member<'_>> {
         let members = self.table.members.iter();
         members.map(|(id, value)| self.member(id, value))
@@ -285,20 +286,20 @@ impl Consumer {
         }
     }
 
-    /// The topics that somebody reads.
+    /// Returns the topics that any member subscribes to.
     pub(crate) fn subscriptions(&self) -> BTreeSet<String> {
         subscriptions(&self.table).into_iter().cloned().collect()
     }
 
-    /// What most members wish for.
+    /// Returns the assignor that most members prefer.
     pub(crate) fn assignor(&self, settings: &ConsumerSettings) -> Assignor {
         preferred(&self.table, settings)
     }
 
-    /// A member is alive, or says that it will not be.
+    /// Handles ConsumerGroupHeartbeat, including joins and leaves.
     ///
     /// # Errors
-    /// What it has to do about it; then nothing has changed.
+    /// The error code for the member. The group is then unchanged.
     pub(crate) fn heartbeat(
         &mut self,
         beat: Heartbeat,
@@ -312,8 +313,8 @@ impl Consumer {
         })
     }
 
-    /// Applies a member's request to the table, or nothing of it. `request` is told whether the
-    /// expressions are due to be looked up again.
+    /// Applies a request to the table atomically. `request` receives whether regex subscriptions
+    /// are due for re-evaluation.
     fn decide(
         &mut self,
         now: Now,
@@ -344,7 +345,7 @@ impl Consumer {
         Ok((standing, changes))
     }
 
-    /// These records did not get into the log.
+    /// Rolls back changes whose records could not be written.
     pub(crate) fn take_back(&mut self, undo: Vec<ConsumerRecord>, now: Monotonic) {
         for record in undo.into_iter().rev() {
             self.table.put(record);
@@ -352,7 +353,7 @@ impl Consumer {
         self.listen(now);
     }
 
-    /// An operator removes members, or a client of the other protocol does.
+    /// Removes members on behalf of an operator or a classic client.
     pub(crate) fn remove(&mut self, ids: &[String], topics: &dyn Topics, now: Now) -> Changes {
         self.take_out(ids, |_| Change::Left, topics, now)
     }
@@ -392,7 +393,7 @@ impl Consumer {
         }
     }
 
-    /// Nothing is left of the group.
+    /// Clears the group and returns its tombstones.
     pub(crate) fn forget(&mut self) -> Changes {
         self.heard.clear();
         let mut draft = Draft::new(&mut self.table);
@@ -402,7 +403,7 @@ impl Consumer {
         draft.changes
     }
 
-    /// When [`Self::tick`] has something to do at the latest.
+    /// Returns the next deadline for [`Self::tick`].
     pub(crate) fn due(&self, settings: &ConsumerSettings) -> Option<Monotonic> {
         let members = self.heard.iter();
         members
@@ -421,7 +422,7 @@ impl Consumer {
             .map_or(session, |asked| session.min(asked + timeout))
     }
 
-    /// Removes members that were not heard of, or that kept too long what they had to give back.
+    /// Removes members whose session or rebalance timeout has expired.
     pub(crate) fn tick(
         &mut self,
         topics: &dyn Topics,
@@ -483,7 +484,7 @@ impl Consumer {
         self.is_member(&who.member_id, who.generation)
     }
 
-    /// Whether this is a member in its epoch.
+    /// Checks that the member exists and has this epoch.
     pub(crate) fn is_member(&self, member_id: &str, epoch: i32) -> Result<(), ErrorCode> {
         let current = self.table.current.get(member_id);
         match current.ok_or(ErrorCode::UnknownMemberId)?.epoch == epoch {
@@ -494,13 +495,13 @@ impl Consumer {
     }
 }
 
-/// One member as the records have it.
+/// A view of one member's records.
 #[derive(Clone, Copy, Debug)]
 pub struct Member<'a> {
     pub id: &'a str,
     pub value: &'a MemberValue,
     pub current: &'a Current,
-    /// What it is to have.
+    /// The member's target assignment.
     pub target: &'a Partitions,
 }
 

@@ -1,6 +1,7 @@
-//! What the log says of a group, place by place.
-//! Law: nothing changes here but by a record, and every record can be taken back as long as it is
-//! not in the log.
+//! The in-memory state of a KIP-848 group, with one entry per record key.
+//!
+//! Invariant: the state changes only by applying records, and each can be undone until it is in the
+//! log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
@@ -10,22 +11,22 @@ use crate::records::consumer::{
     ClassicMetadata, ConsumerRecord, Current, GroupEpoch, MemberValue, Partitions, TargetEpoch,
 };
 
-/// A group as its records make it.
+/// The state built from a group's records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Table {
     pub epoch: Option<GroupEpoch>,
     pub members: BTreeMap<String, MemberValue>,
     pub target_epoch: Option<TargetEpoch>,
-    /// What each member is to have.
+    /// Each member's target assignment.
     pub targets: BTreeMap<String, Partitions>,
-    /// What each member has.
+    /// Each member's current assignment.
     pub current: BTreeMap<String, Current>,
-    /// The topics that each expression means.
+    /// The topics that each regex matches.
     pub expressions: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl Table {
-    /// Takes over a record and returns the one that takes it back.
+    /// Applies a record and returns its undo record.
     pub fn put(&mut self, record: ConsumerRecord) -> ConsumerRecord {
         match record {
             ConsumerRecord::Epoch(value) => ConsumerRecord::Epoch(replace(&mut self.epoch, value)),
@@ -91,19 +92,19 @@ fn swap<V>(map: &mut BTreeMap<String, V>, key: &str, value: Option<V>) -> Option
     }
 }
 
-/// A decision that is being taken: the table already says what it will be.
+/// A change in progress, already applied to the table.
 #[derive(Debug)]
 pub(crate) struct Draft<'a> {
     pub table: &'a mut Table,
     pub changes: Changes,
 }
 
-/// The records of a decision, and those that take them back in the opposite order.
+/// The records of a change, and the undo records to apply in reverse order.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     pub records: Vec<ConsumerRecord>,
     pub undo: Vec<ConsumerRecord>,
-    /// Everybody has a new target.
+    /// Set if the change computed a new target assignment.
     pub rebalance: Option<Rebalance>,
 }
 
@@ -115,7 +116,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Decides on a record. One that changes nothing is not written.
+    /// Applies a record, and queues it for writing unless it changes nothing.
     pub fn put(&mut self, record: ConsumerRecord) {
         let before = self.table.put(record.clone());
         if before != record {

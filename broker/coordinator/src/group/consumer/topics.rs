@@ -1,4 +1,4 @@
-//! The topics of the cluster, as far as groups have to know them.
+//! The topic metadata that groups need.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -8,7 +8,7 @@ use kuorum_protocol::{PartitionIndex, TopicId};
 
 use super::expression::{Alphabet, compile};
 
-/// The topics as of one moment.
+/// A snapshot of the cluster's topics.
 pub trait Topics: Debug + Send + Sync {
     /// A topic's id and how many partitions it has.
     fn find(&self, name: &str) -> Option<(TopicId, PartitionIndex)>;
@@ -16,7 +16,7 @@ pub trait Topics: Debug + Send + Sync {
     /// A topic's name.
     fn name(&self, id: TopicId) -> Option<&str>;
 
-    /// Tells every name.
+    /// Calls `tell` with each topic name.
     fn each(&self, tell: &mut dyn FnMut(&str));
 }
 
@@ -33,7 +33,7 @@ impl Topics for () {
     fn each(&self, _: &mut dyn FnMut(&str)) {}
 }
 
-/// The topics whose whole name an expression describes.
+/// Returns the topics whose whole name matches a regex.
 pub(super) fn matching(
     expression: &str,
     topics: &dyn Topics,
@@ -48,7 +48,7 @@ pub(super) fn matching(
     Ok(found)
 }
 
-/// A number that is another one when these topics are others or have more partitions.
+/// Hashes the topics' ids and partition counts, to detect metadata changes.
 pub(super) fn fingerprint<'a>(names: impl Iterator<Item = &'a String>, topics: &dyn Topics) -> i64 {
     /// FNV-1a: the same on every machine and in every version.
     const BASIS: u64 = 0xcbf2_9ce4_8422_2325;
