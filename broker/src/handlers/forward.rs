@@ -1,7 +1,7 @@
-//! What a controller must decide: passed on to the active one, and waited for until this broker's
-//! own image shows it.
-//! Law: nothing is decided here. A client that asked this broker finds in its next Metadata what it
-//! was promised.
+//! Forwards requests to the active controller, and waits until the local metadata image shows the
+//! result.
+//!
+//! The wait lets a client see its own change in its next Metadata request to this broker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,15 +17,14 @@ use uuid::Uuid;
 use crate::cluster::ControllerError;
 use crate::context::Context;
 
-/// How long at least a forwarded request may look for the active controller, whatever the client's
-/// own timeout.
+/// Minimum timeout of a forwarded request, regardless of the client's.
 const LEAST_PATIENCE: Duration = Duration::from_secs(1);
-/// And at most.
+/// Maximum timeout of a forwarded request.
 const MOST_PATIENCE: Duration = Duration::from_secs(60);
-/// How long an answer waits for this broker's image to show what was decided.
+/// How long a response waits for the local image to show the change.
 const SIGHT_PATIENCE: Duration = Duration::from_secs(5);
 
-/// A client's `timeout_ms` as a patience within bounds.
+/// Clamps a client's `timeout_ms` to the forwarding limits.
 pub fn patience(timeout_ms: i32) -> Duration {
     let wanted = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
     wanted.clamp(LEAST_PATIENCE, MOST_PATIENCE)
@@ -53,14 +52,14 @@ async fn send(
     cx.controllers.command(command, request_id, patience).await
 }
 
-/// Waits until the image satisfies `shown`, for as long as a client can be kept waiting.
+/// Waits until the image satisfies `shown`, for at most `SIGHT_PATIENCE`.
 pub async fn wait_until_shown(cx: &Context, shown: impl Fn(&MetadataImage) -> bool) {
     if !cx.metadata.wait_until(shown, SIGHT_PATIENCE).await {
         warn!("the controllers decided something that this broker's metadata does not show yet");
     }
 }
 
-/// The outcome that says why there is none.
+/// Converts a forwarding error to an outcome.
 pub fn failed(error: &ControllerError) -> Outcome {
     Outcome {
         error: ErrorCode::from(error).code(),
@@ -68,7 +67,7 @@ pub fn failed(error: &ControllerError) -> Outcome {
     }
 }
 
-/// An answer of the wrong kind: the controller speaks another version.
+/// The outcome for a reply of the wrong type, which suggests a controller of another version.
 pub fn senseless() -> Outcome {
     Outcome {
         error: ErrorCode::UnknownServerError.code(),
@@ -76,9 +75,8 @@ pub fn senseless() -> Outcome {
     }
 }
 
-/// Creates topics that a client named and that do not exist, with the cluster's defaults, and waits
-/// until they are visible. Those that could not be made are returned with the reason a client
-/// should see; for all but a hopeless one the client is told to ask again.
+/// Auto-creates topics with the cluster's defaults, and waits until they are visible. Returns an
+/// error code for each rejected topic, which is retriable unless the name is invalid.
 pub async fn create_missing_topics(
     cx: &Context,
     names: Vec<String>,
@@ -108,7 +106,7 @@ pub async fn create_missing_topics(
     };
     let (made, refused): (Vec<CreateTopicResult>, Vec<CreateTopicResult>) =
         reply.into_iter().partition(|result| {
-            // Somebody else may have been faster.
+            // Another request may have created the topic first.
             result.outcome.is_ok() || result.outcome.code() == ErrorCode::TopicAlreadyExists
         });
     cx.metadata

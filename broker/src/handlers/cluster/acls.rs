@@ -1,5 +1,5 @@
-//! DescribeAcls, CreateAcls and DeleteAcls (APIs 29 to 31): there are no rules of who may do what,
-//! and clients are told so.
+//! DescribeAcls, CreateAcls and DeleteAcls (APIs 29 to 31). There is no authorizer, so all return
+//! SECURITY_DISABLED.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::create_acls::{
@@ -14,7 +14,7 @@ use crate::context::Context;
 
 const WHY: &str = "there is no authorizer here: everybody may do everything";
 
-/// Refuses.
+/// Returns SECURITY_DISABLED.
 pub async fn describe_acls(
     _cx: &Context,
     _request: DescribeAclsRequest,
@@ -27,7 +27,7 @@ pub async fn describe_acls(
     }
 }
 
-/// Refuses each rule.
+/// Returns SECURITY_DISABLED for each ACL.
 pub async fn create_acls(
     _cx: &Context,
     request: CreateAclsRequest,
@@ -43,7 +43,7 @@ pub async fn create_acls(
     }
 }
 
-/// Refuses each filter.
+/// Returns SECURITY_DISABLED for each filter.
 pub async fn delete_acls(
     _cx: &Context,
     request: DeleteAclsRequest,

@@ -1,4 +1,4 @@
-//! AlterConfigs as it used to be: the values given replace all that the resource has (API 33).
+//! Legacy AlterConfigs (API 33): the given values replace all of a resource's configs.
 
 use kuorum_coordinator::GroupOverrides;
 use kuorum_metadata::MetadataImage;
@@ -14,7 +14,7 @@ use super::config_changes::{Asked, change, check_keys, shows_value, target};
 use crate::context::Context;
 use crate::coordinators::group_configs;
 
-/// Forwards what makes sense and tells what became of each resource.
+/// Forwards the valid resources to the controller and returns a result for each resource.
 pub async fn alter_configs(
     cx: &Context,
     request: AlterConfigsRequest,

@@ -14,7 +14,8 @@ use kuorum_protocol::messages::alter_partition_reassignments::{
 use crate::context::Context;
 use crate::handlers::forward;
 
-/// Forwards, and waits until this broker's metadata shows what was begun or taken back.
+/// Forwards the request, and waits until this broker's metadata shows the started or cancelled
+/// reassignments.
 pub async fn alter_partition_reassignments(
     cx: &Context,
     request: AlterPartitionReassignmentsRequest,
@@ -69,7 +70,7 @@ fn partitions(request: AlterPartitionReassignmentsRequest) -> Vec<ReassignPartit
     partitions
 }
 
-/// Whether the image shows what was asked for; of a topic that is gone there is nothing to show.
+/// Whether the image reflects the requested change. True if the partition no longer exists.
 fn shows(image: &MetadataImage, wanted: &ReassignPartition) -> bool {
     let topic = image.topic(&wanted.topic);
     let Some(partition) = topic.and_then(|topic| topic.partition(wanted.partition)) else {
@@ -81,7 +82,7 @@ fn shows(image: &MetadataImage, wanted: &ReassignPartition) -> bool {
     }
 }
 
-/// In the order of the request, in which a topic's partitions stand together.
+/// Groups consecutive results by topic, keeping the request's order.
 fn by_topic(results: Vec<ReassignResult>) -> Vec<ReassignableTopicResponse> {
     let mut topics: Vec<ReassignableTopicResponse> = Vec::new();
     for result in results {

@@ -1,4 +1,4 @@
-//! AlterReplicaLogDirs (API 34): in which of this broker's directories replicas are to be made
+//! AlterReplicaLogDirs (API 34): chooses the log directories in which this broker creates replicas
 //! (KIP-113).
 
 use kuorum_protocol::error_code::ErrorCode;
@@ -9,8 +9,8 @@ use kuorum_protocol::messages::alter_replica_log_dirs::{
 
 use crate::context::Context;
 
-/// Hands the wishes to whoever makes replicas. An answer has no room for a reason; the broker's log
-/// has it.
+/// Passes the placements to the replica manager. The response has no message field, so reasons
+/// appear only in the broker's log.
 pub async fn alter_replica_log_dirs(
     cx: &Context,
     request: AlterReplicaLogDirsRequest,

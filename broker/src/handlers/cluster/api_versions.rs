@@ -1,4 +1,4 @@
-//! ApiVersions: what this broker speaks, asked before anything else (API 18).
+//! ApiVersions (API 18): the APIs, versions and features that this broker supports.
 
 use kuorum_metadata::control::features::FEATURES;
 use kuorum_metadata::image::MetadataImage;
@@ -13,8 +13,7 @@ use crate::handlers::TABLE;
 /// The first version in which a client introduces its software (KIP-511).
 const INTRODUCES_ITSELF: i16 = 3;
 
-/// Before this version clients cannot read of a feature that is supported from level 0 on
-/// (KAFKA-17492).
+/// Before this version, clients cannot parse a feature whose minimum level is 0 (KAFKA-17492).
 const LEVEL_0: i16 = 4;
 
 /// Answers from the API table.
@@ -57,7 +56,8 @@ fn answer(
                 max_version: feature.most,
             })
             .collect(),
-        // Every change of a feature is a record, and the offset of the log only grows.
+        // The metadata offset works as an epoch: it only grows, and every feature change is a
+        // record.
         finalized_features_epoch: image.offset().max(0),
         finalized_features: finalized
             .map(|(name, level)| FinalizedFeatureKey {

@@ -45,7 +45,7 @@ const NO_SCRAM: Refusal = (
     "SCRAM is not supported: all listeners are PLAINTEXT",
 );
 
-/// Refuses, and offers no mechanism.
+/// Returns ILLEGAL_SASL_STATE and no mechanisms.
 pub async fn sasl_handshake(
     _cx: &Context,
     _request: SaslHandshakeRequest,
@@ -57,7 +57,7 @@ pub async fn sasl_handshake(
     }
 }
 
-/// Refuses.
+/// Returns ILLEGAL_SASL_STATE.
 pub async fn sasl_authenticate(
     _cx: &Context,
     _request: SaslAuthenticateRequest,
@@ -72,7 +72,7 @@ pub async fn sasl_authenticate(
     }
 }
 
-/// Refuses, naming the owner and the requester.
+/// Returns DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, with the owner and requester filled in.
 pub async fn create_token(
     cx: &Context,
     request: CreateDelegationTokenRequest,
@@ -98,7 +98,7 @@ pub async fn create_token(
     }
 }
 
-/// Refuses.
+/// Returns DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
 pub async fn renew_token(
     _cx: &Context,
     _request: RenewDelegationTokenRequest,
@@ -111,7 +111,7 @@ pub async fn renew_token(
     }
 }
 
-/// Refuses.
+/// Returns DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
 pub async fn expire_token(
     _cx: &Context,
     _request: ExpireDelegationTokenRequest,
@@ -124,7 +124,7 @@ pub async fn expire_token(
     }
 }
 
-/// Refuses.
+/// Returns DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
 pub async fn describe_tokens(
     _cx: &Context,
     _request: DescribeDelegationTokenRequest,
@@ -162,7 +162,7 @@ pub async fn describe_credentials(
     }
 }
 
-/// Refuses once for each user: a credential that was stored would protect nothing.
+/// Returns one error per user, since a stored credential would never be checked.
 pub async fn alter_credentials(
     _cx: &Context,
     request: AlterUserScramCredentialsRequest,

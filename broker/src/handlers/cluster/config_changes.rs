@@ -1,7 +1,8 @@
-//! What both ways of altering configurations share: resources are judged each for itself, forwarded
-//! together, and looked for in the own image before the client hears of success.
-//! Law: one outcome for each resource that was asked for, in that order. One named twice is changed
-//! by neither.
+//! Shared logic of AlterConfigs and IncrementalAlterConfigs: validates each resource, forwards the
+//! valid ones together, and waits for the local metadata image to show the change.
+//!
+//! Invariant: there is one outcome per requested resource, in request order. A resource that is
+//! named twice is not changed.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -20,11 +21,10 @@ use crate::handlers::forward;
 
 /// The requests carry no timeout; Kafka's clients wait this long by default.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long an answer waits for the own image to show the change.
+/// How long the response waits for the local image to show the change.
 const SIGHT: Duration = Duration::from_secs(1);
 
-/// One resource of a request: what the client calls it, and what it wants of it, or why that makes
-/// no sense.
+/// One resource of a request, with its requested change or validation error.
 #[derive(Debug)]
 pub struct Asked<'a, W> {
     pub kind: i8,
@@ -32,8 +32,8 @@ pub struct Asked<'a, W> {
     pub wanted: Result<W, Outcome>,
 }
 
-/// Asks the controllers for what makes sense, as one `command`. `shows` tells whether the image
-/// shows a change.
+/// Sends the valid changes to the controller as one `command`. `shows` checks whether an image
+/// reflects a change.
 pub async fn change<W: Clone>(
     cx: &Context,
     asked: Vec<Asked<'_, W>>,
@@ -119,7 +119,7 @@ async fn decide<W>(cx: &Context, wanted: &[W], command: Command) -> Vec<Outcome>
     }
 }
 
-/// Whether the image shows a value, or none, under a name; however the value was typed.
+/// Whether the image has `value` for this config, compared in canonical form. `None` means unset.
 pub fn shows_value(
     image: &MetadataImage,
     resource: &ConfigResource,
@@ -137,8 +137,8 @@ pub fn shows_value(
     stored == wanted.flatten().as_ref()
 }
 
-/// What can be configured through the wire: topics, groups, single brokers, and with an empty name
-/// the whole cluster.
+/// Resolves a request's resource: a topic, a group, a broker, or the cluster default for an empty
+/// broker name.
 pub fn target(kind: i8, name: &str) -> Result<ConfigResource, Outcome> {
     match kind {
         resource_type::TOPIC if name.is_empty() => Err(refusal("the topic's name is empty")),
@@ -169,7 +169,7 @@ fn kind_name(kind: i8) -> String {
     }
 }
 
-/// INVALID_REQUEST, and why.
+/// Returns INVALID_REQUEST with a message.
 pub fn refusal(message: &str) -> Outcome {
     Outcome {
         error: ErrorCode::InvalidRequest.code(),

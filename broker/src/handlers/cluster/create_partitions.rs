@@ -1,5 +1,5 @@
-//! CreatePartitions (API 37): decided by the controller, answered when this broker shows the new
-//! partitions.
+//! CreatePartitions (API 37): forwarded to the controller. The response waits until this broker's
+//! metadata shows the new partitions.
 
 use std::collections::HashSet;
 
@@ -17,7 +17,7 @@ use super::create_topics::named_twice;
 use crate::context::Context;
 use crate::handlers::forward;
 
-/// Forwards and waits for the own image. Every topic of the request is in the answer.
+/// Forwards the request and waits for the local image. Returns a result for every topic.
 pub async fn create_partitions(
     cx: &Context,
     request: CreatePartitionsRequest,

@@ -1,4 +1,5 @@
-//! CreateTopics (API 19): decided by the controller, answered when this broker shows the topic.
+//! CreateTopics (API 19): forwarded to the controller. The response waits until this broker's
+//! metadata shows the topics.
 
 use std::collections::HashSet;
 
@@ -18,7 +19,7 @@ use super::describe_configs;
 use crate::context::Context;
 use crate::handlers::forward;
 
-/// Forwards, waits for the own image, and tells what each topic has become.
+/// Forwards the request, waits for the local image, and returns a result for every topic.
 pub async fn create_topics(
     cx: &Context,
     request: CreateTopicsRequest,

@@ -1,5 +1,5 @@
-//! DeleteTopics (API 20): decided by the controller, answered when this broker no longer shows the
-//! topic.
+//! DeleteTopics (API 20): forwarded to the controller. The response waits until the topics are gone
+//! from this broker's metadata.
 
 use std::collections::hash_map::{Entry, HashMap};
 
@@ -15,7 +15,7 @@ use super::config_changes::refusal;
 use crate::context::Context;
 use crate::handlers::forward;
 
-/// Forwards and waits for the own image.
+/// Forwards the request and waits for the local image.
 pub async fn delete_topics(
     cx: &Context,
     mut request: DeleteTopicsRequest,

@@ -1,4 +1,4 @@
-//! DescribeCluster: the brokers and what the cluster is called (API 60).
+//! DescribeCluster (API 60): the brokers and the cluster id.
 
 use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::error_code::ErrorCode;
@@ -13,7 +13,7 @@ use crate::context::Context;
 /// `endpoint_type` of brokers; 2 would be controllers, which clients never see.
 const BROKERS: i8 = 1;
 
-/// Answers from the newest image.
+/// Responds from the latest metadata image.
 pub async fn describe_cluster(
     cx: &Context,
     request: DescribeClusterRequest,

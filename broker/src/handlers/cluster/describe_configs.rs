@@ -1,7 +1,8 @@
-//! DescribeConfigs: every key of a topic, group or broker, the value in force and where it comes
-//! from (API 32).
-//! Law: all known keys are in the answer: clients of AlterConfigs read, change and write back what
-//! they were told.
+//! DescribeConfigs (API 32): the effective values and sources of a topic's, group's or broker's
+//! configs.
+//!
+//! Invariant: all known keys are returned by default, because AlterConfigs clients read, modify and
+//! write back the whole set.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ use super::view;
 use crate::context::Context;
 use crate::loggers::Loggers;
 
-/// The wire's numbers of what can be configured.
+/// Config resource types in the Kafka protocol.
 pub mod resource_type {
     pub const TOPIC: i8 = 2;
     pub const BROKER: i8 = 4;
@@ -28,10 +29,10 @@ pub mod resource_type {
     pub const GROUP: i8 = 32;
 }
 
-/// Where the level of a logger comes from, as the wire has it.
+/// The config source id of logger levels.
 const LOGGER_SOURCE: i8 = 6;
 
-/// Answers from the newest image, and for this broker's own keys from its file.
+/// Responds from the latest metadata image and this broker's config file.
 pub async fn describe_configs(
     cx: &Context,
     request: DescribeConfigsRequest,
@@ -53,7 +54,7 @@ pub async fn describe_configs(
     }
 }
 
-/// What the image does not know of the broker that answers.
+/// This broker's local state, which is not in the metadata image.
 struct ThisBroker<'a> {
     id: i32,
     file: &'a BTreeMap<String, String>,
@@ -140,7 +141,7 @@ fn values(
             ErrorCode::InvalidTopicException,
             format!("{name} is not a topic's name"),
         )),
-        // The cluster's default: what was set there, and nothing else.
+        // For the cluster default, return only explicitly set values.
         resource_type::BROKER if name.is_empty() => {
             let set = image.configs_of(&ConfigResource::ClusterDefault);
             Ok(image
@@ -164,7 +165,7 @@ fn values(
         resource_type::GROUP => {
             Ok(image.describe_group(name, kuorum_protocol::BrokerId(this.id), this.file))
         }
-        // Nothing of the kind can be set yet.
+        // Client metrics cannot be configured yet.
         resource_type::CLIENT_METRICS => Ok(Vec::new()),
         other => Err((
             ErrorCode::InvalidRequest,
@@ -204,7 +205,7 @@ fn entry(value: EffectiveValue, request: &DescribeConfigsRequest) -> DescribeCon
     }
 }
 
-/// One value of a topic, as CreateTopics tells it.
+/// One topic config in a CreateTopics response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicValue {
     pub name: String,

@@ -1,5 +1,4 @@
-//! DescribeLogDirs: what this broker's directories hold, and how much room is left (API 35,
-//! KIP-113).
+//! DescribeLogDirs (API 35, KIP-113): the replicas and free space in this broker's log directories.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
@@ -13,7 +12,7 @@ use kuorum_protocol::messages::describe_log_dirs::{
 
 use crate::context::Context;
 
-/// Answers from the replicas themselves.
+/// Responds with the current sizes of the local replicas.
 pub async fn describe_log_dirs(
     cx: &Context,
     request: DescribeLogDirsRequest,
@@ -58,7 +57,7 @@ pub async fn describe_log_dirs(
             });
     }
     let offline = cx.membership.offline_directories();
-    // By path: one that could not be read at the start has no place among the others.
+    // Iterate over the configured paths, to include directories that failed to open at startup.
     let results = cx.config.log_dirs.iter().map(|path| {
         let opened = cx
             .replicas
@@ -91,8 +90,7 @@ pub async fn describe_log_dirs(
     }
 }
 
-/// The size of a directory's file system, and how much of it may still be written; −1 if nobody
-/// knows.
+/// Returns the total and usable bytes of a directory's file system; −1 if unknown.
 fn room(path: &Path) -> (i64, i64) {
     let Ok(stat) = rustix::fs::statvfs(path) else {
         return (-1, -1);

@@ -16,9 +16,9 @@ use uuid::Uuid;
 use crate::context::Context;
 use crate::handlers::forward;
 
-/// The controllers' log as clients call it; it has one partition.
+/// The topic name of the metadata log, which has one partition.
 const CLUSTER_METADATA: &str = "__cluster_metadata";
-/// The request names no time of its own.
+/// The forwarding timeout, since the request has none.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Asks the active controller.
@@ -100,8 +100,8 @@ fn described(quorum: &QuorumReply) -> PartitionDataResponse {
     }
 }
 
-/// Where they can be reached, by id. A controller and a broker may have the same one; the names of
-/// the listeners tell whose address it is.
+/// Returns the listeners of each node id. A controller and a broker may share an id; the listener
+/// names distinguish them.
 fn nodes(image: &MetadataImage, quorum: &QuorumReply) -> Vec<Node> {
     let mut nodes: BTreeMap<i32, Vec<Listener>> = BTreeMap::new();
     for voter in &quorum.voters {

@@ -15,10 +15,10 @@ use kuorum_protocol::messages::describe_topic_partitions::{
 use super::view;
 use crate::context::Context;
 
-/// Partitions in one answer at most, whatever the request wants.
+/// Maximum partitions per response, regardless of the request's limit.
 const PARTITIONS_MOST: usize = 2000;
 
-/// Answers from the newest image.
+/// Responds from the latest metadata image.
 pub async fn describe_topic_partitions(
     cx: &Context,
     request: DescribeTopicPartitionsRequest,

@@ -13,7 +13,7 @@ use kuorum_protocol::messages::elect_leaders::{
 use crate::context::Context;
 use crate::handlers::forward;
 
-/// Forwards. Version 0 knows only preferred elections.
+/// Forwards the request. Version 0 supports only preferred elections.
 pub async fn elect_leaders(
     cx: &Context,
     request: ElectLeadersRequest,

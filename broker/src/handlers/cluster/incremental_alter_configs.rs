@@ -17,7 +17,7 @@ use super::describe_configs::resource_type;
 use crate::context::Context;
 use crate::coordinators::group_configs;
 
-/// Forwards what makes sense and tells what became of each resource.
+/// Forwards the valid resources to the controller and returns a result for each resource.
 pub async fn incremental_alter_configs(
     cx: &Context,
     request: IncrementalAlterConfigsRequest,
@@ -28,7 +28,7 @@ pub async fn incremental_alter_configs(
         kind: resource.resource_type,
         name: &resource.resource_name,
         wanted: match resource.resource_type {
-            // No controller is asked.
+            // Logger levels are changed locally below, not forwarded.
             resource_type::BROKER_LOGGER => Err(Outcome::ok()),
             _ => read(resource).and_then(|wanted| within_limits(cx, wanted)),
         },
@@ -136,7 +136,7 @@ fn within_limits(cx: &Context, wanted: Wanted) -> Result<Wanted, Outcome> {
     Ok(wanted)
 }
 
-/// Whether the image shows a change of values. What was appended or subtracted is not looked for.
+/// Whether the image reflects a change. Append and subtract operations are not checked.
 fn shows(image: &MetadataImage, changed: &Wanted) -> bool {
     let is_shown = |name, value| shows_value(image, &changed.resource, name, value);
     changed.ops.iter().all(|op| match op.kind {

@@ -1,4 +1,4 @@
-//! ListConfigResources: what can have settings (API 74, KIP-1142).
+//! ListConfigResources (API 74, KIP-1142): lists the configurable resources.
 
 use kuorum_metadata::MetadataImage;
 use kuorum_protocol::error_code::ErrorCode;

@@ -1,5 +1,5 @@
-//! ListPartitionReassignments (API 46): which partitions are being moved. Tools ask before they
-//! describe a topic.
+//! ListPartitionReassignments (API 46): the ongoing reassignments. Tools also call it when
+//! describing a topic.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use kuorum_protocol::messages::list_partition_reassignments::{
 use super::view;
 use crate::context::Context;
 
-/// Answers from the newest image.
+/// Responds from the latest metadata image.
 pub async fn list_partition_reassignments(
     cx: &Context,
     request: ListPartitionReassignmentsRequest,

@@ -1,6 +1,7 @@
-//! Metadata: which topics there are, who leads their partitions, and how to reach the brokers (API
-//! 3).
-//! Law: one answer shows one image, through the listener the question came in by.
+//! Metadata (API 3): topics, partition leaders and broker addresses.
+//!
+//! Invariant: a response is built from one metadata image, with the addresses of the listener that
+//! received the request.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -21,17 +22,17 @@ use crate::context::Context;
 use crate::dispatch::Answer;
 use crate::handlers::forward;
 
-/// How long a request that makes topics waits for them before it answers with a retriable error.
+/// How long to wait for auto-created topics before returning a retriable error.
 const CREATION_PATIENCE: Duration = Duration::from_millis(1500);
 
-/// How long, from the moment when a leader is lost from sight, a question about it waits for the
-/// controllers' word: the default of `broker.disconnect.grace.ms`, and an election. A client that
-/// is told that nobody leads may rest for most of a second.
+/// How long after losing contact with a leader a request waits for a new one: the default
+/// `broker.disconnect.grace.ms` plus an election. A client that sees no leader may back off for
+/// most of a second.
 const WORD_PATIENCE: Duration = Duration::from_millis(400);
-/// How soon it is noticed that such a leader was found again.
+/// How often to check whether a lost leader is reachable again.
 const LOOK_AGAIN: Duration = Duration::from_millis(25);
 
-/// Answers from the newest image; topics that do not exist are made if both the request and the
+/// Responds from the latest metadata image. Missing topics are created if both the request and the
 /// broker allow it.
 pub async fn metadata(
     cx: &Context,
@@ -64,7 +65,7 @@ pub async fn metadata(
     }))
 }
 
-/// This broker, and whom it has just lost from sight.
+/// Returns this broker's id and the leaders that it has just lost contact with.
 pub(super) fn who_answers(cx: &Context) -> view::Answering {
     let lost = cx.replicas.just_lost();
     view::Answering {
@@ -89,8 +90,8 @@ fn answer(
     question.answer(&cx.metadata.image(), &cluster, version)
 }
 
-/// Waits until others lead what is asked, its leaders are found again, or the controllers have had
-/// their time.
+/// Waits until the requested partitions' lost leaders are replaced or reachable again, or
+/// `WORD_PATIENCE` has passed.
 pub(super) async fn wait_for_word(
     metadata: &MetadataCache,
     question: &Question,
@@ -102,7 +103,7 @@ pub(super) async fn wait_for_word(
     }
 }
 
-/// What a request asks, whatever its version.
+/// A Metadata request in version-independent form.
 #[derive(Debug)]
 pub(super) struct Question {
     wanted: Wanted,
@@ -121,7 +122,7 @@ enum Wanted {
 enum Subject {
     Name(String),
     Id(TopicId),
-    /// What this version cannot ask.
+    /// A combination of name and id that is invalid in this version.
     Nonsense {
         name: Option<String>,
         id: TopicId,
@@ -138,12 +139,12 @@ impl Subject {
     }
 }
 
-/// What of the answer does not come from the image.
+/// The response's inputs other than the metadata image.
 #[derive(Debug)]
 pub(super) struct Cluster<'a> {
     pub(super) id: &'a str,
     pub(super) listener: &'a str,
-    /// Leaders that it has lost from sight are not named.
+    /// Leaders that this broker has lost contact with are omitted from the response.
     pub(super) who: view::Answering,
     /// Topics that could not be made, and why.
     pub(super) refused: &'a BTreeMap<String, ErrorCode>,
@@ -196,8 +197,8 @@ impl Question {
         })
     }
 
-    /// A leader of what is asked that was lost so short a time ago that the controllers may still
-    /// have their word.
+    /// Returns a leader of a requested partition that was lost so recently that an election may be
+    /// pending.
     fn doubted(&self, image: &MetadataImage, lost: &[(BrokerId, Instant)]) -> Option<BrokerId> {
         lost.iter()
             .filter(|(_, since)| since.elapsed() < WORD_PATIENCE)
@@ -205,7 +206,7 @@ impl Question {
             .find(|leader| self.is_led_by(image, *leader))
     }
 
-    /// Whether this broker leads any of what is asked.
+    /// Whether `broker` leads any requested partition.
     fn is_led_by(&self, image: &MetadataImage, broker: BrokerId) -> bool {
         let leads = |topic: &Arc<TopicImage>| {
             let mut partitions = topic.partitions.values();
@@ -284,7 +285,7 @@ impl Question {
         };
         MetadataResponseTopic {
             error_code: error.code(),
-            // Only the newest versions can say that there is no name.
+            // The name is nullable only from version 12.
             name: if version < 12 {
                 Some(name.unwrap_or_default())
             } else {
@@ -358,8 +359,7 @@ fn controller_id(
     view::controller_id(if leaders.is_empty() { nodes } else { &leaders }, who)
 }
 
-/// Why a topic that was asked for by name is not there. While one is being made the answer is
-/// retriable.
+/// Returns the error for a missing topic. It is retriable while the topic is being created.
 fn missing(name: &str, cluster: &Cluster<'_>) -> ErrorCode {
     if !view::is_valid_topic_name(name) {
         return ErrorCode::InvalidTopicException;

@@ -1,5 +1,6 @@
-//! What is asked about the cluster, and what a controller must decide, one file per API.
-//! Law: reads come from one image; changes go through `forward` and nowhere else.
+//! Handlers for cluster metadata and admin requests.
+//!
+//! Invariant: a read uses one metadata image, and metadata changes go only through `forward`.
 
 pub mod api_versions;
 pub mod metadata;

@@ -11,10 +11,10 @@ use kuorum_protocol::messages::unregister_broker::{
 use crate::context::Context;
 use crate::handlers::forward;
 
-/// The request names no time of its own.
+/// The forwarding timeout, since the request has none.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Forwards, and waits until this broker's metadata shows the broker no more.
+/// Forwards the request, and waits until the broker is gone from the local metadata.
 pub async fn unregister_broker(
     cx: &Context,
     request: UnregisterBrokerRequest,

@@ -9,9 +9,9 @@ use kuorum_protocol::messages::update_features::{
 use crate::context::Context;
 use crate::handlers::forward;
 
-/// The kind of an update that lets a level rise.
+/// The upgrade type that raises a level.
 const UPGRADE: i8 = 1;
-/// That, a safe downgrade and an unsafe one.
+/// The valid upgrade types: upgrade, safe downgrade and unsafe downgrade.
 const UPGRADE_TYPES: [i8; 3] = [UPGRADE, 2, 3];
 
 /// Forwards, and waits until this broker's metadata shows the levels.
@@ -72,7 +72,7 @@ fn wanted(update: FeatureUpdateKey) -> FeatureUpdate {
     FeatureUpdate {
         feature: update.feature,
         level: update.max_version_level,
-        // The first version says it in its own way.
+        // Version 0 uses `allow_downgrade` instead of `upgrade_type`.
         downgrade: update.allow_downgrade || update.upgrade_type != UPGRADE,
     }
 }

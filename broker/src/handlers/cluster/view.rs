@@ -1,12 +1,11 @@
-//! What a client may see of the image: addresses by listener, leaders, and the bits of what it may
-//! do.
-//! Law: pure; one image in, plain values out.
+//! Pure functions that derive the client's view from a metadata image: addresses by listener,
+//! leaders and authorized operations.
 
 use kuorum_metadata::image::{BrokerImage, MetadataImage, PartitionImage};
 use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 
-/// "Not asked for" in every field of authorized operations.
+/// The value of an authorized operations field that was not requested.
 pub const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
 /// Everything that may be done with a topic: read, write, create, delete, alter, describe, describe
 /// and alter configs.
@@ -25,7 +24,7 @@ const fn bits(operations: &[u32]) -> i32 {
     set
 }
 
-/// Topics the brokers keep for themselves.
+/// Whether a topic is internal.
 pub fn is_internal(topic: &str) -> bool {
     matches!(topic, "__consumer_offsets" | "__transaction_state")
 }
@@ -38,7 +37,7 @@ pub struct Node {
     pub port: i32,
     pub rack: Option<String>,
     pub fenced: bool,
-    /// It is about to go, and gives its leaderships away.
+    /// The broker is in controlled shutdown.
     pub leaving: bool,
 }
 
@@ -64,21 +63,22 @@ pub fn nodes_in_service(image: &MetadataImage, listener: &str) -> Vec<Node> {
         .collect()
 }
 
-/// Who answers, and what only he knows.
+/// The responding broker's local knowledge.
 #[derive(Clone, Debug, Default)]
 pub struct Answering {
-    /// The broker that answers, if it is in service.
+    /// The responding broker, unless it is fenced.
     pub me: Option<BrokerId>,
-    /// Brokers that it has just lost from sight; the controllers may not have said so yet.
+    /// Brokers that it has just lost contact with, which may not be fenced yet.
     pub lost: Vec<BrokerId>,
-    /// Picks one of several.
+    /// A random number for choosing among candidates.
     pub draw: u64,
 }
 
-/// Whom clients send what a controller must decide: any broker in service passes it on. Clients
-/// stay with the one they are told, librdkafka until it answers or the request's time is over, so
-/// it must live. Who answers does, and names itself. Who is not in service, or is about to go,
-/// names another. −1 if there is none.
+/// Returns the broker to advertise as controller, or −1 if there is none. Any unfenced broker
+/// forwards admin requests.
+///
+/// Clients stick to this id (librdkafka until the request times out), so it must be alive. The
+/// responding broker therefore names itself, unless it is fenced or shutting down.
 pub fn controller_id(nodes: &[Node], who: &Answering) -> i32 {
     let stays = |node: &&Node| !node.leaving;
     let is_me = |node: &&Node| who.me == Some(BrokerId(node.id));
@@ -99,7 +99,7 @@ pub fn controller_id(nodes: &[Node], who: &Answering) -> i32 {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionView {
     pub error: ErrorCode,
-    /// −1 if nobody leads, or the leader cannot be reached through the listener.
+    /// −1 if there is no leader, or it is not reachable through the listener.
     pub leader: i32,
     pub leader_epoch: i32,
     pub replicas: Vec<i32>,
@@ -108,7 +108,7 @@ pub struct PartitionView {
     pub offline: Vec<i32>,
 }
 
-/// Looks at a partition through `listener`.
+/// Returns a partition as seen through `listener`.
 pub fn partition(
     image: &MetadataImage,
     partition: &PartitionImage,
@@ -142,8 +142,8 @@ pub fn partition(
     }
 }
 
-/// Whether a broker's replica lies in a directory that is not online. One that has not said where
-/// it lies is new.
+/// Whether a broker's replica is in an offline directory. A replica without an assigned directory
+/// is new, not failed.
 fn has_failed_disk(partition: &PartitionImage, broker: &BrokerImage) -> bool {
     let directory = partition.directory(broker.id);
     directory.is_some_and(|directory| !broker.directories.contains(&directory))

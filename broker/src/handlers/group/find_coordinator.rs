@@ -1,6 +1,5 @@
-//! FindCoordinator (API 10): who looks after a group or a transactional id: the leader of its
-//! partition of `__consumer_offsets` or `__transaction_state`, which is made when the first one
-//! asks.
+//! FindCoordinator (API 10): returns the leader of a key's partition of `__consumer_offsets` or
+//! `__transaction_state`. The topic is created on first use.
 
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 /// From this version on several keys may be asked for.
 const SEVERAL_KEYS: i16 = 4;
-/// How long the answer waits for the topic to be made.
+/// How long the response waits for the topic to be created.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Names the coordinator of each key.

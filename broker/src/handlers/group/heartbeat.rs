@@ -1,4 +1,4 @@
-//! Heartbeat (API 12): a member is alive, and hears whether it has to join again.
+//! Heartbeat (API 12): renews a member's session and tells it whether to rejoin.
 
 use kuorum_coordinator::Committer;
 use kuorum_protocol::error_code::ErrorCode;
@@ -8,7 +8,7 @@ use super::{allowed_in_named, code};
 use crate::authorizer::Operation;
 use crate::context::Context;
 
-/// Takes note of a member.
+/// Handles a classic member's heartbeat.
 pub async fn heartbeat(
     cx: &Context,
     request: HeartbeatRequest,
@@ -28,7 +28,7 @@ pub async fn heartbeat(
         };
         match cx.coordinators.act(&group, beat) {
             Ok(result) => result,
-            // Its session begins anew when the groups are loaded.
+            // The member's session restarts once the groups are loaded.
             Err(ErrorCode::CoordinatorLoadInProgress) => Ok(()),
             Err(error) => Err(error),
         }

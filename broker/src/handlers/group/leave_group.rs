@@ -1,4 +1,4 @@
-//! LeaveGroup (API 13): members go, or an operator removes them.
+//! LeaveGroup (API 13): members leave, or an operator removes them.
 
 use kuorum_coordinator::Leaving;
 use kuorum_protocol::error_code::ErrorCode;

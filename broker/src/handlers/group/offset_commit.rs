@@ -1,4 +1,4 @@
-//! OffsetCommit (API 8): a group keeps how far it has read, as safely as any record.
+//! OffsetCommit (API 8): stores a group's offsets as replicated records.
 
 use kuorum_coordinator::{Commit, Committer};
 use kuorum_protocol::error_code::ErrorCode;
@@ -14,12 +14,12 @@ use crate::context::Context;
 
 /// From this version on the generation may be a member epoch of KIP-848.
 const MEMBER_EPOCHS: i16 = 9;
-/// From this version on topics go by their ids.
+/// From this version on, topics are identified by id.
 pub(super) const BY_ID: i16 = 10;
 /// Leaves the retention to the broker. Versions without the field decode to this too.
 const DEFAULT_RETENTION: i64 = -1;
 
-/// Commits what can be committed; each partition hears for itself.
+/// Commits the valid offsets and returns a result per partition.
 pub async fn offset_commit(
     cx: &Context,
     request: OffsetCommitRequest,
@@ -105,7 +105,7 @@ pub(super) fn reaches_group(code: i16) -> bool {
     code == 0 || code == ErrorCode::OffsetMetadataTooLarge.code()
 }
 
-/// Whether somebody may commit an offset of this partition, with this note.
+/// Checks authorization, the partition's existence and the size of the offset metadata.
 pub(super) fn check(
     cx: &Context,
     topic: &str,

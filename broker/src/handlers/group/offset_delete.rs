@@ -1,4 +1,4 @@
-//! OffsetDelete (API 47): a group forgets topics that none of its members reads.
+//! OffsetDelete (API 47): deletes a group's offsets for topics that it does not subscribe to.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::offset_delete::{

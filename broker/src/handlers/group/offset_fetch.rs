@@ -1,5 +1,7 @@
-//! OffsetFetch (API 9): how far groups have read. "Nothing committed" is said only by a coordinator
-//! that has loaded the group: clients begin anew when they hear it.
+//! OffsetFetch (API 9): returns committed offsets.
+//!
+//! Invariant: only a coordinator that has loaded the group reports a missing offset, because
+//! clients then reset their position.
 
 use futures_util::future::join_all;
 use kuorum_coordinator::{Answer, CommittedOffset, FoundOffsets, OffsetsWanted};
@@ -20,10 +22,10 @@ use crate::context::Context;
 
 /// From this version on several groups may be named.
 const SEVERAL: i16 = 8;
-/// From this version on there is a place for an error of the whole answer.
+/// From this version on, the response has a top-level error code.
 const OWN_ERROR: i16 = 2;
 
-/// Offsets by topic, as both forms of the answer need them.
+/// Offsets by topic, shared by both response layouts.
 type Found = Vec<(String, Vec<OffsetFetchResponsePartitions>)>;
 
 /// Reads committed offsets.
@@ -55,7 +57,7 @@ pub async fn offset_fetch(
         stable: request.require_stable,
     };
     let found = match fetch(cx, &request.group_id, wanted).await {
-        // The first versions can say it only of each partition.
+        // Early versions report errors only per partition.
         Err(error) if version < OWN_ERROR => topics
             .unwrap_or_default()
             .into_iter()
@@ -122,7 +124,7 @@ async fn of_group(
     let found = found.unwrap_or_default().into_iter();
     let found = found.filter_map(|(name, partitions)| {
         let id = image.topic(&name).map(|topic| topic.id.0);
-        // Offsets of a topic that is just being deleted have no id to go by.
+        // Skip a topic that is being deleted if the response needs its id.
         let topic_id = id.or((!by_id).then(Uuid::nil))?;
         Some(OffsetFetchResponseTopics {
             name,
@@ -137,8 +139,8 @@ async fn of_group(
     }
 }
 
-/// Where a consumer begins is told once that is confirmed, or NOT_COORDINATOR after a while: then
-/// clients look for the one who knows.
+/// Fetches a group's offsets once they are confirmed. On timeout, returns NOT_COORDINATOR so that
+/// the client rediscovers the coordinator.
 async fn fetch(cx: &Context, group: &str, wanted: OffsetsWanted) -> Result<Found, ErrorCode> {
     allowed(cx, Operation::Describe, group)?;
     let asked = cx
@@ -148,7 +150,7 @@ async fn fetch(cx: &Context, group: &str, wanted: OffsetsWanted) -> Result<Found
         });
     match asked.await {
         Ok(Answer::Offsets(found)) => Ok(entries(found)),
-        // Older Java clients give up when they hear this one here.
+        // Older Java clients treat this error as fatal here.
         Err(ErrorCode::CoordinatorNotAvailable) => Err(ErrorCode::NotCoordinator),
         Err(error) => Err(error),
         Ok(_) => Err(ErrorCode::UnknownServerError),

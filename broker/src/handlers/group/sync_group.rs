@@ -8,10 +8,10 @@ use super::allowed_in_named;
 use crate::authorizer::Operation;
 use crate::context::Context;
 
-/// From this version on members say what they speak.
+/// From this version on, the request must include the protocol type and name.
 const SAYS_PROTOCOL: i16 = 5;
 
-/// Asks for an assignment.
+/// Returns the member's assignment.
 pub async fn sync_group(
     cx: &Context,
     request: SyncGroupRequest,
@@ -32,7 +32,8 @@ pub async fn sync_group(
             };
         }
         Ok(_) => ErrorCode::UnknownServerError,
-        // Java's consumer knows no other word for it here: it joins again, which tells it the rest.
+        // Java's consumer cannot handle the loading error here. This one makes it rejoin, and
+        // JoinGroup reports the loading.
         Err(ErrorCode::CoordinatorLoadInProgress) => ErrorCode::RebalanceInProgress,
         Err(error) => error,
     };

@@ -1,5 +1,4 @@
-//! TxnOffsetCommit (API 28): how far a group has read becomes part of a transaction, and counts
-//! when that is committed.
+//! TxnOffsetCommit (API 28): adds offsets to a transaction. They take effect when it commits.
 
 use std::collections::BTreeSet;
 
@@ -28,10 +27,10 @@ use crate::transactions::verifier::Wish;
 const ADDS: i16 = 5;
 /// From this version on clients know TRANSACTION_ABORTABLE.
 const KNOWS_ABORTABLE: i16 = 4;
-/// From this version on clients take COORDINATOR_LOAD_IN_PROGRESS for a reason to ask again.
+/// From this version on, clients retry on COORDINATOR_LOAD_IN_PROGRESS.
 const KNOWS_LOADING: i16 = 2;
 
-/// Commits what can be committed; each partition hears for itself.
+/// Commits the valid offsets and returns a result per partition.
 pub async fn txn_offset_commit(
     cx: &Context,
     mut request: TxnOffsetCommitRequest,
@@ -136,12 +135,12 @@ pub(crate) async fn offsets_partition(cx: &Context, group: &str) -> Result<Parti
     Ok([(CONSUMER_OFFSETS.to_owned(), BTreeSet::from([index]))].into())
 }
 
-/// What a client hears that knows fewer errors: the one that makes it do the right thing.
+/// Maps an error to one that clients of this version handle correctly.
 fn in_words_of(version: i16, error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         ErrorCode::TransactionAbortable if version < KNOWS_ABORTABLE => ErrorCode::InvalidTxnState,
-        // It has to ask again, and needs no other coordinator for that.
+        // Make the client retry without rediscovering the coordinator.
         ErrorCode::ConcurrentTransactions if version < ADDS => {
             in_words_of(version, ErrorCode::CoordinatorLoadInProgress)
         }

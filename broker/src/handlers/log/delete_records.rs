@@ -1,7 +1,8 @@
-//! DeleteRecords: moves the beginning of logs (API 21).
-//! Law: the leader moves its own log, durably, and answers when every replica in service has
-//! followed (KIP-107), so that the next leader does not bring back what was deleted. No thread that
-//! serves waits for the disk.
+//! DeleteRecords (API 21): advances log start offsets.
+//!
+//! Invariant: the leader advances its start offset durably, and responds once every live replica
+//! has followed (KIP-107), so that a new leader cannot restore deleted records. Request threads
+//! never block on the disk.
 
 use std::time::Duration;
 
@@ -21,12 +22,11 @@ use crate::context::Context;
 /// "Up to the high watermark".
 const TO_THE_HIGH_WATERMARK: i64 = -1;
 
-/// A wait for replicas is bounded whatever the client says.
+/// Upper bound on the request's timeout.
 const MAX_WAIT: Duration = Duration::from_secs(600);
 
-/// Answers partition by partition: where its log begins now, or REQUEST_TIMED_OUT if it begins
-/// there on the leader, and not every other replica in service has said the same within the
-/// request's timeout.
+/// Returns each partition's new log start offset, or REQUEST_TIMED_OUT if the leader advanced but
+/// not all live replicas followed in time.
 pub async fn delete_records(
     cx: &Context,
     request: DeleteRecordsRequest,
@@ -78,7 +78,7 @@ fn before(asked: &DeleteRecordsPartition) -> Option<Offset> {
     (asked.offset != TO_THE_HIGH_WATERMARK).then_some(Offset(asked.offset))
 }
 
-/// The topic, if its records may be deleted by whoever asks.
+/// Returns the topic if this client may delete its records.
 fn may_shrink<'a>(
     cx: &Context,
     image: &'a MetadataImage,
@@ -93,7 +93,7 @@ fn may_shrink<'a>(
     }
     let policy = image.effective_topic_config(&topic.name).cleanup_policy;
     if policy.compact && !policy.delete {
-        // The latest value of a key would be gone with the older ones.
+        // In a compacted topic this could delete the latest value of a key.
         return Err(ErrorCode::PolicyViolation);
     }
     Ok(topic)

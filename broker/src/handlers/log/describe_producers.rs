@@ -1,5 +1,5 @@
-//! DescribeProducers: who writes to a partition, and in which open transactions (API 61, KIP-664).
-//! Law: the leader tells what its log knows, and nobody else does.
+//! DescribeProducers (API 61, KIP-664): a partition's active producers and open transactions. Only
+//! the leader serves it.
 
 use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::error_code::ErrorCode;
@@ -15,7 +15,7 @@ use crate::authorizer::{Operation, Resource};
 use crate::context::Context;
 use crate::handlers::cluster::view::is_valid_topic_name;
 
-/// Answers partition by partition.
+/// Returns the producer state of each requested partition.
 pub async fn describe_producers(
     cx: &Context,
     request: DescribeProducersRequest,

@@ -1,6 +1,7 @@
-//! Fetch: reads batches, for consumers and for followers (API 1).
-//! Law: a partition that has nothing is read again only after a change. Batches are returned whole,
-//! and the first one even if it is larger than every limit.
+//! Fetch (API 1), for consumers and followers.
+//!
+//! Invariant: a partition without new data is read again only after it changes. Batches are
+//! returned whole, and the first is returned even if it exceeds the size limits.
 
 mod follower;
 mod out_of_range;
@@ -33,7 +34,7 @@ const PASSES_EMPTY_BATCHES: i16 = 12;
 /// A parked fetch waits no longer than this, whatever the client says.
 const MAX_WAIT: Duration = Duration::from_secs(300);
 
-/// The isolation level that sees only what committed transactions have written.
+/// The `read_committed` isolation level.
 const READ_COMMITTED: i8 = 1;
 
 /// Reads what there is, waiting for `min_bytes` up to `max_wait_ms`.
@@ -94,13 +95,13 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Answer<
     answer(cx, session_id, told, share, &asker)
 }
 
-/// Who fetches.
+/// The consumer or follower that sent the fetch.
 #[derive(Debug)]
 struct Asker {
     reader: Reader,
     /// The brokers in a consumer's rack.
     nearby: Vec<BrokerId>,
-    /// A consumer that may fetch the same empty batch again and again.
+    /// Whether this is a consumer that may refetch the same empty batch indefinitely.
     may_stall: bool,
 }
 
@@ -162,7 +163,7 @@ impl Asker {
     }
 }
 
-/// How much, and for how long.
+/// The size and wait limits of a fetch.
 #[derive(Clone, Copy, Debug)]
 struct Limits {
     min_bytes: usize,
@@ -184,8 +185,8 @@ impl Limits {
     }
 }
 
-/// Reads until there is enough, something must be said at once, or the time is over. `None` if a
-/// follower has asked again meanwhile: its newer fetch is about the same partitions.
+/// Reads until there is enough data, a result is urgent, or the wait expires. Returns `None` if a
+/// newer fetch from the same follower superseded this one.
 async fn read_until(reading: &Reading<'_>, plan: &FetchPlan) -> Option<(Vec<Read>, Option<Share>)> {
     let Reading {
         cx, asker, limits, ..
@@ -193,14 +194,15 @@ async fn read_until(reading: &Reading<'_>, plan: &FetchPlan) -> Option<(Vec<Read
     if plan.wanted.is_empty() {
         return Some((Vec::new(), None));
     }
-    // Missing while there may be something to read.
+    // `None` marks a partition that must be read again.
     let mut reads: Vec<Option<Read>> = plan.wanted.iter().map(|_| None).collect();
     loop {
         let mut share = (!asker.is_replica()).then(|| cx.fetch_memory.take(limits.max_bytes));
         let room = share.as_ref().map_or(limits.max_bytes, Share::bytes);
         let places = plan.wanted.iter().enumerate();
         let mut due: Vec<_> = places.filter(|(at, _)| reads[*at].is_none()).collect();
-        // Where memory is short only the first is sure to be served. A session rotates by itself.
+        // When memory is short, only the first partition is sure to be served, so shuffle. Sessions
+        // already rotate.
         if room < limits.max_bytes && !plan.is_in_turns() {
             due.sort_by_cached_key(|_| cx.clock.random());
         }

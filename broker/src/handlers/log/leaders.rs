@@ -1,6 +1,7 @@
-//! Where a partition is, for requests that need its leader, and whom to ask instead (KIP-951).
-//! Law: "unknown" is said only of what the image does not have; a partition that exists and is not
-//! here is "not the leader".
+//! Partition lookup and leader hints (KIP-951).
+//!
+//! Invariant: a partition is reported as unknown only if the metadata image lacks it. One that is
+//! hosted elsewhere gives NOT_LEADER_OR_FOLLOWER.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::context::Context;
 use crate::partition::LeaderHint;
 use crate::replica_manager::Hosted;
 
-/// Why a partition cannot be asked here.
+/// Why this broker cannot serve a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Elsewhere {
     /// No such topic or partition.
@@ -55,7 +56,7 @@ pub fn replica(
     index: PartitionIndex,
 ) -> Result<Arc<Hosted>, Elsewhere> {
     let partition = topic.partition(index).ok_or(Elsewhere::UnknownPartition)?;
-    // One whose disk does not answer is about to get another leader.
+    // A replica on a hung disk is about to lose leadership.
     cx.replicas
         .get(topic.id, index)
         .filter(|hosted| !hosted.hangs())
@@ -65,7 +66,7 @@ pub fn replica(
         }))
 }
 
-/// The addresses of leaders that an answer points to, each once.
+/// The deduplicated endpoints of the leaders named in a response.
 #[derive(Debug, Default)]
 pub struct Endpoints {
     nodes: BTreeMap<BrokerId, Endpoint>,
@@ -101,7 +102,7 @@ impl Endpoints {
         leader
     }
 
-    /// All of them, by broker id.
+    /// Returns the endpoints in broker id order.
     pub fn into_nodes(self) -> impl Iterator<Item = Endpoint> {
         self.nodes.into_values()
     }

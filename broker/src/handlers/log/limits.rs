@@ -1,5 +1,5 @@
-//! What topics allow producers, looked up once per change of the metadata and not once per batch.
-//! Law: a cache of the image's one effective value, never a second opinion.
+//! A cache of each topic's produce limits, derived from the metadata image and refreshed whenever
+//! it changes.
 
 use std::collections::HashMap;
 
@@ -9,18 +9,18 @@ use kuorum_protocol::record::{Codec, Compression, ProduceLimits, TimestampType};
 use kuorum_protocol::{Timestamp, TopicId};
 use parking_lot::RwLock;
 
-/// Beyond this many more topics than there are, the ones that are gone are forgotten.
+/// Deleted topics are evicted once the cache exceeds the topic count by this much.
 const SLACK: usize = 64;
 
 /// The limits of every topic that was produced to.
 #[derive(Debug, Default)]
 pub struct TopicLimits {
-    /// By topic: as of which offset of the metadata log, and what.
+    /// Each topic's limits, with the metadata offset at which they were computed.
     known: RwLock<HashMap<TopicId, (i64, ProduceLimits)>>,
 }
 
 impl TopicLimits {
-    /// What `topic` allows a Produce of that version now.
+    /// Returns the current limits for a Produce request of `version` to `topic`.
     pub fn of(
         &self,
         image: &MetadataImage,
@@ -63,7 +63,7 @@ impl TopicLimits {
     }
 }
 
-/// How batches are kept, or `None` if they are kept as they come.
+/// Returns the topic's compression, or `None` to keep the producer's.
 fn compression(config: &TopicConfig) -> Option<Compression> {
     let codec = match config.compression_type {
         CompressionType::Producer => return None,

@@ -1,5 +1,7 @@
-//! ListOffsets: where a log begins and ends, or reaches a time (API 2).
-//! Law: consumers see the end that they may read to, replicas the end of the log.
+//! ListOffsets (API 2): looks up the earliest or latest offset, or an offset by timestamp.
+//!
+//! Invariant: for consumers the latest offset is the end of what they may read; for replicas it is
+//! the log end offset.
 
 use std::collections::{HashMap, HashSet};
 
@@ -21,7 +23,7 @@ use crate::partition::{FoundOffset, Isolation, OffsetQuery, ReadError, Reader};
 /// OFFSET_NOT_AVAILABLE is known to clients from this version on.
 const KNOWS_NOT_AVAILABLE: i16 = 5;
 
-/// Answers partition by partition.
+/// Looks up the offset of each requested partition.
 pub async fn list_offsets(
     cx: &Context,
     request: ListOffsetsRequest,
@@ -31,7 +33,7 @@ pub async fn list_offsets(
     let image = cx.metadata.image();
     let twice = named_twice(&request);
     let reader = match request.replica_id {
-        // A client that names a replica, as kafka-python 3.0.0 to 3.0.11 do, is none.
+        // Ignore a replica id from clients: kafka-python 3.0.0 to 3.0.11 sends one.
         0.. if cx.is_internal() => Reader::Replica {
             broker: BrokerId(request.replica_id),
             broker_epoch: BrokerEpoch::UNKNOWN,
@@ -89,8 +91,8 @@ fn named_twice(request: &ListOffsetsRequest) -> HashSet<(String, i32)> {
         .collect()
 }
 
-/// What a timestamp asks for in that version; `None` for LATEST_TIERED, which is nowhere without
-/// tiers.
+/// Converts a request's timestamp to a query. `None` for LATEST_TIERED, since there is no tiered
+/// storage.
 fn query(timestamp: i64, version: i16) -> Result<Option<OffsetQuery>, ErrorCode> {
     let (since, query) = match timestamp {
         LATEST => (1, Some(OffsetQuery::Latest)),

@@ -1,6 +1,5 @@
-//! Requests about the records of partitions.
-//! Law: a handler finds the partition, asks it under its lock, and says on the wire what it
-//! answered.
+//! Handlers for requests on partition logs. Each finds the partition, calls it under its lock, and
+//! converts the result to a response.
 
 pub mod delete_records;
 pub mod describe_producers;

@@ -1,7 +1,7 @@
-//! OffsetForLeaderEpoch: where an epoch ends, to find the place where two logs part (API 23;
-//! KIP-101, KIP-320).
-//! Law: an epoch the log does not know is not an error; it has no end. Everybody gets the same
-//! answer, whatever replica he says he is.
+//! OffsetForLeaderEpoch (API 23; KIP-101, KIP-320): returns an epoch's end offset, to find where
+//! two logs diverge.
+//!
+//! An unknown epoch gives an undefined offset, not an error. The request's replica id is ignored.
 
 use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::error_code::ErrorCode;
@@ -15,7 +15,7 @@ use super::leaders;
 use crate::authorizer::{Operation, Resource};
 use crate::context::Context;
 
-/// Answers partition by partition.
+/// Looks up the epoch's end offset in each requested partition.
 pub async fn offset_for_leader_epoch(
     cx: &Context,
     request: OffsetForLeaderEpochRequest,

@@ -1,7 +1,8 @@
-//! Produce: appends one batch per partition (API 0).
-//! Law: two phases. Everything is appended before the next request of the connection begins; only
-//! the wait for replicas or a flush overlaps what follows. An answer never claims more than the
-//! epoch that appended has kept.
+//! Produce (API 0): appends one batch per partition.
+//!
+//! Invariant: all appends finish before the connection's next request starts. Only the wait for
+//! replication or a flush overlaps with later requests. A response never acknowledges more than the
+//! appending leader epoch has retained.
 
 mod verification;
 
@@ -46,19 +47,19 @@ const ADDS_PARTITIONS: i16 = 12;
 /// The client id that may write to internal topics, as in Kafka: that of its own tools.
 const ADMIN_CLIENT: &str = "__admin_client";
 
-/// So many bytes of a batch are decompressed or compressed where they are.
+/// The largest batch that is compressed or decompressed inline.
 const LIGHT: usize = 16 * 1024;
 
-/// What all batches of a request may decompress to together, where they are…
+/// Total decompressed bytes allowed per request inline.
 const ROOM_HERE: usize = 1024 * 1024;
 
-/// …and beside the threads that serve everybody.
+/// Total decompressed bytes allowed per request outside the shared request threads.
 const ROOM: usize = DecompressLimit::PRODUCED.max_bytes;
 
-/// A wait for replicas is bounded whatever the client says.
+/// Upper bound on the request's timeout.
 const MAX_WAIT: Duration = Duration::from_secs(600);
 
-/// Appends, then answers as `acks` asks.
+/// Appends the batches, then responds according to `acks`.
 pub async fn produce(
     cx: &Context,
     request: ProduceRequest,
@@ -83,7 +84,7 @@ pub async fn produce(
         outcome.append(cx, terms, Place::Here);
     }
     if outcome.is_to_do() {
-        // Many at once would keep everything else from running.
+        // Limit concurrent compression work, which could starve other tasks.
         let turn = cx.unpacking.acquire().await;
         let turn = turn.expect("nobody closes it");
         with_patience(|| outcome.append(cx, terms, Place::Beside));
@@ -91,7 +92,8 @@ pub async fn produce(
     }
     match acks {
         Some(Acks::None) => match outcome.first_error() {
-            // Nobody reads an answer; only the end of the connection tells.
+            // With `acks=0` there is no response, so closing the connection is the only error
+            // signal.
             Some(error) => Answer::Close(format!("a produce with acks=0 failed: {error}")),
             None => Answer::Silent,
         },
@@ -110,36 +112,36 @@ fn may_write_as(cx: &Context, transactional_id: Option<&str>) -> bool {
     transactional_id.is_some_and(|id| cx.may(Operation::Write, Resource::TransactionalId(id)))
 }
 
-/// A topic of the request, and what became of each of its partitions.
+/// A topic of the request, with the state of each partition.
 struct PerTopic<S> {
     name: String,
     id: TopicId,
     partitions: Vec<(PartitionIndex, S)>,
 }
 
-/// What became of every partition so far.
+/// The state of every partition while the request is in progress.
 struct Progress {
     topics: Vec<PerTopic<State>>,
     deadline: Instant,
 }
 
-/// What became of every partition in the end.
+/// The final result of every partition.
 struct Settled {
     topics: Vec<PerTopic<Result<Appended, Refusal>>>,
 }
 
 enum State {
-    /// Not appended yet. The first batch of a transaction has the question that its coordinator has
-    /// answered.
+    /// Not appended yet. For a transaction's first batch, holds the check that its coordinator has
+    /// verified.
     ToDo(Bytes, Option<Question>),
-    /// Its coordinator is to be asked first.
+    /// The transaction coordinator must verify the batch first.
     ToVerify(verification::Unverified),
     Done(Result<Appended, Refusal>),
-    /// Appended; the replicas are waited for.
+    /// Appended, and waiting for replication.
     Waiting(Appended, Parked),
-    /// Appended with acks=1; the flush that makes it visible is waited for, until then at most.
+    /// Appended with `acks=1`, and waiting until the deadline for the flush that makes it visible.
     Flushing(Appended, Parked, Instant),
-    /// Refused; that this broker leads is waited for.
+    /// Rejected, and waiting for confirmation that this broker is still the leader.
     Doubted(ProduceError, Parked),
 }
 
@@ -149,18 +151,18 @@ type Parked = oneshot::Receiver<Result<(), ProduceError>>;
 enum Refusal {
     Acks,
     Denied,
-    /// The topic is the brokers' own.
+    /// The topic is internal.
     Internal,
     Elsewhere(Elsewhere),
     Batch(InvalidBatch),
-    /// It does not say whose transaction it is part of, or may not be.
+    /// The transactional id is missing or not authorized.
     NoTransactionalId,
     /// The transaction's coordinator has refused it, or could not be asked.
     Unverified(ErrorCode),
     Partition(ProduceError),
 }
 
-/// What holds for the whole request.
+/// Parameters that apply to the whole request.
 #[derive(Clone, Copy)]
 struct Terms {
     acks: Option<Acks>,
@@ -171,14 +173,14 @@ struct Terms {
 /// Where batches are decompressed and compressed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
-    /// On a thread that serves everybody: what takes long is left to do.
+    /// Inline on a shared request thread. Expensive batches are deferred.
     Here,
-    /// Where it may take long.
+    /// In a context that may block.
     Beside,
 }
 
-/// Checks a batch, compresses it as its topic asks, and appends it, unless that takes too long for
-/// this place.
+/// Validates a batch, recompresses it if the topic requires, and appends it. Defers the batch if it
+/// is too expensive for `place`.
 fn append_one(
     cx: &Context,
     image: &MetadataImage,
@@ -196,7 +198,7 @@ fn append_one(
     let hosted = leaders::replica(cx, topic, index).map_err(Refusal::Elsewhere)?;
     let acks = terms.acks.ok_or(Refusal::Acks)?;
     let now = cx.clock.now();
-    // Who does not lead need not look at the batch.
+    // Check admission first, so that a non-leader skips validation.
     cx.replicas
         .with(&hosted, |partition, _| partition.admit(acks))
         .map_err(Refusal::Partition)?;
@@ -232,7 +234,7 @@ fn append_one(
             return Ok(State::ToDo(records, question));
         }
         let recompressed = recompress(&produced, &limits).map_err(Refusal::Batch)?;
-        // A header that promises later records than there are would keep them from ever expiring.
+        // Correct the max timestamp: one that is too high would keep the batch from expiring.
         let wrong = limits.timestamp_type == TimestampType::CreateTime
             && batch.max_timestamp() != produced.max_timestamp;
         let mended = wrong.then_some(produced.max_timestamp);
@@ -250,7 +252,7 @@ fn append_one(
     let flush_deadline = now.monotonic + visibility::MAX_WAIT;
     let mut awaits_flush = false;
     let appended = cx.replicas.with(&hosted, |partition, fx| {
-        // Again: the first look was another turn of the lock, and the epoch may have changed since.
+        // Check again: the lock was released, so the epoch may have changed.
         partition.admit(acks)?;
         let appended = partition.append_verified(&mut batch, question, now, fx);
         awaits_flush = (appended.as_ref()).is_ok_and(|it| partition.awaits_only_flush(it.until));
@@ -271,8 +273,8 @@ fn append_one(
         Err(error) if error.is_gap() && acks != Acks::None => {
             return Ok(State::Doubted(error, receiver));
         }
-        // Another error tells a client to abort; one that writes plainly into its own transaction
-        // has to be mended.
+        // Only a transactional batch gets the abortable error. A non-transactional write into an
+        // open transaction is a client bug.
         Err(ProduceError::Refused(AppendError::InvalidTransactionState)) if is_transactional => {
             let refused = ErrorCode::InvalidTxnState;
             return Err(Refusal::Unverified(verification::told(refused, terms)));
@@ -295,8 +297,7 @@ fn append_one(
     })
 }
 
-/// The batch as bytes that can be patched: where it lies if the request holds nothing else, a copy
-/// otherwise.
+/// Makes the batch mutable, copying it only if its buffer is shared.
 fn writable(records: Bytes) -> BytesMut {
     records
         .try_into_mut()
@@ -323,7 +324,7 @@ impl Progress {
         }
     }
 
-    /// Appends what is to do, as far as this place allows.
+    /// Appends the pending batches that `place` allows.
     fn append(&mut self, cx: &Context, terms: Terms, place: Place) {
         let image = cx.metadata.image();
         let mut room = match place {
@@ -390,7 +391,7 @@ impl Progress {
         Settled { topics }
     }
 
-    /// The same when nothing is waited for.
+    /// Returns the results of a request that has nothing to wait for.
     fn settled(self) -> Settled {
         let done = |state| match state {
             State::Done(result) => result,
@@ -540,7 +541,7 @@ impl Refusal {
             )
     }
 
-    /// Whom to ask instead, if that is the trouble.
+    /// Returns the current leader for errors that redirect the client.
     fn hint(&self) -> Option<LeaderHint> {
         match self {
             Self::Elsewhere(Elsewhere::NotHere(hint))

@@ -1,7 +1,8 @@
 //! Visibility of records on a leader that is the only in-sync replica.
-//! Law: Kafka shows such a record as soon as it is appended, but here the high watermark waits for
-//! the flush. So the response to `acks=1` waits for it too, and so does a read that follows a
-//! produce on the same connection. Neither fails because the wait does.
+//!
+//! Kafka exposes such a record as soon as it is appended, but here the high watermark waits for the
+//! flush. So an `acks=1` response waits for the flush too, as does a later read on the same
+//! connection. Neither fails if the wait times out.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,6 +1,7 @@
-//! WriteTxnMarkers: a coordinator ends transactions in the partitions that they wrote to (API 27).
-//! Law: a marker is admitted and waited for like a produce with acks=all. It may come again, and is
-//! written once.
+//! WriteTxnMarkers (API 27): writes commit and abort markers for a transaction coordinator.
+//!
+//! Invariant: a marker is admitted and replicated like a produce with `acks=all`. A retried marker
+//! is written only once.
 
 use std::time::Duration;
 
@@ -23,10 +24,10 @@ use crate::context::Context;
 use crate::dispatch::Answer;
 use crate::partition::ProduceError;
 
-/// How long the replicas are waited for. Whoever coordinates the transaction asks again.
+/// How long to wait for replication. The coordinator retries after a timeout.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What becomes of one marker in one partition.
+/// The pending result of one marker in one partition.
 type Ending = BoxFuture<'static, Result<(), ErrorCode>>;
 
 /// Appends every marker, then waits for the replicas.

@@ -1,12 +1,13 @@
-//! A fetch of a follower that has a session.
-//! Law: it costs what has news, not what the session holds.
+//! Follower fetches with a session.
+//!
+//! Invariant: the cost depends on the number of changed partitions, not on the session's size.
 
 use super::turn::{Read, Reading};
 use crate::fetch_session::Wanted;
 use crate::follower_session::{FollowerSession, Question};
 
-/// Reads what is due until there is enough, something must be said at once, or the time is over.
-/// Returns nothing if the follower has asked again meanwhile: its newer fetch takes over.
+/// Reads the changed partitions until there is enough data, a result is urgent, or the wait
+/// expires. Returns nothing if a newer fetch superseded this one.
 pub(super) async fn read_until(
     reading: &Reading<'_>,
     session: &FollowerSession,
@@ -29,7 +30,8 @@ pub(super) async fn read_until(
             let is_idle = read.is_nothing(wanted) && !reading.is_urgent(&read, wanted);
             match read {
                 Read::Found(outcome) if is_idle => {
-                    // A replica outside the ISR has to ask again: only a fetch lets it join.
+                    // A replica outside the ISR must be read again, since only a fetch lets it
+                    // rejoin.
                     if !outcome.is_in_sync || outcome.high_watermark.0 > wanted.high_watermark {
                         session.note(question, outcome);
                     }

@@ -1,6 +1,7 @@
-//! A consumer that asks beyond the log's end.
-//! Law: it hears OFFSET_OUT_OF_RANGE only from a confirmed leader. A deposed one lacks its
-//! successor's records, and a consumer that believed it would skip records or read them twice.
+//! Consumer fetches beyond the log end.
+//!
+//! Invariant: only a confirmed leader returns OFFSET_OUT_OF_RANGE for them. A deposed leader lacks
+//! its successor's records, and its error would make the consumer skip or reread records.
 
 use std::time::Duration;
 
@@ -12,10 +13,11 @@ use crate::context::Context;
 use crate::fetch_session::Wanted;
 use crate::partition::{LeaderHint, ReadError};
 
-/// The other partitions of the fetch wait meanwhile.
+/// Timeout of the confirmation. It is short because the fetch's other partitions wait too.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Asks the controllers about these refusals. Unconfirmed ones become NOT_LEADER_OR_FOLLOWER.
+/// Confirms leadership with the controllers for out-of-range reads. Unconfirmed ones become
+/// NOT_LEADER_OR_FOLLOWER.
 pub(super) async fn confirm(cx: &Context, wanted: &[Wanted], reads: &mut [Read]) {
     let mut doubted = Vec::new();
     for (wanted, read) in wanted.iter().zip(reads) {

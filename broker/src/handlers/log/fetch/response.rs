@@ -1,4 +1,4 @@
-//! What a fetch has read, as it goes on the wire.
+//! Builds Fetch responses.
 
 use std::sync::Arc;
 
@@ -86,7 +86,7 @@ pub(super) fn answer(
     }
 }
 
-/// Counts what a consumer is sent among the traffic of its topic.
+/// Adds a consumer's fetched records to the traffic metrics.
 fn count_consumed(cx: &Context, image: &MetadataImage, wanted: &Wanted, outcome: &ReadOutcome) {
     let (topic, index) = &wanted.key;
     let topic_id = match topic {
@@ -158,7 +158,7 @@ impl Trouble {
         }
     }
 
-    /// Whom to ask instead, if that is the trouble (KIP-951).
+    /// Returns the current leader for errors that redirect the client (KIP-951).
     fn hint(&self) -> Option<LeaderHint> {
         match self {
             Self::Elsewhere(Elsewhere::NotHere(hint))
@@ -183,7 +183,7 @@ impl Trouble {
                     leader_id: endpoints.add(image, listener, hint).0,
                     leader_epoch: hint.leader_epoch.0,
                 });
-        // A follower whose log ends before this one's begins must learn where to begin.
+        // A follower that is behind the log start offset needs it to restart its log.
         let log_start_offset = match self {
             Self::Partition(ReadError::OffsetOutOfRange { log_start, .. })
                 if asker.is_replica() =>
@@ -210,8 +210,7 @@ impl Trouble {
     }
 }
 
-/// The same error for everything that was asked, and, where the version has it, for the request
-/// itself.
+/// Returns `error` for every requested partition and at the top level.
 pub(super) fn refused(request: &FetchRequest, error: ErrorCode) -> Answer<FetchResponse> {
     let responses = request
         .topics

@@ -1,6 +1,7 @@
-//! One turn of a fetch: its partitions are read, and it is decided whether to answer or to wait.
-//! Law: interest is registered before anything is read, so no change is slept through. What is not
-//! in memory is read on the threads of its log directory, and holds up nothing that is.
+//! One pass of a fetch: reads its partitions and decides whether to respond or wait.
+//!
+//! Invariant: wake-ups are registered before reading, so no change is missed. Disk reads run on
+//! their log directory's threads and do not block reads from memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,25 +23,25 @@ use crate::parked_fetch::ParkedFetch;
 use crate::partition::{Partition, PlannedRead, ReadError, ReadOutcome, ReadSpec, Reader};
 use crate::replica_manager::Hosted;
 
-/// A follower may hear of a new partition or leader epoch before this broker does: it is refused
-/// only after so long, and looked at again so often.
+/// How long to retry before rejecting a follower that may have learned of a new partition or leader
+/// epoch before this broker.
 const HEARSAY: Duration = Duration::from_millis(100);
 const SECOND_LOOK: Duration = Duration::from_millis(10);
 
-/// Ample time from the end of a broker's session until its successors are known.
+/// A generous bound on the time from a broker's session expiry until new leaders are known.
 const ELECTION: Duration = Duration::from_secs(2);
 
-/// A log that is cut just while it is read is looked at so often in one turn.
+/// Maximum read attempts per pass for a log that is being truncated concurrently.
 const PLANS_MOST: usize = 3;
 
-/// How long what is in memory already waits for what is still read from a disk.
+/// How long results from memory wait for pending disk reads.
 const HOLD: Duration = Duration::from_millis(5);
 
 /// kafka-go rewinds to offset 1 if a response holds only an empty batch, unless it arrives after the
 /// client's own deadline. That is `max_wait_ms` before it was rounded down to milliseconds.
 const EMPTY_BATCH_DELAY: Duration = Duration::from_millis(5);
 
-/// What one partition had to say.
+/// The result of reading one partition.
 #[derive(Debug)]
 pub(super) enum Read {
     Found(ReadOutcome),
@@ -54,11 +55,11 @@ struct OnDisk {
     planned: PlannedRead<AnyDir>,
 }
 
-/// One partition in one turn.
+/// The first attempt to read a partition in a pass.
 enum Looked {
-    /// And how long a throttled follower has to wait for more.
+    /// The outcome, and how long a throttled follower must wait for more.
     Now(ReadOutcome, Option<Duration>),
-    /// All that can be said of it yet, and the rest.
+    /// The records must still be read from disk.
     Later(OnDisk),
 }
 
@@ -69,17 +70,17 @@ pub(super) enum Trouble {
     Partition(ReadError),
 }
 
-/// What one turn of reading came to.
+/// The result of one pass.
 #[derive(Debug)]
 pub(super) struct Turn {
     /// In the order in which they were due.
     pub(super) reads: Vec<Read>,
     pub(super) bytes: usize,
-    /// When to look again at the latest; `None` if it is time to answer.
+    /// The latest time for the next pass, or `None` to respond now.
     pub(super) wait_until: Option<Instant>,
 }
 
-/// A fetch from its first turn to its last.
+/// The state of a fetch across its passes.
 pub(super) struct Reading<'a> {
     pub(super) cx: &'a Context,
     pub(super) asker: &'a Asker,
@@ -111,14 +112,14 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Reads up to `room` bytes of these partitions, in this order. Each wakes its place at its
-    /// next change. `None` if a newer fetch has superseded this one.
+    /// Reads up to `room` bytes from these partitions in order, registering a wake-up for each.
+    /// Returns `None` if a newer fetch has superseded this one.
     pub(super) async fn turn(&self, due: &[(usize, &Wanted)], room: usize) -> Option<Turn> {
         let Self { cx, asker, .. } = self;
         let now = Instant::now();
         let image = cx.metadata.image();
         let (mut bytes, mut expected) = (0, 0);
-        // A throttled follower may have more after so long.
+        // How long until a throttled follower may read more.
         let mut withheld = None;
         let (mut reads, mut on_disk) = (Vec::with_capacity(due.len()), Vec::new());
         for (at, (place, wanted)) in due.iter().enumerate() {
@@ -153,7 +154,7 @@ impl<'a> Reading<'a> {
         let is_early =
             |read: &Read| asker.is_replica() && now < self.began + HEARSAY && read.is_early();
         let is_urgent = all().any(|(read, wanted)| self.is_urgent(read, wanted) && !is_early(read));
-        // What was cut short does not grow by waiting.
+        // Waiting would not add to a read that was cut short.
         let is_cut_short = || all().any(|(read, wanted)| read.is_cut_short(wanted));
         let is_enough =
             bytes >= self.limits.min_bytes || (bytes > 0 && withheld.is_none() && is_cut_short());
@@ -173,7 +174,7 @@ impl<'a> Reading<'a> {
         })
     }
 
-    /// Whether this asker has to hear of `read` at once.
+    /// Whether `read` must be returned without waiting.
     pub(super) fn is_urgent(&self, read: &Read, wanted: &Wanted) -> bool {
         // The follower's own consumers wait for its high watermark.
         let is_awaited = self.cx.config.follower_reads
@@ -199,10 +200,9 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// Reads all of these at the same time, each on a thread of its log directory; returns how many
-/// bytes came. If there is something to say already, what does not come at once is left out: it is
-/// in memory when it is asked for again. A directory that hangs fails after a while, and its reads
-/// with it.
+/// Runs the reads concurrently on their log directories' threads, and returns the bytes read. If
+/// there is already something to return, slow reads are left out; their data will be cached for the
+/// next fetch. Reads on a hung directory fail when the directory does.
 async fn read_from_disk(
     cx: &Context,
     on_disk: Vec<(usize, OnDisk)>,
@@ -243,8 +243,8 @@ async fn read_from_disk(
                 charge(cx, &hosted, asker, &outcome);
                 found[at] = Read::Found(outcome);
             }
-            // It was cut meanwhile. What was said of it without records still holds, and it is
-            // looked at again.
+            // The log was truncated meanwhile. The offsets still hold, and the partition is read
+            // again.
             Ok(None) => {}
             Err(error) => found[at] = Read::Failed(Trouble::Partition(error)),
         }
@@ -252,8 +252,8 @@ async fn read_from_disk(
     }
 }
 
-/// Reads one partition; of one whose follower is throttled and has used up its budget nothing is
-/// read, and the time until it has more is said.
+/// Reads one partition. For a throttled follower over its quota, reads no records and returns the
+/// time to wait.
 fn read_one(
     cx: &Context,
     image: &MetadataImage,
@@ -273,8 +273,8 @@ fn read_one(
     let wait = limit.and_then(|limit| limit.admit(now.monotonic).err());
     let room = if wait.is_some() { 0 } else { room };
     let is_near = asker.nearby.contains(&cx.membership.id);
-    // A follower that is cut off would keep its consumers waiting for ever. But if the leader has
-    // frozen, they are better off here until it is replaced.
+    // A follower without contact to its leader would stall its consumers forever. But if the leader
+    // is frozen, they are better off here until it is replaced.
     let patience = cx.config.session_timeout + cx.config.replica_fetch_wait_max + ELECTION;
     let hears_leader = || {
         let partition = image.partition(hosted.topic_id, hosted.index);
@@ -330,7 +330,7 @@ fn read_one(
     }
 }
 
-/// A throttled follower has used up so much of its budget.
+/// Charges the bytes read to a throttled follower's quota.
 fn charge(cx: &Context, hosted: &Arc<Hosted>, asker: &Asker, outcome: &ReadOutcome) {
     if let Reader::Replica { broker, .. } = asker.reader
         && let Some(limit) = hosted.serving_limit(broker)
@@ -367,7 +367,7 @@ impl From<ReadOutcome> for Read {
 }
 
 impl Read {
-    /// It must be said at once.
+    /// Whether the result must be returned without waiting.
     fn is_urgent(&self) -> bool {
         match self {
             Self::Found(outcome) => outcome.diverging.is_some() || outcome.read_replica.is_some(),
@@ -375,8 +375,8 @@ impl Read {
         }
     }
 
-    /// The follower that asks still has what was deleted here, and somebody may be waiting for it
-    /// to delete that, too.
+    /// Whether the follower's log start offset is behind the leader's. A DeleteRecords request may
+    /// be waiting for it.
     fn has_deleted_more(&self, wanted: &Wanted) -> bool {
         match self {
             Self::Found(outcome) => (0..outcome.log_start.0).contains(&wanted.log_start_offset),
@@ -384,8 +384,7 @@ impl Read {
         }
     }
 
-    /// Something could have been read and was not: for want of room, or beyond the end of a
-    /// segment.
+    /// Whether the read stopped early, at the size limit or the end of a segment.
     fn is_cut_short(&self, wanted: &Wanted) -> bool {
         match self {
             Self::Found(outcome) => outcome.is_cut_short(Offset(wanted.fetch_offset)),
@@ -393,7 +392,7 @@ impl Read {
         }
     }
 
-    /// There was nothing to read, and will not be before a change.
+    /// Whether there is nothing to read until the partition changes.
     pub(super) fn is_nothing(&self, wanted: &Wanted) -> bool {
         match self {
             Self::Found(outcome) => outcome.size() == 0 && !self.is_cut_short(wanted),
@@ -401,7 +400,7 @@ impl Read {
         }
     }
 
-    /// What it failed for may be on its way to this broker.
+    /// Whether the error may be due to metadata that this broker has not received yet.
     fn is_early(&self) -> bool {
         matches!(
             self,

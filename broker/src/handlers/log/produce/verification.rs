@@ -1,7 +1,7 @@
-//! The first batch that a transaction writes to a partition: its coordinator has to know of it
-//! (KIP-890).
-//! Law: the coordinator is asked once for all partitions of a request, and never under a
-//! partition's lock.
+//! Verifies a transaction's first batch in each partition with its coordinator (KIP-890).
+//!
+//! Invariant: the coordinator is called once for all partitions of a request, and never under a
+//! partition lock.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub(super) struct Unverified {
     pub(super) topic: Arc<str>,
 }
 
-/// What has to be asked about a batch, and for whom.
+/// Returns the verification that a batch needs, if any, and its producer.
 pub(super) fn to_verify(
     cx: &Context,
     hosted: &Arc<Hosted>,
@@ -48,10 +48,10 @@ pub(super) fn to_verify(
     Some((question?, producer))
 }
 
-/// What a client of that version hears when a coordinator says `error` of a partition.
+/// Maps a coordinator's error to the one for this Produce version.
 pub(super) fn told(error: ErrorCode, terms: Terms) -> ErrorCode {
     match error {
-        // Producers know what to do after this one.
+        // Producers know how to handle INVALID_PRODUCER_EPOCH.
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         ErrorCode::InvalidTxnState | ErrorCode::TransactionAbortable => {
             match terms.version >= KNOWS_ABORTABLE {
@@ -60,7 +60,7 @@ pub(super) fn told(error: ErrorCode, terms: Terms) -> ErrorCode {
             }
         }
         ErrorCode::ConcurrentTransactions if terms.version >= ADDS_PARTITIONS => error,
-        // All clients try again after this one, and do not look for another leader.
+        // All clients retry NOT_ENOUGH_REPLICAS without looking for another leader.
         ErrorCode::ConcurrentTransactions
         | ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable
@@ -71,7 +71,7 @@ pub(super) fn told(error: ErrorCode, terms: Terms) -> ErrorCode {
 }
 
 impl Progress {
-    /// Whether a batch says that it is part of a transaction.
+    /// Whether any batch is transactional.
     pub(super) fn is_transactional(&self) -> bool {
         self.states().any(|state| match state {
             State::ToDo(records, _) => BatchView::parse(records)
@@ -80,7 +80,7 @@ impl Progress {
         })
     }
 
-    /// Nobody may write for this request.
+    /// Fails every partition with TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
     pub(super) fn refuse_transaction(&mut self) {
         for (_, state) in self
             .topics
