@@ -1,5 +1,4 @@
-//! The groups of a shard as an operator sees them, and which of them are stuck.
-//! Law: only looked at, never changed.
+//! Read-only summaries of a shard's groups for operators, and detection of stuck groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,8 +13,8 @@ use crate::group::rebalance_history::Rebalances;
 use crate::shard::{GroupDescription, MemberDescription, Shard};
 use crate::subscription::{self, CONSUMER};
 
-/// So long a group may read nothing, and so short is the time in which nobody needs [`REMEMBERED`]
-/// rebalances.
+/// How long a group may make no progress, and the window within which [`REMEMBERED`] rebalances
+/// count as stuck.
 ///
 /// [`REMEMBERED`]: crate::group::rebalance_history::REMEMBERED
 const PATIENCE: Duration = Duration::from_secs(5 * 60);
@@ -40,18 +39,17 @@ pub struct Overview {
     pub readers: BTreeMap<(String, i32), String>,
 }
 
-/// Why nobody should expect a group to read on by itself.
+/// Why a group is considered stuck.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stuck {
-    /// It has members, and for so long they have committed nothing although there is something to
-    /// read.
+    /// The group has members and lag, but has not committed for this long.
     ReadsNothing(Duration),
-    /// Its last rebalances followed each other in so short a time.
+    /// The group rebalanced repeatedly within this time.
     Rebalances(Duration),
 }
 
 impl<T> Shard<T> {
-    /// What every group is doing.
+    /// Iterates over the states of all groups.
     pub fn states(&self) -> impl Iterator<Item = State> {
         self.groups.values().map(|group| group.members.state())
     }
@@ -92,8 +90,8 @@ impl<T> Shard<T> {
 }
 
 impl GroupDescription {
-    /// The partitions of one of its members by topic; `None` if it shares out something else, in a
-    /// form of its own.
+    /// Returns a member's partitions by topic, or `None` if the assignment is not in the consumer
+    /// format.
     pub fn assigned(&self, member: &MemberDescription) -> Option<BTreeMap<String, Vec<i32>>> {
         let is_consumer = self.protocol_type == CONSUMER || member.assignment.is_empty();
         is_consumer.then(|| subscription::assigned(&member.assignment))?
@@ -136,8 +134,7 @@ impl Overview {
             .offsets
             .iter()
             .map(|(_, _, offset)| offset.committed_at);
-        // Members that have just got their partitions, and records that have just come, are given
-        // time.
+        // Allow time after a new assignment or newly arrived records.
         let idle = [committed.max()?, self.since, unread?].map(age);
         let idle = idle.into_iter().min()?;
         (idle >= PATIENCE).then_some(Stuck::ReadsNothing(idle))

@@ -1,6 +1,7 @@
-//! All groups of one partition of `__consumer_offsets`.
-//! Law: what is committed is the truth. Writes are committed in the order in which they were handed
-//! out; until then nobody sees them, and a new coordinator that replays the log knows the same.
+//! The groups of one partition of `__consumer_offsets`.
+//!
+//! Invariant: writes commit in the order issued and are invisible to clients until then, so a new
+//! coordinator that replays the log has the same state.
 
 pub mod consumer;
 mod machine;
@@ -27,8 +28,8 @@ use crate::settings::{GroupConfigs, GroupOverrides, Settings};
 use crate::step::{Answer, Effects, Outcome, Step, Then};
 use crate::transaction::Producer;
 
-/// Ticks that come so far apart show that this process stood still and could not have heard of
-/// anybody: that time counts for no session.
+/// A longer gap between ticks means that this process was paused. That time does not count towards
+/// session timeouts.
 const STOOD_STILL: Duration = Duration::from_secs(3);
 
 /// A group in a list.
@@ -59,11 +60,11 @@ pub struct MemberDescription {
     pub client_host: String,
     /// Its own protocol, which differs from the group's during a migration.
     pub kind: Kind,
-    /// So long it counts after it was last heard of.
+    /// The member's session timeout.
     pub session_timeout: Duration,
     pub metadata: Bytes,
     pub assignment: Bytes,
-    /// The same, but kept during a rebalance, as DescribeGroups shows it.
+    /// The assignment, also kept during a rebalance, as DescribeGroups shows it.
     pub last_assignment: Bytes,
 }
 
@@ -78,7 +79,7 @@ struct Pending<T> {
     then: Then<T>,
 }
 
-/// The groups of one partition, while this broker leads it. `T` is who waits for an answer.
+/// The groups of one partition, while this broker leads it. `T` identifies a pending request.
 #[derive(Clone, Debug)]
 pub struct Shard<T> {
     settings: Settings,
@@ -86,10 +87,10 @@ pub struct Shard<T> {
     topics: Arc<dyn Topics>,
     pub(crate) groups: HashMap<String, Group<T>>,
     pending: VecDeque<Pending<T>>,
-    /// Of which groups open transactions have offsets.
+    /// For each producer, the groups in which its open transaction has offsets.
     staging: HashMap<ProducerId, BTreeSet<String>>,
     next_write: u64,
-    /// When groups have something to do; an entry that is not its group's `due` is out of date.
+    /// Timer deadlines by group. An entry that differs from its group's `due` is stale.
     timers: BinaryHeap<Reverse<(Monotonic, String)>>,
     next_expiry: Monotonic,
     last_seen: Option<Monotonic>,
@@ -114,12 +115,13 @@ impl<T> Shard<T> {
         }
     }
 
-    /// The settings of single groups as they are now.
+    /// Updates the per-group config overrides.
     pub fn learn_configs(&mut self, configs: Arc<dyn GroupConfigs>) {
         self.configs = configs;
     }
 
-    /// A committed record while the group lives: its members know more than the record.
+    /// Applies a committed record to a live group, whose in-memory membership is newer than the
+    /// record.
     #[cfg_attr(feature = "mutations", without(StagedOffsetsCount => let producer = None))]
     fn apply(&mut self, entry: Entry, producer: Option<ProducerId>, now: Now) {
         let id = entry.group().to_owned();
@@ -159,7 +161,7 @@ impl<T> Shard<T> {
         self.groups.get_mut(id).expect("it was just added")
     }
 
-    /// A group that nothing was ever recorded of leaves no trace.
+    /// Drops an idle group that has no records.
     fn forget_if_idle(&mut self, id: &str) {
         let unknown = |group: &Group<T>| {
             !group.is_kept && group.is_idle() && group.members.protocol_type().is_none()
@@ -169,8 +171,7 @@ impl<T> Shard<T> {
         }
     }
 
-    /// The time that sessions are measured in: that of a clock that stood still when this process
-    /// did.
+    /// Returns the session clock, which excludes the time that this process was paused.
     fn awake(&mut self, now: Now) -> Now {
         let last = self.last_seen.unwrap_or(now.monotonic);
         let gap = now.monotonic.since(last);
@@ -184,13 +185,13 @@ impl<T> Shard<T> {
         }
     }
 
-    /// Whether so long a gap between two steps means that this process stood still.
+    /// Whether a gap between two calls means that this process was paused.
     #[cfg_attr(feature = "mutations", without(PausesEndSessions => false))]
     fn is_pause(gap: Duration) -> bool {
         gap > STOOD_STILL
     }
 
-    /// Lets a group act, then takes care of what it asked for.
+    /// Runs `act` on a group, then processes the resulting responses, writes and timers.
     fn act<R>(
         &mut self,
         id: &str,
@@ -250,7 +251,7 @@ impl<T> Shard<T> {
                     then,
                 });
             }
-            // A string that came over the wire fits; one that was made longer here may not.
+            // Strings from a request always fit, but one extended here may not.
             Err(_) => refuse(then, ErrorCode::InvalidRequest, fx),
         }
     }
@@ -269,7 +270,7 @@ impl<T> Shard<T> {
         }
     }
 
-    /// A member joins its group.
+    /// Handles JoinGroup.
     pub fn join(&mut self, group: &str, join: Join, token: T, now: Now, fx: &mut Effects<T>) {
         let now = self.awake(now);
         let range = self.settings.min_session_timeout..=self.settings.max_session_timeout;
@@ -292,7 +293,7 @@ impl<T> Shard<T> {
         });
     }
 
-    /// A member asks for its assignment.
+    /// Handles SyncGroup.
     pub fn sync(&mut self, group: &str, sync: Sync, token: T, now: Now, fx: &mut Effects<T>) {
         let now = self.awake(now);
         if !self.groups.contains_key(group) {
@@ -312,10 +313,10 @@ impl<T> Shard<T> {
         });
     }
 
-    /// A member is alive.
+    /// Handles Heartbeat.
     ///
     /// # Errors
-    /// What it has to do about it: join again, or give up.
+    /// An error code that tells the member to rejoin, or that it is fenced.
     pub fn heartbeat(&mut self, group: &str, who: &Committer, now: Now) -> Result<(), ErrorCode> {
         let now = self.awake(now);
         match self.groups.get_mut(group).map(|group| &mut group.members) {

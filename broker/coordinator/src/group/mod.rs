@@ -1,4 +1,4 @@
-//! A group: who is in it, and how far it has read.
+//! A group: its members and committed offsets.
 
 pub mod classic;
 pub mod consumer;
@@ -22,14 +22,14 @@ use consumer::topics::Topics;
 use members::Members;
 use offsets::{Commit, CommittedOffset, Offsets};
 
-/// Who commits.
+/// The sender of an offset commit or heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Committer {
     pub member_id: String,
     pub instance_id: Option<String>,
-    /// −1 of somebody who is in no group.
+    /// −1 for a client that is not a group member.
     pub generation: i32,
-    /// Over which connection it asks: later ones have higher numbers.
+    /// The request's connection id. Newer connections have higher ids.
     pub connection: u64,
     /// The request predates member epochs (OffsetCommit before v9), so only a classic member may
     /// send it.
@@ -43,8 +43,8 @@ impl Committer {
     }
 }
 
-/// In place of the connection over which a member has last committed, if that was to another
-/// coordinator: any that comes here may be one that it has given up.
+/// A placeholder connection id for members loaded from another coordinator, whose connections here
+/// may all be stale.
 pub(crate) const ELSEWHERE: u64 = u64::MAX;
 
 /// A timeout from a record.
@@ -63,10 +63,10 @@ pub struct Group<T> {
     pub id: String,
     pub members: Members<T>,
     pub offsets: Offsets,
-    /// When its timers are to be looked at next.
+    /// The group's next timer deadline.
     pub(crate) due: Option<Monotonic>,
-    /// It has lost offsets, and stays until the next check for expired ones even if nothing is left
-    /// of it. As in Kafka, a tool can then delete its offsets first and the group afterwards.
+    /// Keeps an emptied group until the next expiry check. As in Kafka, a tool can then delete its
+    /// offsets first and the group afterwards.
     pub(crate) is_kept: bool,
 }
 
@@ -81,7 +81,7 @@ impl<T> Group<T> {
         }
     }
 
-    /// Whether nobody would miss it.
+    /// Whether the group has no members and no offsets.
     pub fn is_idle(&self) -> bool {
         self.offsets.is_empty() && self.members.is_idle()
     }
@@ -107,7 +107,7 @@ impl<T> Group<T> {
         found.into_iter().map(|id| id.map(drop)).collect()
     }
 
-    /// Commits offsets, if the one who asks may.
+    /// Commits offsets if `who` is allowed to.
     pub(crate) fn commit(
         &mut self,
         who: &Committer,
@@ -149,7 +149,7 @@ impl<T> Group<T> {
         entries.collect()
     }
 
-    /// Whether somebody in the group still reads the topic, as far as can be known.
+    /// Whether the group subscribes to the topic. True if its members' subscriptions are unknown.
     pub fn wants(&self, topic: &str) -> bool {
         self.members.state() != State::Empty
             && self
@@ -167,7 +167,7 @@ impl<T> Group<T> {
         }
     }
 
-    /// Takes these offsets back.
+    /// Returns tombstones for these offsets.
     pub(crate) fn forget(&self, which: impl IntoIterator<Item = (String, i32)>) -> Vec<Entry> {
         let forgotten = which.into_iter().map(|(topic, partition)| Entry::Offset {
             group: self.id.clone(),
@@ -178,7 +178,7 @@ impl<T> Group<T> {
         forgotten.collect()
     }
 
-    /// Takes the whole group back.
+    /// Returns tombstones for all offsets and the classic group record.
     pub(crate) fn forget_all(&self) -> Vec<Entry> {
         let offsets = self.offsets.places();
         let mut entries =
@@ -187,9 +187,9 @@ impl<T> Group<T> {
         entries
     }
 
-    /// What has outlived its retention. Offsets of a group count from when its last member left,
-    /// those of somebody who only commits from the commit; while a group has members, only topics
-    /// that nobody subscribes to any more expire. What an open transaction may change stays.
+    /// Returns tombstones for expired offsets. Retention counts from when the last member left, or
+    /// from the commit for standalone consumers. In a group with members, only unsubscribed topics
+    /// expire. Offsets with an open transaction never do.
     pub(crate) fn expired(&self, now: Timestamp, retention: Duration) -> Vec<Entry> {
         let retention = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
         let is_over = |since: Timestamp| now.0.saturating_sub(since.0) >= retention;

@@ -1,6 +1,7 @@
-//! What a shard does for groups whose partitions the coordinator assigns (KIP-848).
-//! Law: their members change when something is decided and not when it is committed, so that the
-//! next decision sees it. Nobody hears of it before.
+//! Shard operations for KIP-848 groups.
+//!
+//! Invariant: changes apply in memory immediately, so that the next request sees them, but
+//! responses wait until they are committed.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ use crate::subscription;
 pub struct ConsumerDescription {
     pub state: State,
     pub epoch: i32,
-    /// The epoch when partitions were last shared out.
+    /// The group epoch of the target assignment.
     pub target_epoch: i32,
     pub assignor: Assignor,
     pub members: Vec<ConsumerMember>,
@@ -38,12 +39,12 @@ pub struct ConsumerMember {
     pub value: MemberValue,
     /// What it owns, including what it has not revoked yet.
     pub assigned: Partitions,
-    /// What it is to have.
+    /// The member's target assignment.
     pub target: Partitions,
 }
 
 impl<T> Shard<T> {
-    /// The topics as they are now. Groups look at them with the next heartbeat.
+    /// Updates the topic metadata. Groups pick it up on their next heartbeat.
     pub fn learn(&mut self, topics: Arc<dyn Topics>) {
         self.topics = topics;
     }
@@ -53,7 +54,7 @@ impl<T> Shard<T> {
         self.settings.consumer.mixed_groups = allowed;
     }
 
-    /// A member of KIP-848 joins, stays or leaves.
+    /// Handles ConsumerGroupHeartbeat.
     pub fn consumer_heartbeat(
         &mut self,
         group: &str,
@@ -95,7 +96,7 @@ impl<T> Shard<T> {
         group.migration_obstacle(&*self.topics, now, &self.settings.consumer)
     }
 
-    /// Answers that rest on what is not committed yet wait for it.
+    /// Sends responses once the group's pending writes, on which they depend, are committed.
     pub(super) fn tell_in_order(
         &mut self,
         group: &str,
@@ -128,7 +129,7 @@ impl<T> Shard<T> {
         self.forget_if_idle(id);
     }
 
-    /// Nothing of a decision was written. It is as if it had not been taken.
+    /// Rolls back a change whose write failed.
     pub(super) fn take_back(
         &mut self,
         id: &str,
@@ -149,7 +150,7 @@ impl<T> Shard<T> {
         self.forget_if_idle(id);
     }
 
-    /// Whether a member may read the group's offsets. Whoever names no member may.
+    /// Checks that a member may fetch the group's offsets. Requests without a member always may.
     ///
     /// # Errors
     /// UNKNOWN_MEMBER_ID, STALE_MEMBER_EPOCH.
@@ -190,7 +191,7 @@ impl<T> Shard<T> {
         })
     }
 
-    /// The group as clients know it that know only the classic protocol.
+    /// Describes a KIP-848 group in the classic protocol's form.
     pub(super) fn as_classic(&self, group: &str, members: &Consumer) -> GroupDescription {
         let settings = self.settings.with(self.configs.overrides(group));
         let all = members
@@ -206,7 +207,7 @@ impl<T> Shard<T> {
     }
 
     fn member_as_classic(&self, member: Member<'_>, settings: &Settings) -> MemberDescription {
-        // Names that came over the wire fit into it.
+        // Encoding cannot fail for topic names that came from a request.
         MemberDescription {
             member_id: member.id.to_owned(),
             instance_id: member.value.instance_id.clone(),

@@ -1,4 +1,4 @@
-//! The groups as a replicated state machine: what the log says, what becomes of writes, and time.
+//! The group shard's state machine: log replay, write completion and timers.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -65,7 +65,7 @@ impl<T> Machine for Shard<T> {
         }
     }
 
-    /// Sessions begin now.
+    /// Starts the members' sessions.
     fn loaded(&mut self, now: Now, _: &mut Effects<T>) {
         let now = self.awake(now);
         let ids: Vec<_> = self.groups.keys().cloned().collect();
@@ -141,8 +141,7 @@ impl<T> Machine for Shard<T> {
 
     fn tick(&mut self, now: Now, fx: &mut Effects<T>) {
         let now = self.awake(now);
-        // What a group plans meanwhile waits for the next tick: none keeps the others from their
-        // turn.
+        // Timers set during this tick wait for the next one, so that no group starves the others.
         let mut due = Vec::new();
         while let Some(Reverse((at, _))) = self.timers.peek()
             && *at <= now.monotonic

@@ -1,7 +1,8 @@
-//! What a shard does for the offsets of its groups.
-//! Law: a commit that comes late takes no group back, and what is deleted or expires is so in the
-//! log first. Who is to begin at an offset hears it from a coordinator that nobody had replaced
-//! when he asked.
+//! Shard operations on committed offsets.
+//!
+//! Invariant: a delayed commit never rewinds a group, and deletions and expiry take effect only
+//! through the log. Stable offsets are returned only by a coordinator that was still the leader
+//! when the request arrived.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,19 +16,19 @@ use crate::group::{Committer, ELSEWHERE};
 use crate::records::Entry;
 use crate::step::{Answer, Effects, FoundOffsets, Then};
 
-/// So many records go into one batch when offsets expire.
+/// Maximum tombstones per batch when offsets expire.
 const EXPIRED_AT_ONCE: usize = 1000;
 
-/// What somebody wants to know of how far a group has read.
+/// An OffsetFetch request for one group.
 #[derive(Clone, Debug)]
 pub struct OffsetsWanted {
     /// The member of KIP-848 that asks, if one does.
     pub member_id: Option<String>,
-    /// −1 of somebody who is in no group.
+    /// −1 for a client that is not a group member.
     pub member_epoch: i32,
     /// Partitions by topic; `None` for all of which something is committed.
     pub topics: Option<Vec<(String, Vec<i32>)>>,
-    /// Whether they are to be final, because somebody begins there.
+    /// Whether the client requires stable offsets, because it will start consuming there.
     pub stable: bool,
 }
 
@@ -65,9 +66,9 @@ impl<T> Shard<T> {
         });
     }
 
-    /// Whether the member has committed over a later connection: what still comes over this one was
-    /// asked before that. If it was to another coordinator nobody knows, and who means it says it
-    /// again.
+    /// Whether the member has since committed on a newer connection, which makes this request
+    /// stale. After a coordinator change that is unknown, so the first request counts as stale and
+    /// a retry succeeds.
     fn is_given_up(&mut self, group: &str, who: &Committer) -> bool {
         let group = self.groups.get_mut(group);
         let Some(newest) = group.and_then(|group| group.members.commits_over(&who.member_id))
@@ -86,7 +87,7 @@ impl<T> Shard<T> {
         who.connection < newest
     }
 
-    /// Whether a group has committed more than this, or is about to.
+    /// Whether the commit is below the group's committed or pending offset.
     fn goes_back(&self, group: &str, commit: &Commit) -> bool {
         let pending = self.pending.iter();
         let pending = pending.filter(|write| write.group == group && write.producer.is_none());
@@ -106,9 +107,9 @@ impl<T> Shard<T> {
         newest.is_some_and(|newest| commit.offset < newest.offset)
     }
 
-    /// Tells how far a group has read. This broker may have been replaced and not know it; then the
-    /// group has gone on elsewhere, and whoever began at what is known here would repeat that. So
-    /// `stable` offsets are told when something is committed that was written after the question.
+    /// Handles OffsetFetch. A deposed coordinator could return stale offsets and cause
+    /// reprocessing, so `stable` offsets are returned only after a write issued after the request
+    /// has committed.
     #[cfg_attr(feature = "mutations", without(
         OffsetsUnconfirmed
             => fx.answers.push((token, self.find_offsets(group, &wanted).map(Answer::Offsets)))
@@ -129,7 +130,7 @@ impl<T> Shard<T> {
         fx.answers.push((token, found.map(Answer::Offsets)));
     }
 
-    /// What is known here now.
+    /// Looks up offsets in the local state, without confirming leadership.
     pub(super) fn find_offsets(
         &self,
         group: &str,
@@ -167,8 +168,7 @@ impl<T> Shard<T> {
         Ok(found)
     }
 
-    /// What a group has committed for a partition. An offset of an earlier topic of that name is
-    /// none.
+    /// Returns a group's committed offset, ignoring one from a deleted topic of the same name.
     pub fn offset(&self, group: &str, topic: &str, partition: i32) -> Option<&CommittedOffset> {
         let offset = self.groups.get(group)?.offsets.get(topic, partition)?;
         self.is_current(topic, offset).then_some(offset)
@@ -186,7 +186,8 @@ impl<T> Shard<T> {
         now.is_none_or(|(id, _)| offset.is_of(id))
     }
 
-    /// Takes back offsets of topics that nobody in the group reads. One result for each.
+    /// Deletes the offsets of topics that the group does not subscribe to. Returns one result per
+    /// partition.
     ///
     /// # Errors
     /// If the group is not there, or what its members read cannot be known. `token` is answered all
@@ -226,9 +227,8 @@ impl<T> Shard<T> {
         Ok(deleted.unwrap_or_default())
     }
 
-    /// Topics that were deleted leave no offsets behind, also if there are others of their names
-    /// now. Offsets that do not say which topic they are of belong to the deleted one if its name
-    /// is among `deleted`.
+    /// Deletes the offsets of deleted topics, even if they were recreated. An offset without a
+    /// topic id is deleted if its topic's name is in `deleted`.
     pub fn forget_deleted(&mut self, deleted: &BTreeSet<String>, fx: &mut Effects<T>) {
         let topics = Arc::clone(&self.topics);
         let is_there = |name: &str, offset: &CommittedOffset| match topics.find(name) {

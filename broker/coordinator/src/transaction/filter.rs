@@ -1,4 +1,4 @@
-//! Which transactional ids somebody wants to see (KIP-664, KIP-994, KIP-1152).
+//! Filters for listing transactional ids (KIP-664, KIP-994, KIP-1152).
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use regex::bytes::Regex;
 use super::{State, Transaction};
 use crate::group::consumer::expression::{Alphabet, compile};
 
-/// Nothing named in a list, and every `None`, means all.
+/// A ListTransactions filter. An empty list or `None` matches everything.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
     pub states: Vec<State>,
     pub producers: Vec<ProducerId>,
     /// Those whose last transaction began longer ago, or that have had none, as in Kafka.
     pub open_for: Option<Duration>,
-    /// It describes whole ids.
+    /// A regex that must match the whole id.
     pub pattern: Option<Regex>,
 }
 

@@ -1,5 +1,6 @@
 //! Converts the members of a live group between the two protocols.
-//! Law: every member keeps its id, its generation and its partitions, so its commits stay valid.
+//!
+//! Invariant: every member keeps its id, generation and partitions, so its commits stay valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -149,7 +150,7 @@ fn convert<T>(
         return Err(Obstacle::CustomAssignor);
     }
     let assigned = by_id(&assigned, topics);
-    // A cooperative member reads what its last assignment took away until it rejoins.
+    // A cooperative member keeps reading revoked partitions until it rejoins.
     let to_give_back = without(&by_id(&subscription.owned, topics), &assigned);
     let owned = flatten(&assigned).chain(flatten(&to_give_back));
     let current = Current {

@@ -1,6 +1,5 @@
-//! What follows from a heartbeat, as records.
-//! Law: only the draft of the group's table changes here. Who cannot be served leaves it to the
-//! caller to take the draft back.
+//! Turns a heartbeat into records. Only the draft of the group's table changes here; on error, the
+//! caller rolls it back.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,14 +18,14 @@ use crate::records::consumer::{
 };
 use crate::settings::ConsumerSettings;
 
-/// The member that has a static member's name.
+/// Returns the id of the member with this instance id.
 pub(super) fn of_instance<'a>(table: &'a Table, instance: &str) -> Option<&'a String> {
     let mut members = table.members.iter();
     let found = members.find(|(_, member)| member.instance_id.as_deref() == Some(instance));
     found.map(|(id, _)| id)
 }
 
-/// A member joins or stays: it says what it reads, and comes nearer to its target.
+/// Admits a joining or existing member, updates its subscription and reconciles it.
 pub(super) fn stay(
     draft: &mut Draft<'_>,
     beat: Heartbeat,
@@ -105,8 +104,8 @@ pub(super) fn released(table: &Table, id: &str, mut wanted: Partitions) -> Parti
     wanted
 }
 
-/// Whether somebody with this name and epoch may speak. A static member that comes back takes over
-/// its place.
+/// Validates a heartbeat's member id, instance id and epoch. A returning static member replaces its
+/// old id.
 fn admit(
     draft: &mut Draft<'_>,
     beat: &Heartbeat,
@@ -147,16 +146,15 @@ fn admit(
     };
     match beat.epoch.cmp(&current.epoch) {
         Ordering::Equal => Ok(()),
-        // It was fenced, gave up everything and comes back: a client keeps its id for as long as it
-        // lives.
+        // A fenced member rejoins under the same id, which a client keeps for its lifetime.
         Ordering::Less if beat.epoch == JOINS => Ok(()),
-        // It has not heard of its new epoch.
+        // The member missed the response with its new epoch.
         Ordering::Less if is_behind() => Ok(()),
         Ordering::Less | Ordering::Greater => Err(ErrorCode::FencedMemberEpoch),
     }
 }
 
-/// The static member `old` is now called `new`, and begins with the partitions that it left.
+/// Renames the static member `old` to `new`, keeping its partitions.
 pub(super) fn take_over(draft: &mut Draft<'_>, old: &str, new: &str) {
     let member = draft.table.members.get(old).cloned();
     let target = draft.table.targets.get(old).cloned();
@@ -179,7 +177,7 @@ fn take_out(draft: &mut Draft<'_>, id: &str) {
     draft.put(ConsumerRecord::Member(id.to_owned(), None));
 }
 
-/// What a member says of itself now.
+/// Merges a heartbeat into the member's metadata.
 fn updated(
     known: MemberValue,
     beat: Heartbeat,
@@ -212,7 +210,7 @@ fn updated(
     })
 }
 
-/// Finds the topics of expressions that are new, or of all. What nobody uses any more is forgotten.
+/// Resolves new regex subscriptions, or all of them if `all` is set. Deletes unused ones.
 fn look_up_expressions(
     draft: &mut Draft<'_>,
     topics: &dyn Topics,
@@ -239,7 +237,7 @@ fn look_up_expressions(
     Ok(())
 }
 
-/// The topics that somebody reads.
+/// Returns the topics that any member subscribes to.
 pub(super) fn subscriptions(table: &Table) -> BTreeSet<&String> {
     let named = table.members.values().flat_map(|member| &member.topics);
     named.chain(table.expressions.values().flatten()).collect()
@@ -254,7 +252,7 @@ fn epoch(table: &Table) -> i32 {
     table.epoch.map_or(0, |epoch| epoch.epoch)
 }
 
-/// The group's epoch grows if it has to, or if the topics are not what they were.
+/// Bumps the group epoch if `has_to` is set or the topic metadata changed.
 fn move_on(draft: &mut Draft<'_>, topics: &dyn Topics, has_to: bool) {
     let now = fingerprint(draft.table, topics);
     let epoch = match draft.table.epoch {
@@ -275,13 +273,13 @@ pub(super) fn preferred(table: &Table, settings: &ConsumerSettings) -> Assignor 
         let wished = members.filter(|member| member.assignor.as_deref() == Some(assignor.name()));
         wished.count()
     };
-    // The first of those with the most: without wishes it is the first of all.
+    // Ties go to the first configured assignor.
     let offered = settings.assignors.iter().rev();
     let most = offered.max_by_key(|assignor| wishes(assignor));
     most.copied().unwrap_or(Assignor::Uniform)
 }
 
-/// Gives everybody a new target.
+/// Computes a new target assignment.
 fn share_out(draft: &mut Draft<'_>, topics: &dyn Topics, now: Now, settings: &ConsumerSettings) {
     let table = &*draft.table;
     let mut counts: BTreeMap<TopicId, PartitionIndex> = BTreeMap::new();
@@ -353,7 +351,7 @@ pub(super) fn leave(
     })
 }
 
-/// Removes members. The others have their new targets with the next heartbeat of one of them.
+/// Removes members. The target assignment is recomputed on the next heartbeat.
 pub(super) fn remove(draft: &mut Draft<'_>, ids: &[String], topics: &dyn Topics, now: Now) {
     if ids.is_empty() {
         return;
@@ -361,7 +359,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, ids: &[String], topics: &dyn Topics,
     for id in ids {
         take_out(draft, id);
     }
-    // Those that are still used were looked up before.
+    // This cannot fail: the remaining regexes are already resolved.
     let _ = look_up_expressions(draft, topics, false);
     move_on(draft, topics, true);
     if draft.table.members.is_empty() {

@@ -1,6 +1,7 @@
 //! Regular expressions in the syntax of RE2/J, which Kafka uses for subscriptions and for listing
 //! transactions.
-//! Law: an expression matches whole names, in time linear in the name.
+//!
+//! Invariant: an expression matches whole names, in time linear in the name.
 //!
 //! The regex crate has a similar syntax but differs in classes, braces and escapes. So an
 //! expression is parsed here, and the crate gets only groups, repetitions and explicit ranges.

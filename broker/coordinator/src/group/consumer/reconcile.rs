@@ -1,9 +1,9 @@
-//! How a member comes from what it has to what it is to have.
+//! Reconciles a member's current assignment with its target.
 //!
 //! ```text
-//! has too much ──told to give back──▶ gives back ──it did, or is removed──▶ takes what is free ──▶ has its target
+//! owns extra partitions ──▶ revokes them ──done, or removed──▶ takes released ones ──▶ at target
 //! ```
-//! Law: nobody is given a partition that another member has, or has not given back yet.
+//! Invariant: a partition is never assigned while another member owns it or has yet to revoke it.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +11,8 @@ use kuorum_protocol::{PartitionIndex, TopicId};
 
 use crate::records::consumer::{Current, Partitions, flatten};
 
-/// What a member has from now on. `owned` is what it says that it has; `released` leaves out what
-/// others have.
+/// Returns the member's next assignment. `owned` is what it reports owning; `released` filters out
+/// partitions that others still hold.
 pub(super) fn reconcile(
     current: &Current,
     epoch: i32,
@@ -74,7 +74,7 @@ pub(super) fn revoke_unsubscribed(current: &mut Current, subscribed: &BTreeSet<T
     }
 }
 
-/// Those that are in both.
+/// Returns the intersection of two partition sets.
 pub(super) fn common(one: &Partitions, other: &Partitions) -> Partitions {
     each(one, |topic, partition| has(other, topic, partition))
 }
