@@ -1,4 +1,4 @@
-//! The APIs of consumer groups, one file each. What they ask for is decided by the group's shard.
+//! Handlers for the consumer group APIs. They delegate to the shard that owns the group.
 
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
@@ -31,7 +31,7 @@ pub(crate) const WRITE_PATIENCE: Duration = Duration::from_secs(5);
 /// Everything that may be done with a group: read, delete, describe, describe and alter configs.
 const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
-/// Whether the one who asks may do that to the group.
+/// Checks that the client may perform `operation` on the group.
 fn allowed(cx: &Context, operation: Operation, group: &str) -> Result<(), ErrorCode> {
     match cx.may(operation, Resource::Group(group)) {
         true => Ok(()),
@@ -39,7 +39,7 @@ fn allowed(cx: &Context, operation: Operation, group: &str) -> Result<(), ErrorC
     }
 }
 
-/// The same for what only members and their tools ask: they are in groups with names.
+/// Checks authorization, and also rejects an empty group id.
 fn allowed_in_named(cx: &Context, operation: Operation, group: &str) -> Result<(), ErrorCode> {
     allowed(cx, operation, group)?;
     match group.is_empty() {

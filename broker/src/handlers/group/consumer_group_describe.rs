@@ -1,5 +1,5 @@
-//! ConsumerGroupDescribe (API 69): who is in a group of KIP-848, what each has and what it is to
-//! have.
+//! ConsumerGroupDescribe (API 69): a KIP-848 group's members, with their current and target
+//! assignments.
 
 use kuorum_coordinator::{ConsumerDescription, ConsumerMember, Partitions};
 use kuorum_metadata::image::MetadataImage;
@@ -17,7 +17,7 @@ use crate::context::Context;
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
-/// Describes each group. Of one that speaks the classic protocol clients ask DescribeGroups next.
+/// Describes each group. For a classic group, clients fall back to DescribeGroups.
 pub async fn consumer_group_describe(
     cx: &Context,
     request: ConsumerGroupDescribeRequest,
@@ -84,7 +84,7 @@ fn describe_member(image: &MetadataImage, member: ConsumerMember) -> Member {
     }
 }
 
-/// A topic that was deleted has no name any more.
+/// Adds topic names to an assignment, omitting deleted topics.
 fn named(image: &MetadataImage, partitions: Partitions) -> Assignment {
     let topics = partitions.into_iter().filter_map(|(id, partitions)| {
         Some(TopicPartitions {

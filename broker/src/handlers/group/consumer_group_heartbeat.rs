@@ -1,5 +1,4 @@
-//! ConsumerGroupHeartbeat (API 68): all that a member of KIP-848 ever says to its coordinator, and
-//! all that it hears.
+//! ConsumerGroupHeartbeat (API 68): joining, leaving, liveness and assignment for KIP-848 members.
 
 use kuorum_coordinator::group::consumer::JOINS;
 use kuorum_coordinator::{Answer, Heartbeat, Outcome, Partitions};
@@ -18,7 +17,7 @@ use crate::coordinators::group_configs;
 /// From this version on members make their ids themselves.
 const OWN_ID: i16 = 1;
 
-/// Takes note of a member and tells it its partitions.
+/// Processes a heartbeat and returns the member's epoch and assignment.
 pub async fn consumer_group_heartbeat(
     cx: &Context,
     request: ConsumerGroupHeartbeatRequest,
@@ -126,7 +125,7 @@ fn refusal(error: ErrorCode, words: &str) -> ConsumerGroupHeartbeatResponse {
     }
 }
 
-/// What clients show to people.
+/// Returns the error message for an error code.
 fn words(error: ErrorCode) -> &'static str {
     match error {
         ErrorCode::UnknownMemberId => "The group does not have this member.",

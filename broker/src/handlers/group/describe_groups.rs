@@ -10,7 +10,7 @@ use super::{GROUP_OPERATIONS, allowed};
 use crate::authorizer::Operation;
 use crate::context::Context;
 
-/// From this version on an unknown group is an error; before, it is dead.
+/// From this version on, an unknown group is an error. Earlier versions report it as `Dead`.
 const KNOWS_UNKNOWN: i16 = 6;
 
 /// Describes each group.

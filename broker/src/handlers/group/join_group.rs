@@ -43,7 +43,7 @@ pub async fn join_group(
 async fn ask(cx: &Context, request: JoinGroupRequest, version: i16) -> Outcome {
     allowed(cx, Operation::Read, &request.group_id)?;
     let millis = |value: i32| Duration::from_millis(u64::try_from(value).unwrap_or(0));
-    // Version 0 has one time for both.
+    // Version 0 uses the session timeout as the rebalance timeout.
     let rebalance_timeout = match request.rebalance_timeout_ms {
         -1 => request.session_timeout_ms,
         given => given,
