@@ -121,6 +121,9 @@ async fn of_group(
     };
     let found = fetch(cx, &group.group_id, wanted).await;
     let error_code = super::code(&found);
+    if found.is_err() {
+        unknown.clear();
+    }
     let found = found.unwrap_or_default().into_iter();
     let found = found.filter_map(|(name, partitions)| {
         let id = image.topic(&name).map(|topic| topic.id.0);
