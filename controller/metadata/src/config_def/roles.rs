@@ -390,6 +390,21 @@ impl BrokerConfig {
             &["log.dirs"],
             "log.dirs must name at least one directory, and none twice",
         );
+        // Brackets would make the first directory a relative path that nobody meant.
+        values.require(
+            !values.text("log.dirs").starts_with('['),
+            &["log.dirs"],
+            "log.dirs takes directories separated by commas, without brackets",
+        );
+        let (min, max) = (
+            "group.min.session.timeout.ms",
+            "group.max.session.timeout.ms",
+        );
+        values.require(
+            values.millis(min) <= values.millis(max),
+            &[min, max],
+            format!("{min} must not be above {max}"),
+        );
         let config = Self {
             node_id: BrokerId(values.number("node.id")),
             voters: values.voters(),

@@ -449,6 +449,14 @@ fn what_is_wrong_with_a_file_is_one_sentence() {
             "log.dirs must name at least one directory, and none twice",
         ),
         (
+            broker("log.dirs=[/a, /b]").err(),
+            "log.dirs takes directories separated by commas, without brackets",
+        ),
+        (
+            broker("group.min.session.timeout.ms=9999999").err(),
+            "group.min.session.timeout.ms must not be above group.max.session.timeout.ms",
+        ),
+        (
             broker("controller.quorum.voters=1:2").err(),
             "controller.quorum.voters: `1:2` is not id@host:port",
         ),
