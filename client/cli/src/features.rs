@@ -44,7 +44,7 @@ impl Features {
             yes,
         } = self
         {
-            let levels = changes(&current, feature);
+            let levels = changes(&current, feature).map_err(Failure::usage)?;
             let names: Vec<_> = levels
                 .iter()
                 .map(|(name, to)| format!("{name}={to}"))
@@ -89,8 +89,21 @@ async fn upgrade(
 }
 
 /// The requested levels, or else the highest, without those that are in force already.
-fn changes(current: &api::Features, requested: Vec<(String, i16)>) -> BTreeMap<String, i16> {
-    let mut levels: BTreeMap<String, i16> = requested.into_iter().collect();
+fn changes(
+    current: &api::Features,
+    requested: Vec<(String, i16)>,
+) -> Result<BTreeMap<String, i16>, String> {
+    let known: Vec<_> = current.features.iter().map(|it| &*it.name).collect();
+    let mut levels = BTreeMap::new();
+    for (name, level) in requested {
+        if !known.contains(&&*name) {
+            let known = known.join(", ");
+            return Err(format!("there is no feature {name:?}; there are {known}"));
+        }
+        if levels.insert(name.clone(), level).is_some() {
+            return Err(format!("--feature names {name} twice"));
+        }
+    }
     if levels.is_empty() {
         let features = current.features.iter();
         levels.extend(features.map(|feature| (feature.name.clone(), feature.max_level)));
@@ -100,11 +113,12 @@ fn changes(current: &api::Features, requested: Vec<(String, i16)>) -> BTreeMap<S
             levels.remove(&feature.name);
         }
     }
-    levels
+    Ok(levels)
 }
 
 fn parse_level(text: &str) -> Result<(String, i16), String> {
     text.split_once('=')
         .and_then(|(name, level)| Some((name.to_owned(), level.parse().ok()?)))
+        .filter(|(_, level)| *level >= 0)
         .ok_or_else(|| "expected NAME=LEVEL, such as kuorum.version=1".to_owned())
 }
