@@ -1,6 +1,7 @@
 //! A sled database that survives a power cut.
-//! Law: a write is atomic, and durable once it is synced. sled's log never refers to a blob file
-//! that is not durable.
+//!
+//! Invariant: a write is atomic, and durable once it is synced. sled's log never refers to a blob
+//! file that is not durable.
 //!
 //! sled 0.34 does not sync its log's metadata, its configuration, any directory, or the blob files
 //! that hold pages larger than a quarter of a segment (docs/adr/0023-sled-is-synced-from-outside.md).

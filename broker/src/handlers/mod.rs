@@ -1,8 +1,8 @@
-//! The API table: one row each. What is not in it does not exist, and ApiVersions says exactly what
-//! is.
-//! Law: a row names the API, its handler and what it needs to be allowed. A handler is a typed
-//! function of a context, a request and its version; decoding, encoding and closing happen outside
-//! of it.
+//! The API table, which ApiVersions advertises. Each row names an API, its handler and the
+//! permission it requires.
+//!
+//! A handler is a typed function of a context, a request and its version. The dispatcher decodes
+//! requests, encodes responses and closes connections.
 
 pub mod cluster;
 pub mod group;
@@ -19,7 +19,7 @@ use crate::authorizer::{Needs, Operation};
 use crate::context::Context;
 use crate::dispatch::encode;
 
-/// One API as this broker serves it, in all the versions that `kuorum_protocol::api_key` gives.
+/// An API that this broker serves, in all the versions listed in `kuorum_protocol::api_key`.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
     pub api: ApiKey,
@@ -28,13 +28,13 @@ pub struct Row {
 
 macro_rules! api_table {
     ($($api:ident: $handler:path, $needs:expr;)+) => {
-        /// The table.
+        /// All APIs that this broker serves.
         pub static TABLE: &[Row] = &[
             $(Row { api: ApiKey::$api, needs: $needs },)+
         ];
 
-        /// Calls the handler of `request`, which is at that place of the table, and encodes its
-        /// answer.
+        /// Calls the handler of `request` and encodes its response. `place` is the API's index in
+        /// the table.
         pub async fn call(
             cx: &Context,
             place: usize,
@@ -48,8 +48,7 @@ macro_rules! api_table {
                     let errors = cx.metrics.errors(place);
                     encode(ApiKey::$api, version, correlation_id, errors, answer)
                 })+
-                // Read by the protocol crate, not served here; with every API in the table there is
-                // none.
+                // Reached only if the protocol crate decodes an API that has no row here.
                 #[allow(unreachable_patterns)]
                 other => Outcome::Close(format!("{} is not served by this broker", other.api())),
             }
@@ -57,7 +56,7 @@ macro_rules! api_table {
     };
 }
 
-/// The row of an API and its place in the table.
+/// Returns an API's index in the table, and its row.
 pub fn row(api: ApiKey) -> Option<(usize, &'static Row)> {
     TABLE.iter().enumerate().find(|(_, row)| row.api == api)
 }

@@ -1,6 +1,8 @@
-//! What is in force: the one place where a configuration value is looked up.
-//! Law: topic override → the cluster's dynamic default → the recorded value of the controller's
-//! file → built-in. Internal topics never elect uncleanly, whatever anybody set.
+//! Resolves the effective value of a setting.
+//!
+//! The order of precedence is the topic's override, the cluster's dynamic default, the value
+//! recorded from the controller's file, and the built-in default. Internal topics never allow
+//! unclean elections, whatever is set.
 
 use std::str::FromStr;
 
@@ -18,12 +20,12 @@ use crate::record::ConfigResource;
 
 /// The topic of committed offsets.
 pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
-/// The topic of transactions' states.
+/// The topic of transaction state.
 pub const TRANSACTION_STATE: &str = "__transaction_state";
 
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
-/// Whether a topic is the coordinators' own.
+/// Whether a topic belongs to the group or transaction coordinator.
 pub fn is_internal_topic(name: &str) -> bool {
     name == CONSUMER_OFFSETS || name == TRANSACTION_STATE
 }
@@ -46,7 +48,7 @@ pub enum ConfigSource {
     Broker = 2,
     /// 3: the cluster's dynamic default.
     ClusterDefault = 3,
-    /// 4: a file; for what the whole cluster shares, the recorded one.
+    /// 4: a config file. For cluster-wide settings, the value recorded from the controller's file.
     File = 4,
     /// 5: built in.
     BuiltIn = 5,
@@ -54,20 +56,20 @@ pub enum ConfigSource {
     Group = 8,
 }
 
-/// One value in force, with its origin.
+/// A setting's effective value and its source.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EffectiveValue {
     pub key: &'static ConfigKey,
-    /// `None` where another key is looked at instead.
+    /// `None` if the setting is unset and falls back to another key.
     pub value: Option<String>,
     pub source: ConfigSource,
     /// Whether it can only be changed in a file.
     pub read_only: bool,
-    /// Everything that is set or built in for it, the one in force first.
+    /// All values of this setting, in order of precedence.
     pub synonyms: Vec<ConfigSynonym>,
 }
 
-/// One place where a value is set.
+/// A value of a setting at one level of precedence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
     pub name: &'static str,
@@ -76,7 +78,7 @@ pub struct ConfigSynonym {
 }
 
 impl MetadataImage {
-    /// A topic's configuration. A name nobody knows has the cluster's defaults.
+    /// Returns a topic's configuration, or the cluster's defaults for an unknown topic.
     pub fn effective_topic_config(&self, topic: &str) -> TopicConfig {
         let overrides = self.configs.get(&ConfigResource::Topic(topic.to_owned()));
         let mut config = TopicConfig::from_values(|name| {
@@ -87,7 +89,7 @@ impl MetadataImage {
         config
     }
 
-    /// Whether a replica that is not in sync may be elected, as of now.
+    /// Whether an out-of-sync replica of the topic may be elected.
     pub fn unclean_election_allowed(&self, topic: &str) -> bool {
         let key = topic_key(UNCLEAN).expect("the key is in the table");
         let overrides = self.configs.get(&ConfigResource::Topic(topic.to_owned()));
@@ -108,8 +110,7 @@ impl MetadataImage {
         Durability::from_value(&self.topic_value(key, overrides))
     }
 
-    /// A value the whole cluster shares, by its own name; `None` if the table knows no such key or
-    /// it is null.
+    /// Returns a cluster-wide setting, or `None` if the key is unknown or has no value.
     pub fn cluster_value(&self, name: &str) -> Option<String> {
         let key = cluster_key(name)?;
         let resources = [
@@ -123,22 +124,22 @@ impl MetadataImage {
             .map(str::to_owned)
     }
 
-    /// The same as a number.
+    /// Returns a cluster-wide setting as a number.
     pub fn cluster_number(&self, name: &str) -> i64 {
         let value = self.cluster_value(name);
         value.and_then(|value| value.parse().ok()).unwrap_or(0)
     }
 
-    /// A number that one broker may have for itself (`ConfigKey::is_per_broker`), as it is in force
-    /// for `broker`.
+    /// Returns the effective value for `broker` of a numeric per-broker setting
+    /// (`ConfigKey::is_per_broker`).
     pub fn broker_number(&self, broker: BrokerId, name: &str) -> i64 {
         let own = self.config_value(&ConfigResource::Broker(broker), name);
         own.and_then(|value| value.trim().parse().ok())
             .unwrap_or_else(|| self.cluster_number(name))
     }
 
-    /// A number of a broker's own that can be changed live, as it is in force for `broker`; `file`
-    /// is what its file makes of it.
+    /// Returns the effective value for `broker` of a dynamic numeric setting. `file` is the value
+    /// from its config file.
     pub fn live_number<T: FromStr>(&self, broker: BrokerId, name: &str, file: T) -> T {
         let places = [
             ConfigResource::Broker(broker),
@@ -150,18 +151,18 @@ impl MetadataImage {
         live.and_then(|value| value.parse().ok()).unwrap_or(file)
     }
 
-    /// One topic key as it is in force for a topic; `None` if there is no such key.
+    /// Returns the effective value of a topic setting, or `None` if the key is unknown.
     pub fn effective_topic_value(&self, topic: &str, name: &str) -> Option<String> {
         let overrides = self.configs.get(&ConfigResource::Topic(topic.to_owned()));
         Some(self.topic_value(topic_key(name)?, overrides))
     }
 
-    /// What is set for a resource, by key.
+    /// Returns a resource's overrides, by key.
     pub fn configs_of(&self, resource: &ConfigResource) -> Option<&OrdMap<String, String>> {
         self.configs.get(resource)
     }
 
-    /// All topic keys as they are in force for a topic, by name.
+    /// Returns the effective value of every topic setting, ordered by name.
     pub fn describe_topic(&self, topic: &str) -> Vec<EffectiveValue> {
         let overrides = self.configs.get(&ConfigResource::Topic(topic.to_owned()));
         topic_keys()
@@ -194,8 +195,7 @@ impl MetadataImage {
             .collect()
     }
 
-    /// All keys that can be set live for the whole cluster, as they are in force where nobody else
-    /// says anything.
+    /// Returns the effective cluster-wide value of every dynamic setting.
     pub fn describe_cluster(&self) -> Vec<EffectiveValue> {
         broker_keys()
             .filter(|key| key.is_dynamic())
@@ -203,7 +203,7 @@ impl MetadataImage {
             .collect()
     }
 
-    /// All keys of a broker, as they are in force; `file` is what its own file says.
+    /// Returns the effective value of every broker setting. `file` holds the broker's config file.
     pub fn describe_broker(
         &self,
         broker: BrokerId,
@@ -214,7 +214,7 @@ impl MetadataImage {
             .collect()
     }
 
-    /// The keys of a group, as they are in force at a broker; `file` is what its own file says.
+    /// Returns the effective value of every group setting. `file` holds the broker's config file.
     pub fn describe_group(
         &self,
         group: &str,
@@ -304,7 +304,8 @@ impl MetadataImage {
         }
     }
 
-    /// The cluster-wide values behind a topic key, the strongest first, under their own names.
+    /// Returns the cluster-wide settings that a topic setting falls back to, in order of
+    /// precedence.
     fn cluster_synonyms(&self, key: &'static ConfigKey) -> Vec<ConfigSynonym> {
         let mut found = Vec::new();
         let places = [
@@ -362,7 +363,7 @@ impl MetadataImage {
     }
 }
 
-/// Hours and minutes as milliseconds; −1 stays −1.
+/// Converts hours or minutes to milliseconds. −1 stays −1.
 fn in_units_of_the_topic(value: &str, factor: i64) -> String {
     let value = value.trim();
     match value.parse::<i64>() {
