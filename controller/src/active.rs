@@ -388,10 +388,14 @@ impl Active {
         let mut desk = self.inner.desk.lock();
         let desk = desk.as_mut().filter(|desk| desk.term == term)?;
         let group = desk.queued.pop_front()?;
+        // Informational records are stored last. Use that order here too, so that every controller
+        // applies the same entry.
+        let mut records = group.records.clone();
+        records.sort_by_key(MetadataRecord::only_tells);
         let batch = RecordBatch {
             controller_epoch: desk.epoch,
             decided_at: group.decided_at,
-            records: group.records.clone(),
+            records,
         };
         desk.flying.push_back(group);
         Some(batch)
