@@ -120,7 +120,12 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
     assert!(stderr.contains("line 2001: not acknowledged"), "{stderr}");
 
     let (_, findings) = cluster.doctor();
-    for (check, count) in [("listeners", 7), ("clocks", 6), ("limits", 9), ("disks", 3)] {
+    for (check, count) in [
+        ("listeners", 7),
+        ("clocks", 6),
+        ("limits", 15),
+        ("disks", 3),
+    ] {
         // This machine's disk may really be full.
         let passed =
             |one: &&Value| one["level"] == "ok" || (check == "disks" && one["level"] != "skipped");
