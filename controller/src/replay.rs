@@ -425,7 +425,7 @@ impl Carrier {
             .instant(self.all.clock.now().monotonic + patience)
     }
 
-    /// Returns the number of records already committed in the target.
+    /// Returns the number of records already committed in the replay's target partition.
     async fn reached(&self, desk: &Desk) -> Result<u64, Trouble> {
         let leader = self.leader(&desk.image)?;
         let report = self

@@ -16,7 +16,7 @@ const HOUR_MS: i64 = 60 * 60 * 1_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ration(VecDeque<Timestamp>);
 
-/// Whether an occurrence is recorded as a cluster event.
+/// The rate limiter's verdict on whether to report a cluster event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Worth {
     Event,

@@ -71,7 +71,7 @@ pub type Effects<T> = machine::Effects<T, Answer, (String, Rebalance)>;
 pub(crate) enum Then<T> {
     /// Respond to this request.
     Answer(T),
-    /// Respond with the offsets committed by then.
+    /// Respond with the offsets that are committed once this write has completed.
     Find { token: T, wanted: OffsetsWanted },
     /// The members of this generation wait for their assignment.
     Assign { generation: i32 },

@@ -53,7 +53,7 @@ pub struct ItemId {
     pub partition: PartitionIndex,
     /// The leader epoch of the unclean election.
     pub unclean_epoch: LeaderEpoch,
-    /// The item's first offset.
+    /// The offset of the first salvaged record.
     pub first_offset: Offset,
 }
 

@@ -56,8 +56,8 @@ pub(super) async fn list(
         ));
     }
     let size = query.page_size.unwrap_or(MAX_PAGE_SIZE);
-    // Fetch one extra item to detect a next page. Brokers cannot filter and return at most a full
-    // page.
+    // One extra item shows whether there is a next page. Brokers cannot filter, so a filtered list
+    // requests full pages.
     let at_once = match place.is_some() {
         true => MAX_PAGE_SIZE,
         false => (size + 1).min(MAX_PAGE_SIZE),

@@ -69,7 +69,7 @@ struct Translator<'a> {
     /// Where each group starts in `out`, and the flags outside it.
     open_groups: Vec<(usize, Flags)>,
     group_names: BTreeSet<&'a str>,
-    /// Where the item that a repetition would apply to starts in `out`.
+    /// The start in `out` of the last atom, which a following `*`, `+` or `{n}` would repeat.
     operand: Option<usize>,
 }
 
