@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+use utoipa::openapi::{Object, ObjectBuilder, Type};
 
 /// Every feature that the active controller knows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -26,8 +27,21 @@ pub struct Feature {
 #[serde(deny_unknown_fields)]
 pub struct FeatureUpgrade {
     /// The new level of each feature, by name.
+    #[schema(schema_with = levels_schema, required = true)]
     pub levels: BTreeMap<String, i16>,
     /// Validate the upgrade without applying it.
     #[serde(default)]
     pub dry_run: bool,
+}
+
+/// The derived schema would allow any 32-bit level.
+fn levels_schema() -> Object {
+    let level = ObjectBuilder::new()
+        .schema_type(Type::Integer)
+        .minimum(Some(i16::MIN))
+        .maximum(Some(i16::MAX));
+    ObjectBuilder::new()
+        .description(Some("The new level of each feature, by name."))
+        .additional_properties(Some(level))
+        .build()
 }
