@@ -9,22 +9,23 @@ kuorum-mutation-macros:
 kuorum-mutations: kuorum-mutation-macros
 kuorum-protocol:
 kuorum-sled:
-kuorum-transport: kuorum-protocol
+kuorum-security:
+kuorum-transport: kuorum-protocol kuorum-security
 kuorum-storage: kuorum-protocol kuorum-mutations
 kuorum-coordinator: kuorum-protocol kuorum-mutations
-kuorum-metadata: kuorum-protocol kuorum-mutations
+kuorum-metadata: kuorum-protocol kuorum-mutations kuorum-security
 kuorum-admin-api:
 kuorum-replication: kuorum-protocol kuorum-metadata kuorum-mutations
-kuorum-client: kuorum-sled kuorum-protocol kuorum-transport
-kuorum-cli: kuorum-client kuorum-admin-api kuorum-protocol
-kuorum-controller: kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-admin-api kuorum-mutations
-kuorum-broker: kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-mutations
+kuorum-client: kuorum-sled kuorum-protocol kuorum-transport kuorum-security
+kuorum-cli: kuorum-client kuorum-admin-api kuorum-protocol kuorum-security
+kuorum-controller: kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-admin-api kuorum-mutations kuorum-security
+kuorum-broker: kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-mutations kuorum-security
 kuorum-client-bench: kuorum-client
 kuorum-chaos-tests: *
 kuorum-shell-tests: *
 "
 # Nothing below may reach these crates at all, however indirectly.
-pure="kuorum-mutations kuorum-coordinator kuorum-protocol kuorum-metadata kuorum-admin-api kuorum-replication"
+pure="kuorum-security kuorum-mutations kuorum-coordinator kuorum-protocol kuorum-metadata kuorum-admin-api kuorum-replication"
 impure="tokio axum reqwest openraft rustix parking_lot"
 
 failed=0

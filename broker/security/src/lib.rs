@@ -1,0 +1,1 @@
+//! Authentication and quotas, without clock, socket or file.
