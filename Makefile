@@ -187,8 +187,9 @@ lint: ## ruff, mypy, shellcheck and ESLint; needs Python 3, Node.js and shellche
 deny: ## licences, sources and bans of dependencies; needs cargo-deny
 	cargo deny --locked check bans licenses sources
 
-layers: ## which crate may know which (docs/ARCHITECTURE.md)
+layers: ## which crate and module may import which (docs/ARCHITECTURE.md)
 	deploy/layers.sh
+	deploy/modules.py
 
 links: ## relative links and anchors in all Markdown files
 	deploy/links.sh
