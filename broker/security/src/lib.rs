@@ -1,1 +1,21 @@
 //! Authentication and quotas, without clock, socket or file.
+//!
+//! Times are arguments, in milliseconds since the Unix epoch. No error and no `Debug` output of
+//! this crate contains a password, key or token.
+
+pub mod credential;
+mod error;
+mod options;
+mod principal;
+mod secret;
+mod tls;
+
+pub use credential::{ScramCredential, ScramMechanism};
+pub use error::ConfigError;
+pub use options::{
+    ClientSasl, ClientSecurity, JwksSource, ListenerSecurity, Mechanism, OAuthOptions,
+    SaslServerOptions, SecurityProtocol, TokenEndpoint,
+};
+pub use principal::{MappingRules, Principal};
+pub use secret::{Secret, SecretBytes, nonce, random};
+pub use tls::{ClientAuth, KeyStore, Source, Store, TlsOptions, TlsVersion};

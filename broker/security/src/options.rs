@@ -1,0 +1,212 @@
+//! How a listener or a client authenticates. `settings` builds these from properties.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use crate::{MappingRules, ScramMechanism, Secret, TlsOptions};
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub enum SecurityProtocol {
+    #[default]
+    Plaintext = 0,
+    Ssl = 1,
+    SaslPlaintext = 2,
+    SaslSsl = 3,
+}
+
+impl SecurityProtocol {
+    pub const ALL: [Self; 4] = [
+        Self::Plaintext,
+        Self::Ssl,
+        Self::SaslPlaintext,
+        Self::SaslSsl,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Plaintext => "PLAINTEXT",
+            Self::Ssl => "SSL",
+            Self::SaslPlaintext => "SASL_PLAINTEXT",
+            Self::SaslSsl => "SASL_SSL",
+        }
+    }
+
+    /// Kafka's number for the protocol.
+    pub fn id(self) -> i16 {
+        self as i16
+    }
+
+    pub fn uses_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    pub fn uses_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+}
+
+impl fmt::Display for SecurityProtocol {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl FromStr for SecurityProtocol {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Self::ALL.into_iter().find(|p| p.name().eq_ignore_ascii_case(text.trim())).ok_or_else(|| {
+            format!("unknown security protocol {text:?}; use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
+        })
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Mechanism {
+    Plain,
+    Scram(ScramMechanism),
+    OAuthBearer,
+}
+
+impl Mechanism {
+    pub const ALL: [Self; 4] = [
+        Self::Scram(ScramMechanism::Sha256),
+        Self::Scram(ScramMechanism::Sha512),
+        Self::Plain,
+        Self::OAuthBearer,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "PLAIN",
+            Self::Scram(scram) => scram.name(),
+            Self::OAuthBearer => "OAUTHBEARER",
+        }
+    }
+}
+
+impl fmt::Display for Mechanism {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl FromStr for Mechanism {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let name = text.trim().to_ascii_uppercase();
+        Self::ALL
+            .into_iter()
+            .find(|m| m.name() == name)
+            .ok_or_else(|| {
+                let problem = match name.as_str() {
+                    "GSSAPI" => "GSSAPI (Kerberos) is not supported".to_owned(),
+                    _ => format!("unknown SASL mechanism {text:?}"),
+                };
+                format!("{problem}; use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER")
+            })
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ListenerSecurity {
+    pub protocol: SecurityProtocol,
+    /// Present if the protocol uses TLS.
+    pub tls: Option<TlsOptions>,
+    pub mapping_rules: MappingRules,
+    /// Present if the protocol uses SASL.
+    pub sasl: Option<SaslServerOptions>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SaslServerOptions {
+    pub mechanisms: Vec<Mechanism>,
+    /// The `user_NAME` entries of the PLAIN login module.
+    pub plain_users: BTreeMap<String, Secret>,
+    /// Present if OAUTHBEARER is enabled.
+    pub oauth: Option<OAuthOptions>,
+    /// `connections.max.reauth.ms`. With 0, only a token's expiry ends a session.
+    pub max_reauth_ms: i64,
+}
+
+impl Default for SaslServerOptions {
+    fn default() -> Self {
+        Self {
+            mechanisms: ScramMechanism::ALL.map(Mechanism::Scram).to_vec(),
+            plain_users: BTreeMap::new(),
+            oauth: None,
+            max_reauth_ms: 0,
+        }
+    }
+}
+
+/// Where the issuer's public keys are published.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum JwksSource {
+    Url(String),
+    File(PathBuf),
+}
+
+/// Which bearer tokens a listener accepts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OAuthOptions {
+    pub jwks: JwksSource,
+    pub issuer: String,
+    /// A token must name at least one of these.
+    pub audiences: Vec<String>,
+    pub subject_claim: String,
+    pub clock_skew_ms: i64,
+    pub refresh_ms: i64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ClientSecurity {
+    pub protocol: SecurityProtocol,
+    /// Has no effect unless the protocol uses TLS.
+    pub tls: TlsOptions,
+    /// Present if the protocol uses SASL.
+    pub sasl: Option<ClientSasl>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ClientSasl {
+    Plain {
+        username: String,
+        password: Secret,
+    },
+    Scram {
+        mechanism: ScramMechanism,
+        username: String,
+        password: Secret,
+    },
+    /// Without an endpoint, the application supplies the tokens.
+    OAuthBearer {
+        endpoint: Option<TokenEndpoint>,
+        extensions: BTreeMap<String, String>,
+    },
+}
+
+impl ClientSasl {
+    pub fn mechanism(&self) -> Mechanism {
+        match self {
+            Self::Plain { .. } => Mechanism::Plain,
+            Self::Scram { mechanism, .. } => Mechanism::Scram(*mechanism),
+            Self::OAuthBearer { .. } => Mechanism::OAuthBearer,
+        }
+    }
+}
+
+/// Where a client gets tokens, by OAuth's client credentials grant.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TokenEndpoint {
+    /// An `https:` or `http:` endpoint, or a `file:` that holds a token.
+    pub url: String,
+    pub client_id: String,
+    pub client_secret: Secret,
+    pub scope: Option<String>,
+    /// For the connection to the endpoint, not to the brokers.
+    pub tls: Box<TlsOptions>,
+}

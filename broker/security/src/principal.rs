@@ -1,0 +1,266 @@
+//! Who a peer is, and how a certificate's subject becomes a user name.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use regex::{Captures, Regex};
+use serde::{Deserialize, Serialize};
+
+use crate::ConfigError;
+
+pub(crate) const RULES_KEY: &str = "ssl.principal.mapping.rules";
+const ANONYMOUS: &str = "User:ANONYMOUS";
+
+/// A type and a name, such as `User:alice`. Cloning is cheap.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String")]
+pub struct Principal(Arc<str>);
+
+impl Principal {
+    pub fn user(name: &str) -> Self {
+        Self(format!("User:{name}").into())
+    }
+
+    pub fn anonymous() -> Self {
+        Self(ANONYMOUS.into())
+    }
+
+    pub fn is_anonymous(&self) -> bool {
+        self.as_str() == ANONYMOUS
+    }
+
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    pub fn kind(&self) -> &str {
+        self.0.split_once(':').map_or("", |(kind, _)| kind)
+    }
+
+    pub fn name(&self) -> &str {
+        self.0.split_once(':').map_or("", |(_, name)| name)
+    }
+}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl FromStr for Principal {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.contains(':') {
+            Ok(Self(text.into()))
+        } else {
+            Err(format!(
+                "the principal {text:?} has no type; write User:{text}"
+            ))
+        }
+    }
+}
+
+impl TryFrom<String> for Principal {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+/// `ssl.principal.mapping.rules`. The default uses the whole subject as the name.
+#[derive(Debug, Clone)]
+pub struct MappingRules {
+    text: String,
+    rules: Vec<Rule>,
+}
+
+#[derive(Debug, Clone)]
+enum Rule {
+    Default,
+    Replace {
+        whole: Regex,
+        pattern: Regex,
+        replacement: Vec<Part>,
+        case: Option<char>,
+    },
+}
+
+#[derive(Debug, Clone)]
+enum Part {
+    Literal(char),
+    Group(usize),
+}
+
+impl MappingRules {
+    /// Applies the first rule that matches all of `subject`, which is in RFC 2253 form.
+    pub fn apply(&self, subject: &str) -> Result<Principal, ConfigError> {
+        match self.rules.iter().find_map(|rule| rule.apply(subject)) {
+            Some(name) if !name.is_empty() => Ok(Principal::user(&name)),
+            Some(_) => Err(ConfigError::new(
+                RULES_KEY,
+                format!("{subject:?} maps to an empty name"),
+            )),
+            None => Err(ConfigError::new(
+                RULES_KEY,
+                format!("no rule matches {subject:?}"),
+            )),
+        }
+    }
+}
+
+impl Default for MappingRules {
+    fn default() -> Self {
+        Self {
+            text: "DEFAULT".to_owned(),
+            rules: vec![Rule::Default],
+        }
+    }
+}
+
+impl PartialEq for MappingRules {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for MappingRules {}
+
+impl FromStr for MappingRules {
+    type Err = ConfigError;
+
+    fn from_str(text: &str) -> Result<Self, ConfigError> {
+        let mut rules = Vec::new();
+        let mut rest = text;
+        loop {
+            rest = rest.trim_start_matches(|c: char| c == ',' || c.is_whitespace());
+            if rest.is_empty() {
+                break;
+            }
+            let rule = Rule::parse(&mut rest).map_err(|reason| {
+                ConfigError::new(RULES_KEY, format!("rule {}: {reason}", rules.len() + 1))
+            })?;
+            rules.push(rule);
+        }
+        if rules.is_empty() {
+            return Ok(Self::default());
+        }
+        Ok(Self {
+            text: text.trim().to_owned(),
+            rules,
+        })
+    }
+}
+
+impl Rule {
+    fn parse(rest: &mut &str) -> Result<Self, String> {
+        const SYNTAX: &str = "expected DEFAULT or RULE:pattern/replacement/[LU]";
+        if let Some(after) = rest.strip_prefix("DEFAULT") {
+            *rest = after;
+            return Ok(Self::Default);
+        }
+        let body = rest.strip_prefix("RULE:").ok_or(SYNTAX)?;
+        let (pattern, body) = split_at_slash(body).ok_or(SYNTAX)?;
+        let (replacement, body) = split_at_slash(body).ok_or(SYNTAX)?;
+        let case = body.chars().next().filter(|c| matches!(c, 'L' | 'U'));
+        // Kafka ignores whatever else precedes the next comma.
+        *rest = body.split_once(',').map_or("", |(_, after)| after);
+
+        let compile = |pattern: &str| {
+            Regex::new(pattern).map_err(|error| {
+                format!(
+                    "invalid pattern (look-around and backreferences are not supported): {error}"
+                )
+            })
+        };
+        let whole = compile(&format!("^(?:{pattern})$"))?;
+        let pattern = compile(pattern)?;
+        let replacement = parse_replacement(replacement, &pattern)?;
+        Ok(Self::Replace {
+            whole,
+            pattern,
+            replacement,
+            case,
+        })
+    }
+
+    fn apply(&self, subject: &str) -> Option<String> {
+        let Self::Replace {
+            whole,
+            pattern,
+            replacement,
+            case,
+        } = self
+        else {
+            return Some(subject.to_owned());
+        };
+        if !whole.is_match(subject) {
+            return None;
+        }
+        // Kafka replaces with the unanchored pattern, which matters when it ends in a lazy group.
+        let name = pattern.replace_all(subject, |groups: &Captures<'_>| {
+            let mut name = String::new();
+            for part in replacement {
+                match part {
+                    Part::Literal(c) => name.push(*c),
+                    Part::Group(n) => name.push_str(groups.get(*n).map_or("", |m| m.as_str())),
+                }
+            }
+            name
+        });
+        Some(match case {
+            Some('L') => name.to_lowercase(),
+            Some(_) => name.to_uppercase(),
+            None => name.into_owned(),
+        })
+    }
+}
+
+/// Splits at the first slash that no backslash escapes.
+fn split_at_slash(text: &str) -> Option<(&str, &str)> {
+    let mut escaped = false;
+    text.split_once(|c| {
+        let found = c == '/' && !escaped;
+        escaped = c == '\\' && !escaped;
+        found
+    })
+}
+
+/// Reads Java's replacement syntax: `$1`, `${name}` and backslash escapes.
+fn parse_replacement(text: &str, pattern: &Regex) -> Result<Vec<Part>, String> {
+    let mut parts = Vec::new();
+    let mut chars = text.chars().peekable();
+    while let Some(c) = chars.next() {
+        match c {
+            '\\' => parts.extend(chars.next().map(Part::Literal)),
+            '$' if chars.next_if_eq(&'{').is_some() => {
+                let name: String = chars.by_ref().take_while(|c| *c != '}').collect();
+                let group = pattern
+                    .capture_names()
+                    .position(|n| n == Some(name.as_str()));
+                parts.push(Part::Group(
+                    group.ok_or(format!("the pattern has no group {name:?}"))?,
+                ));
+            }
+            '$' => {
+                // A group number takes as many digits as still name a group. As in Kafka, a
+                // reference to no group at all stays as it is written.
+                let mut group = None;
+                while let Some(digit) = chars.peek().and_then(|c| c.to_digit(10)) {
+                    let longer = group.unwrap_or(0) * 10 + digit as usize;
+                    if longer >= pattern.captures_len() {
+                        break;
+                    }
+                    group = Some(longer);
+                    chars.next();
+                }
+                parts.push(group.map_or(Part::Literal('$'), Part::Group));
+            }
+            _ => parts.push(Part::Literal(c)),
+        }
+    }
+    Ok(parts)
+}

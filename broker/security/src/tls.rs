@@ -1,0 +1,75 @@
+//! What the `ssl.*` settings ask for. The transport reads the files.
+
+use std::path::PathBuf;
+
+use crate::Secret;
+
+/// Where certificates or keys come from. A file's content tells PEM, PKCS12 and JKS apart.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Source {
+    File(PathBuf),
+    Pem(Secret),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Store {
+    pub source: Source,
+    pub password: Option<Secret>,
+}
+
+/// A private key and its certificate chain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeyStore {
+    Combined(Store),
+    Separate { certificate: Source, key: Source },
+}
+
+/// Whether a listener asks its clients for a certificate.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ClientAuth {
+    #[default]
+    None,
+    Requested,
+    Required,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TlsVersion {
+    Tls12,
+    Tls13,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TlsOptions {
+    pub key_store: Option<KeyStore>,
+    /// Decrypts the private key. Without it, the key store's password does.
+    pub key_password: Option<Secret>,
+    /// Without it, a client trusts the system's authorities.
+    pub trust_store: Option<Store>,
+    pub client_auth: ClientAuth,
+    pub crl_file: Option<PathBuf>,
+    /// Empty means every supported version.
+    pub protocols: Vec<TlsVersion>,
+    /// IANA or OpenSSL names, as given. Empty means every supported suite.
+    pub cipher_suites: Vec<String>,
+    /// Whether a client checks that the server's certificate names the host it dialled.
+    pub verify_host_name: bool,
+    /// Whether a client checks the server's certificate at all.
+    pub verify_certificate: bool,
+}
+
+impl Default for TlsOptions {
+    fn default() -> Self {
+        Self {
+            key_store: None,
+            key_password: None,
+            trust_store: None,
+            client_auth: ClientAuth::None,
+            crl_file: None,
+            protocols: Vec::new(),
+            cipher_suites: Vec::new(),
+            verify_host_name: true,
+            verify_certificate: true,
+        }
+    }
+}
