@@ -27,7 +27,7 @@ help: ## this list
 
 .PHONY: build product up down clean status logs env demo
 # Always the same packages together: other sets would share features differently, and compile the dependencies anew.
-RELEASE_BUILD := cargo build --release --locked -p kuorum-controller -p kuorum-broker -p kuorum-cli -p kuorum-chaos-tests -p kuorum-client-bench
+RELEASE_BUILD := cargo build --release --locked -p kuorum-controller -p kuorum-broker -p kuorum-cli -p kuorum-chaos-tests -p kuorum-sim -p kuorum-bench
 build: ## all programs, optimised, with the test and benchmark tools
 	$(RELEASE_BUILD) --bins
 
@@ -65,8 +65,8 @@ add-broker: ## one more broker, to move replicas to: add-broker ID=4 (up to 9)
 	@$(CLUSTER) add broker $(ID)
 
 demo: product ## kill a leader under 100,000 bank transfers, and count what was lost
-	$(RELEASE_BUILD) --bin demo
-	@$(BIN_DIR)/demo
+	$(RELEASE_BUILD) --bin harness
+	@$(BIN_DIR)/harness demo
 
 # --- proofs -----------------------------------------------------------------------------------------------------------
 
@@ -96,8 +96,7 @@ sim-smoke: $(PROGRAMS) ## the seeds that CI runs, in two minutes; after `make te
 	$(TARGET_DIR)/debug/sim-shells --seeds 20
 
 sim-mutations: ## the simulation and its stories with each rule removed, one at a time: each time a property must be found broken
-	cargo test --release --locked -p kuorum-chaos-tests --features mutations --test mutations
-	cargo test --release --locked -p kuorum-chaos-tests --features mutations --test stories -- stories_miss_their_rules
+	cargo test --release --locked -p kuorum-sim --features mutations --test sim -- mutations:: stories_miss_their_rules
 
 sim-shells: shells-build ## controllers with openraft, brokers and clients on a simulated network and disks: SEEDS=n, or SEED=s to run one again
 	$(BIN_DIR)/sim-shells $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))
@@ -107,9 +106,9 @@ shells-build:
 	cargo build --release --locked -p kuorum-shell-tests --bins
 
 # The programs of `chaos` are others: their disks forget what was not synced, and fail by order. They lie in a folder of their own.
-CHAOS := $(TARGET_DIR)/chaos/chaos
-CHAOS_BINS := $(addprefix --bin ,kuorum-controller kuorum-broker kuorum chaos sim client-conformance)
-CHAOS_BUILD := cargo build --profile chaos --locked -p kuorum-controller -p kuorum-broker -p kuorum-cli -p kuorum-chaos-tests $(CHAOS_BINS) --features kuorum-broker/chaos,kuorum-controller/chaos,kuorum-chaos-tests/chaos
+CHAOS := $(TARGET_DIR)/chaos/harness chaos
+CHAOS_BINS := $(addprefix --bin ,kuorum-controller kuorum-broker kuorum harness sim)
+CHAOS_BUILD := cargo build --profile chaos --locked -p kuorum-controller -p kuorum-broker -p kuorum-cli -p kuorum-chaos-tests -p kuorum-sim $(CHAOS_BINS) --features kuorum-broker/chaos,kuorum-controller/chaos,kuorum-chaos-tests/chaos
 chaos-build:
 	$(CHAOS_BUILD)
 
@@ -118,7 +117,7 @@ chaos: chaos-build ## every scenario with real processes, each with a report in 
 	$(CHAOS) $(addprefix --scenario ,$(SCENARIO))
 
 chaos-mutations: ## every scenario with each rule it guards removed from the programs, one at a time: each time it must fail. SCENARIO=name
-	$(CHAOS_BUILD),kuorum-broker/mutations,kuorum-controller/mutations,kuorum-chaos-tests/mutations
+	$(CHAOS_BUILD),kuorum-broker/mutations,kuorum-controller/mutations,kuorum-sim/mutations,kuorum-chaos-tests/mutations
 	$(CHAOS) --mutations --scale 10 $(addprefix --scenario ,$(SCENARIO))
 
 chaos-smoke: chaos-build ## the scenarios that CI runs, in four minutes
@@ -157,7 +156,7 @@ bench-client: build ## the last part of bench alone: our client beside librdkafk
 	chaos-tests/bench/client.sh
 
 bench-failover: build ## how long writes stop when a leader dies or freezes, for our producer, librdkafka and Java: KILLS=50 PAUSES=5 STOCK_KILLS=50 STOCK_PAUSES=1; picture in .bench/failover.html
-	$(BIN_DIR)/bench-failover
+	$(BIN_DIR)/bench failover
 
 .PHONY: first-cluster first-cluster-smoke
 first-cluster: ## the commands of docs/first-cluster.md, from a clone and with cargo install
@@ -179,7 +178,7 @@ fmt-check:
 
 clippy:
 	cargo clippy --locked --workspace --all-targets $(STORES) -- -D warnings
-	cargo clippy --locked --workspace --all-targets $(STORES),kuorum-chaos-tests/mutations -- -D warnings
+	cargo clippy --locked --workspace --all-targets $(STORES),kuorum-broker/mutations,kuorum-sim/mutations,kuorum-chaos-tests/mutations -- -D warnings
 
 lint: ## ruff, mypy, shellcheck and ESLint; needs Python 3, Node.js and shellcheck
 	deploy/lint/run.sh

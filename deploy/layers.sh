@@ -20,13 +20,15 @@ kuorum-client: kuorum-sled kuorum-protocol kuorum-transport kuorum-security
 kuorum-cli: kuorum-client kuorum-admin-api kuorum-protocol kuorum-security
 kuorum-controller: kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-admin-api kuorum-mutations kuorum-security
 kuorum-broker: kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-mutations kuorum-security
-kuorum-client-bench: kuorum-client
-kuorum-chaos-tests: *
+kuorum-checks: kuorum-protocol kuorum-coordinator kuorum-mutations
+kuorum-sim: kuorum-checks kuorum-broker kuorum-protocol kuorum-storage kuorum-metadata kuorum-replication kuorum-coordinator
+kuorum-chaos-tests: kuorum-checks kuorum-client kuorum-admin-api kuorum-protocol kuorum-transport kuorum-storage kuorum-coordinator kuorum-mutations
+kuorum-bench: kuorum-chaos-tests kuorum-checks kuorum-client kuorum-admin-api kuorum-protocol kuorum-transport kuorum-coordinator
 kuorum-shell-tests: *
 "
 # Nothing below may reach these crates at all, however indirectly.
-pure="kuorum-security kuorum-mutations kuorum-coordinator kuorum-protocol kuorum-metadata kuorum-admin-api kuorum-replication"
-impure="tokio axum reqwest openraft rustix parking_lot"
+pure="kuorum-checks kuorum-security kuorum-mutations kuorum-coordinator kuorum-protocol kuorum-metadata kuorum-admin-api kuorum-replication"
+impure="kuorum-checks tokio axum reqwest openraft rustix parking_lot"
 
 failed=0
 complain() { echo "layers: $*" >&2; failed=1; }

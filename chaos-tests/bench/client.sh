@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `make bench-client`: the Rust client beside librdkafka, on a cluster of its own.
-# Arguments go to bench-client; `--megabytes 2 --rounds 1 --events 500` is a quick trial.
+# Arguments go to `bench client compare`; `--megabytes 2 --rounds 1 --events 500` is a quick trial.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 work=${BENCH_DIR:-.bench}/client
@@ -30,4 +30,4 @@ echo "the brokers' logs are in $CLUSTER_DIR"
 SET="group.initial.rebalance.delay.ms=0 ${SET:-}" deploy/cluster.sh up >/dev/null
 eval "$(deploy/cluster.sh env)"
 export KUORUM_BOOTSTRAP KUORUM_ADMIN
-"$BIN_DIR/bench-client" compare --store "$work/store" "$@"
+"$BIN_DIR/bench" client compare --store "$work/store" "$@"

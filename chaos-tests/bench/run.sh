@@ -29,13 +29,13 @@ fi
 cargo bench --locked -q -p kuorum-protocol --bench batch -- --quick --quiet
 cargo bench --locked -q -p kuorum-storage --bench log -- --quick --quiet
 make -s build
-"$target/release/bench" "$work"
+"$target/release/bench" cluster "$work"
 missed=0
-CLUSTER_DIR="$work/partitions" "$target/release/bench-partitions" || missed=1
-CLUSTER_DIR="$work/node" "$target/release/bench-node" || missed=1
-CLUSTER_DIR="$work/compaction" "$target/release/bench-compaction" || missed=1
-CLUSTER_DIR="$work/groups" "$target/release/bench-groups" || missed=1
-CLUSTER_DIR="$work/transactions" "$target/release/bench-transactions" || missed=1
+CLUSTER_DIR="$work/partitions" "$target/release/bench" partitions || missed=1
+CLUSTER_DIR="$work/node" "$target/release/bench" node || missed=1
+CLUSTER_DIR="$work/compaction" "$target/release/bench" compaction || missed=1
+CLUSTER_DIR="$work/groups" "$target/release/bench" groups || missed=1
+CLUSTER_DIR="$work/transactions" "$target/release/bench" transactions || missed=1
 chaos-tests/bench/client.sh || missed=1
 [ -z "${PEER:-}" ] || chaos-tests/bench/peer/comparison.py --bin "$target/release" "$@" || missed=1
 exit $missed

@@ -48,7 +48,7 @@ for client in $clients; do
         tools) "$here/tools/tools.sh" ;;
         franz-go) "$work/${older}franz-go" ;;
         kafkajs) (cd "$work/${older}node" && node conformance.js) ;;
-        rust) "$BIN_DIR/client-conformance" ;;
+        rust) "$BIN_DIR/harness" conformance ;;
         mixed-group) (cd "$here/python" && JAVA_MEMBER="$here/java/GroupMember.java" \
             "$work/python/bin/python" -B mixed_group.py) ;;
         sticky-group) (cd "$here/python" && JAVA_MEMBER="$here/java/GroupMember.java" \

@@ -7,4 +7,4 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 make -s build
-CLUSTER_DIR=${CHAOS_DIR:-.cluster-chaos} PORT_BASE=${CHAOS_PORT_BASE:-29092} exec "${CARGO_TARGET_DIR:-target}/release/kill-a-broker" "$@"
+CLUSTER_DIR=${CHAOS_DIR:-.cluster-chaos} PORT_BASE=${CHAOS_PORT_BASE:-29092} exec "${CARGO_TARGET_DIR:-target}/release/harness" kill-a-broker "$@"

@@ -4,4 +4,4 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 make -s build
-CLUSTER_DIR=${CHAOS_DIR:-.cluster-handover} PORT_BASE=${CHAOS_PORT_BASE:-30092} exec "${CARGO_TARGET_DIR:-target}/release/handover" "${1:-3}"
+CLUSTER_DIR=${CHAOS_DIR:-.cluster-handover} PORT_BASE=${CHAOS_PORT_BASE:-30092} exec "${CARGO_TARGET_DIR:-target}/release/harness" handover "${1:-3}"

@@ -23,14 +23,20 @@ pub struct Admin {
     http: reqwest::Client,
 }
 
+/// Starts building an HTTP client for a local cluster: no proxy and no system certificates.
+pub fn http_client() -> reqwest::ClientBuilder {
+    // reqwest panics without a provider. An error here means that one is installed already.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    reqwest::Client::builder().no_proxy().tls_certs_only([])
+}
+
 impl Admin {
     /// `controllers` are URLs, as `make env` prints them.
     ///
     /// # Errors
     /// When no HTTP client can be made.
     pub fn new(controllers: Vec<String>) -> Result<Self> {
-        let http = reqwest::Client::builder()
-            .no_proxy()
+        let http = http_client()
             .connect_timeout(Duration::from_millis(500))
             .timeout(CALL)
             .build()?;

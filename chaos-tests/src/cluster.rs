@@ -419,3 +419,14 @@ impl Drop for LocalCluster {
         }
     }
 }
+
+/// The memory of a process: all that is resident (`VmRSS`), or without files (`RssAnon`).
+///
+/// # Errors
+/// When it is gone.
+pub fn resident_bytes(pid: u32, field: &str) -> Result<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let line = status.lines().find(|line| line.starts_with(field));
+    let kib = line.and_then(|line| line.split_whitespace().nth(1));
+    Ok(kib.context("Linux reports it")?.parse::<u64>()? * 1_024)
+}

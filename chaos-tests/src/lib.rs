@@ -1,21 +1,16 @@
-//! Proofs: a seeded simulation of replication and elections, stories with real processes, and the
-//! checks both end with.
-//! Law: a check compares what was promised with what is there, and knows nothing of how it came
-//! about.
+//! Drives clusters of real processes: starts and kills them, writes and reads records, and injects
+//! faults. The `harness` program, the benchmarks and the tests in `tests/` are built on it.
 
 pub mod admin;
-pub mod bench;
 pub mod brokers;
 pub mod chaos;
-pub mod checkers;
 pub mod cluster;
 pub mod handover;
 pub mod history;
 pub mod many_replicas;
-pub mod member;
+pub mod member_wire;
 pub mod read_work_write;
 pub mod reassignment;
-pub mod sim;
 pub mod stories;
 pub mod teller;
 pub mod workload;

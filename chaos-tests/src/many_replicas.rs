@@ -13,8 +13,7 @@ use kuorum_client::{
 use tokio::sync::mpsc;
 
 use crate::admin::Admin;
-use crate::bench::resident_bytes;
-use crate::cluster::{LocalCluster, Process};
+use crate::cluster::{LocalCluster, Process, resident_bytes};
 
 /// So many partitions a topic has at most here: what one page of the admin API tells.
 const TOPIC: i32 = 1_000;

@@ -16,7 +16,7 @@ use kuorum_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAs
 use kuorum_transport::{CallError, Connection};
 use tokio::time::Instant;
 
-use super::{Ask, Subscription, Told};
+use kuorum_checks::member::{Ask, Subscription, Told};
 
 const JOIN_GROUP: i16 = 7;
 /// The last one that need not name the group's protocol.

@@ -11,7 +11,7 @@ from pathlib import Path
 from program import Failure, output
 
 MB_PER_MIB = 1.048576
-# STREAM of chaos-tests/src/bin/limits.rs.
+# STREAM of chaos-tests/bench/src/limits.rs.
 LIMITS_STREAM_MB = 256 * MB_PER_MIB
 
 
@@ -65,12 +65,12 @@ def warm_memory(stream_mb):
 
 
 def limit(programs, scratch, name):
-    """One figure of `limits`, in MB of the stream, of which three copies are made."""
+    """One figure of `bench limits`, in MB of the stream, of which three copies are made."""
     flush(scratch)
     warm_memory(LIMITS_STREAM_MB)
     with tempfile.TemporaryDirectory(dir=scratch) as directory:
         before = children_cpu_seconds()
-        _, mib, unit = output(programs / "limits", directory, name).split()
+        _, mib, unit = output(programs / "bench", "limits", directory, name).split()
         cpu = children_cpu_seconds() - before
     if unit == "MiB/CPU-s":
         return {"mb_per_cpu": float(mib) * MB_PER_MIB}

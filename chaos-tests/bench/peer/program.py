@@ -44,7 +44,7 @@ def parser(description, port):
     made = argparse.ArgumentParser(
         description=description, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     built = os.environ.get("BIN_DIR", str(ROOT / "target/release"))
-    made.add_argument("--bin", type=programs, default=built, help="Kuorum's programs and `limits`")
+    made.add_argument("--bin", type=programs, default=built, help="Kuorum's programs and `bench`")
     made.add_argument("--data", type=Path, default=WORK, help="a directory on the disk to use")
     made.add_argument("--port", type=positive(int), default=port, help="100 from here per cluster")
     made.add_argument("--set", default="", help='settings for Kuorum: "key=value …"')

@@ -1,7 +1,6 @@
 //! The end-to-end half of `make bench`: a real cluster of three nodes, each figure beside what this
-//! machine can do at most, measured in the same run. Usage: `bench DIRECTORY`; RDKAFKA_PERFORMANCE
+//! machine can do at most, measured in the same run. Usage: `bench cluster DIRECTORY`; RDKAFKA_PERFORMANCE
 //! names librdkafka's producer, without which its rows are left out.
-#![allow(clippy::print_stdout)] // the table is this program's purpose
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,10 +20,9 @@ const KIB: usize = 1024;
 const CACHED: &str = "bench-cache";
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let folder = PathBuf::from(std::env::args().nth(1).context("usage: bench DIRECTORY")?);
+pub async fn run(folder: &Path) -> Result<()> {
     let binaries = LocalCluster::built_binaries()?;
-    let mut machine = Machine::new(&binaries, folder.join("limits"))?;
+    let mut machine = Machine::new(folder.join("limits"))?;
 
     let cluster = LocalCluster::at(folder.join("cluster"), PORT_BASE, &binaries).for_test();
     cluster.clean()?;
@@ -118,7 +116,7 @@ async fn main() -> Result<()> {
         }
         let floor = ["fdatasync", "round-trip"];
         let before = machine.limit(&floor)?;
-        let median = load.latency("bench-one", &folder)?;
+        let median = load.latency("bench-one", folder)?;
         let least = (before + machine.limit(&floor)?) / 2.0;
         row(
             "acks=all, flushed, 50 records/s: median",
@@ -320,12 +318,12 @@ struct Machine {
 }
 
 impl Machine {
-    fn new(binaries: &Path, folder: PathBuf) -> Result<Self> {
+    fn new(folder: PathBuf) -> Result<Self> {
         if folder.exists() {
             std::fs::remove_dir_all(&folder)?;
         }
         Ok(Self {
-            program: binaries.join("limits"),
+            program: std::env::current_exe()?,
             folder,
             measured: 0,
         })
@@ -335,6 +333,7 @@ impl Machine {
     fn limit(&mut self, names: &[&str]) -> Result<f64> {
         self.measured += 1;
         let output = Command::new(&self.program)
+            .arg("limits")
             .arg(self.folder.join(self.measured.to_string()))
             .args(names)
             .output()?;

@@ -8,12 +8,11 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use crate::measure::Table;
 use anyhow::{Context, Result, ensure};
-use clap::Parser;
 use kuorum_admin_api::CreateTopic;
 use kuorum_chaos_tests::admin::Admin;
-use kuorum_chaos_tests::bench::{Table, resident_bytes};
-use kuorum_chaos_tests::cluster::{Place, Process};
+use kuorum_chaos_tests::cluster::{Place, Process, resident_bytes};
 use kuorum_client::{Producer, ProducerConfig, ProducerRecord};
 use rustix::fs::{Advice, fadvise};
 use serde_json::json;
@@ -30,8 +29,8 @@ const LONGEST: Duration = Duration::from_secs(900);
 const CHUNKS: u32 = 1_024;
 
 /// Measures the compaction of one large log.
-#[derive(Debug, Parser)]
-struct Arguments {
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
     /// How many updates of 1,000 bytes.
     #[arg(long, default_value_t = 10_000_000)]
     updates: u64,
@@ -43,8 +42,7 @@ struct Arguments {
 }
 
 #[tokio::main]
-async fn main() -> Result<ExitCode> {
-    let arguments = Arguments::parse();
+pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     let cluster = arguments.place.cluster(".cluster-compaction", 28_092)?;
     let cluster = cluster.for_test();
     cluster.clean()?;

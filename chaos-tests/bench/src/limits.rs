@@ -1,6 +1,6 @@
 //! What this machine can do at most, measured beside a benchmark in the same run, because a lone
 //! figure says nothing.
-//! Usage: `limits DIRECTORY NAME…`. Prints `name value unit`, a line each. The files stay until the
+//! Usage: `bench limits DIRECTORY NAME…`. Prints `name value unit`, a line each. The files stay until the
 //! caller removes the directory: memory that was given back a moment ago is cheaper to write to
 //! than what nobody has touched, and a log only grows into the latter.
 //!
@@ -13,7 +13,6 @@
 //! - `fdatasync` and `round-trip`: the median of one small append made durable, and of one byte
 //!   there and back, at 50 a second like the load they stand beside: a processor or disk that has
 //!   gone to sleep in between takes its time to wake.
-#![allow(clippy::print_stdout)] // the table is this program's purpose
 
 use std::fs::{File, OpenOptions};
 use std::hint::black_box;
@@ -35,15 +34,12 @@ const COPIES: usize = 3;
 const PACE: Duration = Duration::from_millis(20);
 const ROUNDS: u64 = 250;
 
-fn main() -> Result<()> {
-    let mut arguments = std::env::args().skip(1);
-    let directory = arguments.next().context("usage: limits DIRECTORY NAME…")?;
-    let directory = Path::new(&directory);
+pub fn run(directory: &Path, names: &[String]) -> Result<()> {
     std::fs::create_dir_all(directory)?;
     let rate = |took: Duration| (STREAM >> 20) as f64 / took.as_secs_f64();
     let millis = |took: Duration| took.as_secs_f64() * 1e3;
-    for name in arguments {
-        match &*name {
+    for name in names {
+        match name.as_str() {
             "append-hop" => println!("{name} {:.0} MiB/s", rate(append_hop(directory)?)),
             "flushed-append" => println!("{name} {:.0} MiB/s", rate(flushed_append(directory)?)),
             "replication" => println!("{name} {:.0} MiB/CPU-s", rate(replicate(directory, 4)?)),

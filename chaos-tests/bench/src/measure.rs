@@ -1,13 +1,12 @@
 //! What programs that measure have in common: a table that remembers what was missed, processor
 //! time, and another cluster beside this one.
-#![allow(clippy::print_stdout)] // the table is for a person who watches
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result, bail};
 
-use crate::cluster::{LocalCluster, Process};
+use kuorum_chaos_tests::cluster::{LocalCluster, Process};
 
 /// Linux counts processor time in hundredths of a second.
 const TICKS: f64 = 100.0;
@@ -57,17 +56,6 @@ pub fn processor_time(pids: &[u32]) -> Result<f64> {
         }
     }
     Ok(ticks as f64 / TICKS)
-}
-
-/// The memory of a process: all that is resident (`VmRSS`), or without files (`RssAnon`).
-///
-/// # Errors
-/// When it is gone.
-pub fn resident_bytes(pid: u32, field: &str) -> Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find(|line| line.starts_with(field));
-    let kib = line.and_then(|line| line.split_whitespace().nth(1));
-    Ok(kib.context("Linux reports it")?.parse::<u64>()? * 1_024)
 }
 
 /// All six processes of a local cluster.

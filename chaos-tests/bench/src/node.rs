@@ -4,18 +4,17 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use crate::measure::Table;
 use anyhow::{Context, Result};
-use clap::Parser;
 use kuorum_chaos_tests::admin::Admin;
-use kuorum_chaos_tests::bench::Table;
 use kuorum_chaos_tests::cluster::{Place, Process};
 use kuorum_client::{Producer, ProducerConfig, ProducerRecord};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Measures from a fault to the next acknowledgement, with default timeouts.
-#[derive(Debug, Parser)]
-struct Arguments {
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
     /// How often each fault happens.
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
@@ -24,8 +23,8 @@ struct Arguments {
 }
 
 #[tokio::main]
-async fn main() -> Result<ExitCode> {
-    let Arguments { rounds, place } = Arguments::parse();
+pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
+    let Arguments { rounds, ref place } = *arguments;
     let cluster = place.cluster(".cluster-node", 31_092)?.for_test();
     cluster.clean()?;
     cluster.up(&place.set)?;

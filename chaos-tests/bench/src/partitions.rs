@@ -4,13 +4,12 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use crate::measure::{Table, processor_time};
 use anyhow::{Context, Result};
-use clap::Parser;
 use kuorum_admin_api::BrokerState;
 use kuorum_chaos_tests::admin::Admin;
-use kuorum_chaos_tests::bench::{Table, processor_time, resident_bytes};
 use kuorum_chaos_tests::brokers::Brokers;
-use kuorum_chaos_tests::cluster::{LocalCluster, Place, Process};
+use kuorum_chaos_tests::cluster::{LocalCluster, Place, Process, resident_bytes};
 use kuorum_client::{Producer, ProducerConfig, ProducerRecord};
 
 /// Partitions of each idle topic.
@@ -21,15 +20,15 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const A_WHILE: Duration = Duration::from_secs(10);
 
 /// Measures a cluster that grows to 10,000 partitions of three replicas.
-#[derive(Debug, Parser)]
-struct Arguments {
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
     #[command(flatten)]
     place: Place,
 }
 
 #[tokio::main]
-async fn main() -> Result<ExitCode> {
-    let place = Arguments::parse().place;
+pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
+    let place = &arguments.place;
     let cluster = place.cluster(".cluster-partitions", 30_092)?.for_test();
     cluster.clean()?;
     cluster.up(&place.set)?;

@@ -3,8 +3,6 @@
 //! Law: pure. One question at a time; whoever drives it carries the questions, hands in the time,
 //! and reads the records.
 
-pub mod wire;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +15,7 @@ use kuorum_protocol::Monotonic;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::wire::{Decoder, Encoder};
 
-use crate::chaos::history::Membership;
+use crate::history::Membership;
 
 /// What all members of a group have in common.
 #[derive(Clone, Debug)]

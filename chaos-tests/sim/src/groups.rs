@@ -24,11 +24,11 @@ use kuorum_coordinator::transaction::Producer;
 use super::queue::Queue;
 use super::random::Random;
 use super::{Options, panic_message};
-use crate::chaos::checkers::{self, Run};
-use crate::chaos::history::{Entry, Event as Noted, Membership};
 use crate::checkers::Violation;
-use crate::member::{Ask, Member, Subscription, Told};
 use coordinators::Coordinators;
+use kuorum_checks::checkers::{self, Run};
+use kuorum_checks::history::{Entry, Event as Noted, Membership};
+use kuorum_checks::member::{Ask, Member, Subscription, Told};
 use transactions::{Processed, Transactions};
 
 const GROUP: &str = "readers";

@@ -7,6 +7,7 @@
 //! together again; it is left alone, probed, and compared record by record.
 
 mod broker;
+pub mod checkers;
 mod clients;
 mod controller;
 mod faults;

@@ -8,9 +8,9 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Parser;
-use kuorum_chaos_tests::checkers::Violation;
-use kuorum_chaos_tests::sim::groups::{self, orders};
-use kuorum_chaos_tests::sim::{Options, Tally, run, transactions};
+use kuorum_sim::checkers::Violation;
+use kuorum_sim::groups::{self, orders};
+use kuorum_sim::{Options, Tally, run, transactions};
 
 /// A seed takes a fraction of a second. One that does not end by then never will.
 const HANGS: Duration = Duration::from_secs(120);

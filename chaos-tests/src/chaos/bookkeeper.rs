@@ -10,9 +10,9 @@ use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
-use super::history::Event;
 use super::lab::Lab;
 use super::stock::{self, Kind};
+use kuorum_checks::history::Event;
 
 /// What all of them do.
 #[derive(Clone, Copy, Debug)]

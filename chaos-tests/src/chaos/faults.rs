@@ -11,9 +11,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use super::history::{Event, History};
 use super::network::Network;
 use crate::cluster::{LocalCluster, Process, Ready};
+use kuorum_checks::history::{Event, History};
 
 /// The one who hurts a cluster.
 #[derive(Debug)]

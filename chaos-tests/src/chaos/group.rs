@@ -18,9 +18,10 @@ use kuorum_protocol::messages::find_coordinator::FindCoordinatorRequest;
 use kuorum_transport::Connection;
 use tokio::task::JoinHandle;
 
-use super::history::{Event, History, Membership};
 use super::workload::polled;
-use crate::member::{Ask, Member, Subscription, Told, wire};
+use crate::member_wire as wire;
+use kuorum_checks::history::{Event, History, Membership};
+use kuorum_checks::member::{Ask, Member, Subscription, Told};
 
 /// The internal topic.
 const CONSUMER_OFFSETS: &str = "__consumer_offsets";

@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use kuorum_admin_api::{BrokerState, CreateTopic, Partition};
 
-use super::checkers::{self, FINAL, Loss, Run, Verdict};
 use super::faults::Faults;
-use super::history::{Entry, Event, History, Outcome};
 use super::network::Network;
 use super::watch::{self, Watching};
 use super::workload::{self, Following, Stream, Waiting, Writing};
 use crate::admin::Admin;
 use crate::cluster::{LocalCluster, Process};
+use kuorum_checks::checkers::{self, FINAL, Loss, Run, Verdict};
+use kuorum_checks::history::{Entry, Event, History, Outcome};
 
 /// How long anything may take that is not itself measured.
 pub const SETTLE: Duration = Duration::from_secs(90);

@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use super::checkers::Verdict;
-use super::history::{Entry, Event, Outcome};
 use super::lab::Ended;
 use super::scenarios::Scenario;
+use kuorum_checks::checkers::Verdict;
+use kuorum_checks::history::{Entry, Event, Outcome};
 
 const STYLE: &str = include_str!("report.css");
 /// The drawing's width, and where its lanes begin.

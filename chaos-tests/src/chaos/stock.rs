@@ -16,9 +16,9 @@ use tokio::process::{Child, ChildStdin, Command};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::history::{Event, Outcome};
 use super::lab::Lab;
 use crate::workload::Progress;
+use kuorum_checks::history::{Event, Outcome};
 
 /// Longer than any of these clients waits for an answer by default.
 const ENDS_WITHIN: Duration = Duration::from_secs(160);

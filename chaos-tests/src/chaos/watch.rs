@@ -11,9 +11,9 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 use tokio::task::JoinHandle;
 
-use super::history::{Batch, Event, History};
 use crate::admin::Admin;
 use crate::cluster::{LocalCluster, Process};
+use kuorum_checks::history::{Batch, Event, History};
 use kuorum_protocol::record::batch::batches;
 use kuorum_storage::checkpoint::{HIGH_WATERMARKS, offsets_from_text};
 

@@ -18,8 +18,8 @@ use kuorum_transport::Connection;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::history::{Booking, Event, History, Outcome};
 use crate::workload::{Progress, Side, number_in, record_of, until_due};
+use kuorum_checks::history::{Booking, Event, History, Outcome};
 
 /// Records whose acknowledgement may be outstanding.
 const UNACKNOWLEDGED: usize = 60_000;

@@ -1,24 +1,23 @@
 //! `make chaos`: scenarios with real processes, each with a report of its own.
-#![allow(clippy::print_stdout)] // a person watches
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use clap::Parser;
 use kuorum_chaos_tests::chaos::lab::{Ended, Lab, Options};
 use kuorum_chaos_tests::chaos::report::{self, Line};
 use kuorum_chaos_tests::chaos::scenarios::{self, Scenario};
-use kuorum_chaos_tests::chaos::{bookkeeper, history, sandbox};
+use kuorum_chaos_tests::chaos::{bookkeeper, sandbox};
 use kuorum_chaos_tests::cluster::LocalCluster;
+use kuorum_checks::history;
 
 /// A story that hangs must not hang everything.
 const LIMIT: Duration = Duration::from_secs(600);
 
 /// Breaks a cluster of real processes on purpose, and holds what it promised against what is there.
-#[derive(Debug, Parser)]
-struct Arguments {
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
     /// Scenarios by name; all of them if left out.
     #[arg(long = "scenario", value_name = "NAME")]
     scenarios: Vec<String>,
@@ -57,8 +56,7 @@ struct Arguments {
     mutations: bool,
 }
 
-fn main() -> Result<ExitCode> {
-    let arguments = Arguments::parse();
+pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     if arguments.list {
         for scenario in scenarios::ALL {
             println!("{:<28} {}", scenario.name, scenario.story);
@@ -74,12 +72,12 @@ fn main() -> Result<ExitCode> {
     }
     #[cfg(feature = "mutations")]
     if arguments.mutations {
-        return without::run(&chosen(&arguments)?, &arguments);
+        return without::run(&chosen(arguments)?, arguments);
     }
     if !arguments.loopback {
         sandbox::enter()?;
     }
-    run(&arguments)
+    run_scenarios(arguments)
 }
 
 /// A scenario that cannot fail proves nothing: each is run with the rules that it guards removed,
@@ -136,7 +134,7 @@ mod without {
     fn one(scenario: &Scenario, rule: &str, arguments: &Arguments) -> Result<Came> {
         let report = arguments.report.join("without").join(rule);
         let output = Command::new(std::env::current_exe()?)
-            .args(["--scenario", scenario.name])
+            .args(["chaos", "--scenario", scenario.name])
             .args(["--seed", &arguments.seed.to_string()])
             .args(["--scale", &arguments.scale.to_string()])
             .arg("--report")
@@ -197,7 +195,7 @@ fn chosen(arguments: &Arguments) -> Result<Vec<&'static Scenario>> {
         .collect()
 }
 
-fn run(arguments: &Arguments) -> Result<ExitCode> {
+fn run_scenarios(arguments: &Arguments) -> Result<ExitCode> {
     let scenarios = chosen(arguments)?;
     let mut options = Options {
         folder: arguments.folder.clone(),
@@ -348,7 +346,7 @@ async fn one(scenario: &'static Scenario, options: &Options, file: &Path) -> Res
     }
     if !passed {
         println!(
-            "      again: chaos --scenario {} --seed {} --scale {}",
+            "      again: make chaos SCENARIO={} SEED={} SCALE={}",
             scenario.name, options.seed, options.scale
         );
     }

@@ -1,13 +1,11 @@
 //! `make demo`: 100,000 bank transfers with acks=all, and the leader of a partition killed
 //! half-way.
-#![allow(clippy::print_stdout)] // a person watches
 
 use std::process::ExitCode;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use kuorum_chaos_tests::admin::Admin;
 use kuorum_chaos_tests::cluster::{LocalCluster, Place, Process};
@@ -21,15 +19,15 @@ const PARTITIONS: i32 = 6;
 
 /// Writes 100,000 bank transfers with acks=all, kills the leader of a partition half-way, and
 /// counts what was lost.
-#[derive(Debug, Parser)]
-struct Arguments {
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
     #[command(flatten)]
     place: Place,
 }
 
 #[tokio::main]
-async fn main() -> Result<ExitCode> {
-    let place = Arguments::parse().place;
+pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
+    let place = &arguments.place;
     let cluster = place.cluster(".cluster", 9_092)?;
 
     println!("Starting the local cluster …");

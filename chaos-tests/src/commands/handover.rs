@@ -1,18 +1,16 @@
 //! SIGTERM of a broker that leads everything, under 1,000 acks=all writes a second: no failed
 //! write, the slowest within 300 ms, the process gone within 10 s.
-#![allow(clippy::print_stdout)] // a person watches
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Result;
-use clap::Parser;
 use kuorum_chaos_tests::cluster::Place;
 use kuorum_chaos_tests::handover::Handover;
 
 /// Ends brokers that lead 60 partitions in good order, under 1,000 acks=all writes a second.
-#[derive(Debug, Parser)]
-struct Arguments {
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
     /// How often, one broker after the other.
     #[arg(default_value_t = 1)]
     rounds: i32,
@@ -21,8 +19,7 @@ struct Arguments {
 }
 
 #[tokio::main]
-async fn main() -> Result<ExitCode> {
-    let arguments = Arguments::parse();
+pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     let place = &arguments.place;
     let cluster = place.cluster(".cluster-handover", 30_092)?.for_test();
     let mut holds = true;

@@ -1,19 +1,17 @@
 //! Kills and pauses controllers, then kills the leader again and again under a stream of
 //! acknowledged writes, then everything at once, under such a stream too, and compares what was
 //! acknowledged with what is read.
-#![allow(clippy::print_stdout)] // a person watches
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use clap::Parser;
 use kuorum_chaos_tests::cluster::Place;
 use kuorum_chaos_tests::stories::{KillTheLeader, WithoutAController};
 
 /// Kills leaders, then all six processes at once, under a stream of acknowledged writes.
-#[derive(Debug, Parser)]
-struct Arguments {
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
     /// How often the leader is killed.
     #[arg(default_value_t = 20)]
     rounds: u32,
@@ -28,13 +26,13 @@ struct Arguments {
 }
 
 #[tokio::main]
-async fn main() -> Result<ExitCode> {
+pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     let Arguments {
         rounds,
         all_at_once,
         controllers,
-        place,
-    } = Arguments::parse();
+        ref place,
+    } = *arguments;
     let cluster = place.cluster(".cluster-chaos", 29_092)?.for_test();
     cluster.clean()?;
     cluster.up(&place.set)?;

@@ -1,17 +1,15 @@
-//! Usage: `many-replicas [PARTITIONS] [--open-files N]`: 10,000 partitions of three replicas under
+//! Usage: `harness many-replicas [PARTITIONS] [--open-files N]`: 10,000 partitions of three replicas under
 //! `ulimit -n 20000`, made, written to, stopped, killed, started and read, with what it takes.
-#![allow(clippy::print_stdout)] // a person watches
 
 use std::time::Duration;
 
 use anyhow::Result;
-use clap::Parser;
 use kuorum_chaos_tests::cluster::Place;
 use kuorum_chaos_tests::many_replicas::ManyReplicas;
 
 /// Fills a local cluster with replicas, restarts it, and says what that takes.
-#[derive(Debug, Parser)]
-struct Arguments {
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
     /// How many partitions, of three replicas each.
     #[arg(default_value_t = 10_000)]
     partitions: i32,
@@ -23,8 +21,7 @@ struct Arguments {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let arguments = Arguments::parse();
+pub async fn run(arguments: &Arguments) -> Result<()> {
     let place = &arguments.place;
     let cluster = place
         .cluster(".cluster-many", 31_092)?

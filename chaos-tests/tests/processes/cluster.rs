@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_chaos_tests::admin::Admin;
+use kuorum_chaos_tests::admin::{Admin, http_client};
 use kuorum_chaos_tests::brokers::Brokers;
 use kuorum_chaos_tests::cluster::{LocalCluster, Process};
 use kuorum_chaos_tests::handover::{Handover, Policy};
@@ -112,7 +112,9 @@ async fn a_frozen_controller_is_not_waited_for() {
     cluster
         .pause(Process::Controller(active))
         .expect("it is paused");
-    let answer = reqwest::Client::new()
+    let answer = http_client()
+        .build()
+        .expect("an HTTP client")
         .post(format!("{another}/api/v1/topics"))
         .json(&serde_json::json!({ "name": "t", "partitions": 1 }))
         .timeout(Duration::from_secs(15))

@@ -10,7 +10,7 @@ use kuorum_chaos_tests::reassignment::Moves;
 async fn moves_lose_and_duplicate_nothing_whoever_dies_on_the_way() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let binaries = LocalCluster::built_binaries().expect("this test is a program");
-    let cluster = LocalCluster::at(folder.path().join("cluster"), 22_092, binaries).for_test();
+    let cluster = LocalCluster::at(folder.path().join("cluster"), 20_092, binaries).for_test();
     cluster.up("").expect("the cluster comes up");
     let moves = Moves {
         before: 5_000,

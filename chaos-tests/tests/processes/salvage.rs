@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use kuorum_admin_api::{ReplayState, SalvageItem, SalvagePage, SalvageReplay};
-use kuorum_chaos_tests::admin::Admin;
+use kuorum_chaos_tests::admin::{Admin, http_client};
 use kuorum_chaos_tests::cluster::{LocalCluster, Process};
 use kuorum_chaos_tests::workload::{Progress, Stream, read_all, write};
 use reqwest::{Method, StatusCode};
@@ -119,7 +119,7 @@ async fn produce(bootstrap: &str, first: u64, count: u64) {
 async fn what_an_unclean_election_cut_off_comes_back_once() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let binaries = LocalCluster::built_binaries().expect("this test is a program");
-    let cluster = LocalCluster::at(folder.path().join("cluster"), 26_092, binaries).for_test();
+    let cluster = LocalCluster::at(folder.path().join("cluster"), 13_092, binaries).for_test();
     cluster
         .up("broker.session.timeout.ms=9000")
         .expect("the cluster comes up");
@@ -127,8 +127,7 @@ async fn what_an_unclean_election_cut_off_comes_back_once() {
     let bootstrap = cluster.bootstrap().expect("brokers");
     let api = Api {
         admin: admin.clone(),
-        http: reqwest::Client::builder()
-            .no_proxy()
+        http: http_client()
             .timeout(Duration::from_secs(30))
             .build()
             .expect("a client"),

@@ -7,7 +7,7 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context, Result, bail, ensure};
 use clap::value_parser;
 
-use crate::work;
+use super::work;
 
 const PARTITIONS: usize = 6;
 /// One replica and no fsync, so that the brokers take as little of the machine as they can.
@@ -47,6 +47,8 @@ pub struct Compare {
 /// A load program, with the settings that the two clients name differently.
 struct Client {
     program: PathBuf,
+    /// What precedes the verb on the program's command line.
+    subcommand: &'static str,
     producer: String,
     consumer: &'static str,
 }
@@ -61,11 +63,13 @@ impl Compare {
     pub async fn run(self) -> Result<ExitCode> {
         let mut clients = vec![Client {
             program: current_exe()?,
+            subcommand: "client",
             producer: format!("buffer.memory={}", BUFFER_MIB << 20),
             consumer: "fetch.max.wait.ms=10",
         }];
         clients.extend(self.librdkafka.clone().map(|program| Client {
             program,
+            subcommand: "",
             producer: format!(
                 "queue.buffering.max.kbytes={} queue.buffering.max.messages=10000000 \
                  socket.nagle.disable=true",
@@ -157,8 +161,8 @@ impl Compare {
             ),
         };
         let line = format!(
-            "{verb} {topic} {PARTITIONS} {records} {size} {settings} bootstrap.servers={}",
-            self.bootstrap
+            "{} {verb} {topic} {PARTITIONS} {records} {size} {settings} bootstrap.servers={}",
+            client.subcommand, self.bootstrap
         );
         let printed = output(&client.program, &line)?;
         let numbers: Result<Vec<f64>, _> = printed.split_whitespace().map(str::parse).collect();

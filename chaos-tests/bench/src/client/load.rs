@@ -11,7 +11,7 @@ use kuorum_client::{Consumer, ConsumerConfig, Producer, ProducerConfig, Producer
 use rustix::time::{ClockId, clock_gettime};
 use tokio::task::unconstrained;
 
-use crate::PATIENCE;
+use super::TIMEOUT;
 
 /// How many records are sent between two looks at the outcomes.
 const POLL_RECORDS: usize = 500;
@@ -60,11 +60,11 @@ impl Load {
         }
         let mut consumer = Consumer::new(config);
         consumer
-            .assign_topic(&self.topic, StartAt::Offset(0), PATIENCE)
+            .assign_topic(&self.topic, StartAt::Offset(0), TIMEOUT)
             .await?;
         let (mut read, mut start) = (0, None);
         while read < self.records {
-            let records = consumer.poll(PATIENCE).await?;
+            let records = consumer.poll(TIMEOUT).await?;
             ensure!(!records.is_empty(), "no record came in time");
             start.get_or_insert_with(Instant::now);
             for record in records {

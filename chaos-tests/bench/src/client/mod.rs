@@ -1,5 +1,4 @@
 //! The client's part of `make bench`. `client.sh` starts a cluster and runs `compare` on it.
-#![allow(clippy::print_stdout, reason = "the figures are its output")]
 
 mod compare;
 mod load;
@@ -9,15 +8,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Result;
-use clap::Parser;
 use tokio::runtime::Builder;
 
-use crate::load::Load;
+use self::load::Load;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-#[derive(Debug, Parser)]
-enum Command {
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
     /// Measures everything, and fails if a target is missed.
     Compare(compare::Compare),
     /// One run of the producer.
@@ -28,8 +26,7 @@ enum Command {
     Fill(Load),
 }
 
-fn main() -> Result<ExitCode> {
-    let command = Command::parse();
+pub fn run(command: Command) -> Result<ExitCode> {
     let mut runtime = match command {
         Command::Fill(_) => Builder::new_current_thread(),
         _ => Builder::new_multi_thread(),

@@ -11,7 +11,7 @@ use kuorum_client::{
 };
 use tokio::sync::mpsc;
 
-use crate::PATIENCE;
+use super::TIMEOUT;
 
 pub const TOPIC: &str = "work";
 
@@ -56,14 +56,14 @@ pub async fn single_loop(bootstrap: &str, group: &str, count: usize) -> Result<f
     let mut handled = Vec::new();
     let mut progress = Instant::now();
     while handled.len() < count {
-        ensure!(progress.elapsed() < PATIENCE, "no record came in time");
-        for _ in consumer.poll(PATIENCE).await? {
+        ensure!(progress.elapsed() < TIMEOUT, "no record came in time");
+        for _ in consumer.poll(TIMEOUT).await? {
             handle().await?;
             progress = Instant::now();
             handled.push(progress);
         }
     }
-    consumer.close(PATIENCE).await?;
+    consumer.close(TIMEOUT).await?;
     rate(&handled)
 }
 
@@ -82,7 +82,7 @@ pub async fn eight_workers(bootstrap: &str, group: &str, count: usize) -> Result
         while handled.len() < count {
             // Seldom, so that counting takes no time from the workers.
             tokio::time::sleep(Duration::from_millis(50)).await;
-            let more = tokio::time::timeout(PATIENCE, times.recv_many(&mut handled, count));
+            let more = tokio::time::timeout(TIMEOUT, times.recv_many(&mut handled, count));
             more.await.context("no record was handled in time")?;
         }
         control.stop();

@@ -1,6 +1,5 @@
 //! `make bench-failover`: how long writes stop when a leader dies or freezes, for our own producer
 //! and for other people's, and where each millisecond goes.
-#![allow(clippy::print_stdout)] // a person watches
 
 mod page;
 
@@ -11,14 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use clap::Parser;
-use kuorum_chaos_tests::chaos::history::{Event, Outcome};
 use kuorum_chaos_tests::chaos::lab::{Lab, Options};
 use kuorum_chaos_tests::chaos::stock::{self, Kind, Streaming};
 use kuorum_chaos_tests::chaos::workload::Stream;
 use kuorum_chaos_tests::chaos::{sandbox, watch};
 use kuorum_chaos_tests::cluster::{LocalCluster, Process};
 use kuorum_chaos_tests::workload::Progress;
+use kuorum_checks::history::{Event, Outcome};
 use page::{Account, Freeze, Phases, Series};
 
 const TOPIC: &str = "failover";
@@ -31,8 +29,8 @@ const FRESH_EVERY: Duration = Duration::from_millis(250);
 
 /// Kills and freezes leaders under streams of acks=all writes, and measures the time without an
 /// acknowledgement.
-#[derive(Debug, Parser)]
-struct Arguments {
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
     /// How often the leader is killed.
     #[arg(long, env = "KILLS", default_value_t = 50)]
     kills: u32,
@@ -69,8 +67,7 @@ impl Arguments {
     }
 }
 
-fn main() -> Result<ExitCode> {
-    let arguments = Arguments::parse();
+pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     let runtime = || {
         tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
@@ -84,7 +81,7 @@ fn main() -> Result<ExitCode> {
     sandbox::enter()?;
     runtime()?.block_on(async {
         tokio::select! {
-            done = run(&arguments) => done,
+            done = measure(arguments) => done,
             _ = tokio::signal::ctrl_c() => Ok(ExitCode::FAILURE),
         }
     })
@@ -99,7 +96,7 @@ async fn fetch(folder: &Path) {
     }
 }
 
-async fn run(arguments: &Arguments) -> Result<ExitCode> {
+async fn measure(arguments: &Arguments) -> Result<ExitCode> {
     let options = Options {
         folder: arguments.folder.clone(),
         port_base: arguments.port_base,

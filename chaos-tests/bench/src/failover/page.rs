@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::fmt::Write as _;
 
-use kuorum_chaos_tests::chaos::checkers::FINAL;
-use kuorum_chaos_tests::chaos::history::{Entry, Event, Outcome};
 use kuorum_chaos_tests::chaos::report;
 use kuorum_chaos_tests::chaos::stock::Kind;
+use kuorum_checks::checkers::FINAL;
+use kuorum_checks::history::{Entry, Event, Outcome};
 
 const PHASES: [(&str, &str, &str); 4] = [
     (

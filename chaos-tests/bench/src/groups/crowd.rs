@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use kuorum_chaos_tests::brokers::{self, Brokers};
-use kuorum_chaos_tests::chaos::history::Membership;
-use kuorum_chaos_tests::member::{self, Member, Subscription, Told};
+use kuorum_chaos_tests::member_wire;
+use kuorum_checks::history::Membership;
+use kuorum_checks::member::{Member, Subscription, Told};
 use kuorum_protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, TopicPartitions,
 };
@@ -228,7 +229,7 @@ impl Carried {
                 Some(open) => open,
                 None => self.reach().await,
             };
-            let answer = member::wire::ask(&connection, &self.of, &ask, brokers::PATIENCE).await;
+            let answer = member_wire::ask(&connection, &self.of, &ask, brokers::PATIENCE).await;
             let is_reached = answer.is_ok();
             let told = answer.unwrap_or(Told::Outcome(Err(ErrorCode::NetworkException)));
             if member.hear(&ask, told, broker, 0.0) || !is_reached {

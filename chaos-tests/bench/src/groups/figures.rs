@@ -6,14 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::measure::Table;
 use anyhow::{Context, Result, bail};
 use kuorum_chaos_tests::admin::Admin;
-use kuorum_chaos_tests::bench::Table;
 use kuorum_chaos_tests::brokers::{self, Brokers};
-use kuorum_chaos_tests::chaos::history::Membership;
 use kuorum_chaos_tests::chaos::watch::{self, LogLine};
 use kuorum_chaos_tests::cluster::{LocalCluster, Place, Process};
-use kuorum_chaos_tests::member::{self, Subscription};
+use kuorum_chaos_tests::member_wire;
+use kuorum_checks::history::Membership;
+use kuorum_checks::member::Subscription;
 use kuorum_coordinator::{Committer, Outcome, partition_of};
 use kuorum_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use kuorum_protocol::record::Codec;
@@ -23,7 +24,7 @@ use kuorum_transport::Connection;
 use serde_json::json;
 use tokio::task::{JoinSet, block_in_place};
 
-use crate::crowd::{Crowd, Speaks};
+use super::crowd::{Crowd, Speaks};
 
 /// Kafka's defaults: how long an empty group waits for more members, and how often members of
 /// KIP-848 are heard of.
@@ -196,9 +197,9 @@ impl Bench {
                 bail!("a record was refused: {refused:?}");
             }
             let offsets = [(0, round as i64)];
-            let request = member::wire::commit_of(&name, TOPIC, &nobody(), &offsets);
+            let request = member_wire::commit_of(&name, TOPIC, &nobody(), &offsets);
             let began = Instant::now();
-            taken(&member::wire::commit(&link, &request, brokers::PATIENCE).await?)?;
+            taken(&member_wire::commit(&link, &request, brokers::PATIENCE).await?)?;
             commits.push(began.elapsed());
         }
         let p99 = |mut times: Vec<Duration>| {
@@ -429,9 +430,9 @@ fn committers(
                 let offsets: Vec<_> = (0..partitions as i32)
                     .map(|partition| (partition, offset as i64))
                     .collect();
-                let request = member::wire::commit_of(&name, TOPIC, &nobody(), &offsets);
+                let request = member_wire::commit_of(&name, TOPIC, &nobody(), &offsets);
                 loop {
-                    match member::wire::commit(&link, &request, brokers::PATIENCE).await? {
+                    match member_wire::commit(&link, &request, brokers::PATIENCE).await? {
                         // The shard may be loading still.
                         Err(ErrorCode::CoordinatorLoadInProgress) => {}
                         outcome => break taken(&outcome)?,

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::measure::{Peer, Table, processor_time};
 use anyhow::{Result, bail};
-use kuorum_chaos_tests::bench::{Peer, Table, processor_time};
 use kuorum_chaos_tests::brokers::{self, Brokers};
 use kuorum_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use kuorum_transport::Connection;
 use tokio::task::{JoinSet, block_in_place};
 
-use crate::crowd::{Crowd, Speaks};
-use crate::figures::{MEMBERS, TOPIC, group};
+use super::crowd::{Crowd, Speaks};
+use super::figures::{MEMBERS, TOPIC, group};
 
 const FETCH: i16 = 12;
 const FETCH_MAX: i32 = 1 << 20;

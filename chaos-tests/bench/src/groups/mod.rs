@@ -7,16 +7,16 @@ mod idle;
 
 use std::process::ExitCode;
 
+use crate::measure::{self, Table};
 use anyhow::Result;
-use clap::{Parser, ValueEnum};
-use kuorum_chaos_tests::bench::{self, Table};
+use clap::ValueEnum;
 use kuorum_chaos_tests::cluster::Place;
 
 use figures::Bench;
 
 /// Measures how consumer groups fare on a local cluster.
-#[derive(Debug, Parser)]
-struct Arguments {
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
     /// Which figures; all if left out.
     figures: Vec<Figure>,
     /// A program that starts another cluster to measure beside this one: it understands
@@ -44,8 +44,7 @@ enum Figure {
 }
 
 #[tokio::main]
-async fn main() -> Result<ExitCode> {
-    let arguments = Arguments::parse();
+pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     let figures = match arguments.figures.is_empty() {
         true => Figure::value_variants(),
         false => &arguments.figures,
@@ -58,7 +57,7 @@ async fn main() -> Result<ExitCode> {
         match figure {
             Figure::Join => bench.join(&mut table).await?,
             Figure::Idle => {
-                idle = Some(idle::cost(&bench.brokers, &bench::pids(&bench.cluster)?).await?)
+                idle = Some(idle::cost(&bench.brokers, &measure::pids(&bench.cluster)?).await?)
             }
             Figure::Commits => bench.commits(&mut table).await?,
             Figure::Failover => bench.failover(&mut table).await?,

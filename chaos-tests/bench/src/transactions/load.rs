@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::measure::processor_time;
 use anyhow::{Context, Result};
-use kuorum_chaos_tests::bench::processor_time;
 use kuorum_chaos_tests::brokers::Brokers;
 use kuorum_chaos_tests::teller::Teller;
 use kuorum_client::{Consumer, ConsumerConfig, StartAt, TopicPartition};

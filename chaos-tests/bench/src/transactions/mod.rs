@@ -6,17 +6,16 @@ mod load;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use crate::measure::{self, Peer, Table};
 use anyhow::{Context, Result};
-use clap::Parser;
-use kuorum_chaos_tests::bench::{self, Peer, Table};
 use kuorum_chaos_tests::cluster::{Place, Process};
 use tokio::task::block_in_place;
 
 use load::{Figures, Rate, measure};
 
 /// Measures transactions on a local cluster.
-#[derive(Debug, Parser)]
-struct Arguments {
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
     /// A program that starts another cluster to measure beside this one: it understands
     /// `up DIRECTORY PORT`, `pids DIRECTORY`, `kill DIRECTORY BROKER` and `clean DIRECTORY`.
     #[arg(long, env = "BENCH_PEER")]
@@ -29,8 +28,7 @@ struct Arguments {
 }
 
 #[tokio::main]
-async fn main() -> Result<ExitCode> {
-    let arguments = Arguments::parse();
+pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     let each = Duration::from_secs(arguments.seconds);
     let cluster = arguments.place.cluster(".cluster-transactions", 28_092)?;
     let cluster = cluster.for_test();
@@ -51,7 +49,7 @@ async fn main() -> Result<ExitCode> {
     // On the ports that are free now.
     cluster.up(&arguments.place.set)?;
     let kill = |broker| block_in_place(|| cluster.kill(Process::Broker(broker)));
-    let ours = measure(&bootstrap, &bench::pids(&cluster)?, each, &kill).await?;
+    let ours = measure(&bootstrap, &measure::pids(&cluster)?, each, &kill).await?;
     let mut table = Table::default();
     compare(&ours, theirs.as_ref(), &mut table);
     Ok(table.verdict("bench-transactions"))

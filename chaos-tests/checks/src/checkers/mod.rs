@@ -261,7 +261,7 @@ pub struct Verdict {
 }
 
 /// The checkers of [`OF_GROUPS`].
-pub(crate) fn of_groups() -> impl Iterator<Item = &'static Checker> {
+pub fn of_groups() -> impl Iterator<Item = &'static Checker> {
     let named = |checker: &&Checker| OF_GROUPS.contains(&checker.name);
     ALL.iter().filter(named)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Checker, Event, Run};
-use crate::chaos::history::Batch;
+use crate::history::Batch;
 
 pub(super) const CHECKER: Checker = Checker {
     name: "replicas-identical",

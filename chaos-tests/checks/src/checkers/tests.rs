@@ -2,7 +2,7 @@
 //! the mutations of the checkers: a property nobody can break proves nothing.
 
 use super::*;
-use crate::chaos::history::Batch;
+use crate::history::Batch;
 
 fn entry(event: Event) -> Entry {
     Entry { at: 0.0, event }

@@ -12,11 +12,11 @@ use kuorum_storage::salvage::Aside;
 use super::hosted::{Done, Hands};
 use super::{Hosted, Token};
 use crate::checkers::{Event, PartitionNumber, SetAside};
-use crate::sim::network::{Message, Peer};
-use crate::sim::world::{Happening, World};
+use crate::network::{Message, Peer};
+use crate::world::{Happening, World};
 
 impl World {
-    pub(in crate::sim) fn flush_done(&mut self, broker: BrokerId, number: PartitionNumber) {
+    pub(crate) fn flush_done(&mut self, broker: BrokerId, number: PartitionNumber) {
         let Some(job) = self
             .hosted(broker, number)
             .and_then(|hosted| hosted.lock().flush.take())
@@ -29,7 +29,7 @@ impl World {
         });
     }
 
-    pub(in crate::sim) fn alter_timed_out(
+    pub(crate) fn alter_timed_out(
         &mut self,
         broker: BrokerId,
         number: PartitionNumber,
@@ -49,11 +49,7 @@ impl World {
         }
     }
 
-    pub(in crate::sim) fn hosted(
-        &self,
-        broker: BrokerId,
-        number: PartitionNumber,
-    ) -> Option<Arc<Hosted>> {
+    pub(crate) fn hosted(&self, broker: BrokerId, number: PartitionNumber) -> Option<Arc<Hosted>> {
         self.nodes[&broker].replica(self.partitions[number])
     }
 
@@ -76,7 +72,7 @@ impl World {
 
     /// Runs `act` on a replica and carries out what it asks for. `None` if the process holds no
     /// such replica.
-    pub(in crate::sim) fn with_partition<R>(
+    pub(crate) fn with_partition<R>(
         &mut self,
         broker: BrokerId,
         number: PartitionNumber,

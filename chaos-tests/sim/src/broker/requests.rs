@@ -11,11 +11,11 @@ use kuorum_replication::follower::FetchFailure;
 
 use super::Parked;
 use crate::checkers::{Event, PartitionNumber};
-use crate::sim::network::{Message, Peer, Read};
-use crate::sim::world::World;
+use crate::network::{Message, Peer, Read};
+use crate::world::World;
 
 impl World {
-    pub(in crate::sim) fn broker_hears(&mut self, broker: BrokerId, from: Peer, message: Message) {
+    pub(crate) fn broker_hears(&mut self, broker: BrokerId, from: Peer, message: Message) {
         match message {
             Message::RegisterAnswer { broker_epoch } => {
                 if let Some(process) = &mut self.node(broker).process

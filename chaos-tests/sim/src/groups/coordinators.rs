@@ -11,10 +11,10 @@ use kuorum_protocol::error_code::ErrorCode;
 
 use super::questions::{commits, commits_in, put};
 use super::{GROUP, Place};
-use crate::chaos::history::Membership;
-use crate::member::{Ask, Told};
-use crate::sim::queue::Queue;
-use crate::sim::random::Random;
+use crate::queue::Queue;
+use crate::random::Random;
+use kuorum_checks::history::Membership;
+use kuorum_checks::member::{Ask, Told};
 
 const BROKERS: usize = 3;
 const TICK: Duration = Duration::from_millis(100);

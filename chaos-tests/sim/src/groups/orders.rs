@@ -18,10 +18,10 @@ use kuorum_protocol::{Monotonic, Now, Timestamp};
 
 use super::questions::{commits_in, put};
 use super::{GROUP, TOPIC};
-use crate::chaos::checkers::{self, Checker, Run};
-use crate::chaos::history::{Entry, Event as Noted, Membership};
 use crate::checkers::Violation;
-use crate::member::{Ask, Member, Subscription, Told};
+use kuorum_checks::checkers::{self, Checker, Run};
+use kuorum_checks::history::{Entry, Event as Noted, Membership};
+use kuorum_checks::member::{Ask, Member, Subscription, Told};
 
 const MEMBERS: usize = 2;
 const PARTITIONS: i32 = 2;

@@ -12,8 +12,8 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{LeaderEpoch, Now, Offset};
 
 use super::{Asked, Client, Event, GROUP, PATIENCE, Place, REBALANCE, TOPIC, World, new_client};
-use crate::chaos::history::{Event as Noted, Membership};
-use crate::member::{Ask, Told};
+use kuorum_checks::history::{Event as Noted, Membership};
+use kuorum_checks::member::{Ask, Told};
 
 impl World {
     pub(super) fn ask(&mut self, number: usize, to: Place, mut ask: Ask) {

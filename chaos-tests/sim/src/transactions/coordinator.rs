@@ -10,8 +10,8 @@ use kuorum_coordinator::{Machine, Write};
 use kuorum_protocol::Now;
 use kuorum_protocol::error_code::ErrorCode;
 
-use crate::sim::queue::Queue;
-use crate::sim::random::Random;
+use crate::queue::Queue;
+use crate::random::Random;
 
 const TICK: Duration = Duration::from_millis(100);
 

@@ -11,7 +11,7 @@ use kuorum_protocol::error_code::ErrorCode;
 
 use super::partitions::Written;
 use super::{PARTITIONS, TOPIC};
-use crate::sim::random::Random;
+use crate::random::Random;
 
 /// What it wants next.
 #[derive(Clone, Debug)]

@@ -1,14 +1,13 @@
 //! Every rule of replication, switched off: the simulation must notice, and by the property that
 //! guards the rule. `make sim-mutations`
-#![cfg(feature = "mutations")]
 
 use std::collections::BTreeSet;
 
-use kuorum_chaos_tests::chaos::scenarios;
-use kuorum_chaos_tests::checkers::{self, Checkers};
-use kuorum_chaos_tests::sim::groups::{self, orders};
-use kuorum_chaos_tests::sim::{Options, run, transactions};
+use kuorum_checks::MUTATIONS_OF_REAL_PROCESSES;
 use kuorum_replication::{Mutation, mutation};
+use kuorum_sim::checkers::{self, Checkers};
+use kuorum_sim::groups::{self, orders};
+use kuorum_sim::{Options, run, transactions};
 
 /// A rule, how many seeds it may take, and the properties that may be the first to notice.
 type Row = (Mutation, u64, &'static [&'static str]);
@@ -219,25 +218,13 @@ const SPARE: &[Mutation] = &[
     Mutation::HighWatermarkIgnoresElr,
 ];
 
-/// Rules that too few seeds need: a story of `tests/stories.rs` misses them.
+/// Rules that too few seeds need: a story of `stories.rs` misses them.
 const TOLD: &[Mutation] = &[
     Mutation::CutStopsAtLogStart,
     Mutation::DeletedWithoutSalvage,
     Mutation::EmptyLogsGoUntold,
     Mutation::GapsUnconfirmed,
     Mutation::UnfilledLeadsTheRest,
-];
-
-/// Rules of what the simulation leaves out: a scenario with real processes misses them
-/// (`make chaos-mutations`).
-const REAL: &[Mutation] = &[
-    Mutation::DamageGoesUntold,
-    Mutation::DiskFailureGoesUntold,
-    Mutation::SessionsByWallClock,
-    Mutation::OneControllerDecides,
-    Mutation::TornTailStays,
-    Mutation::FailedSyncIsRepeated,
-    Mutation::ReplaysAreForgotten,
 ];
 
 fn without(rule: Mutation) -> Options {
@@ -304,7 +291,7 @@ fn every_rule_has_a_row() {
         .map(|(rule, ..)| *rule)
         .chain(SPARE.iter().copied())
         .chain(TOLD.iter().copied())
-        .chain(REAL.iter().copied())
+        .chain(MUTATIONS_OF_REAL_PROCESSES.iter().copied())
         .map(|rule| format!("{rule:?}"))
         .collect();
     let all: BTreeSet<String> = Mutation::ALL
@@ -327,17 +314,6 @@ fn every_property_is_seen_to_refuse() {
         .collect();
     let all: BTreeSet<&str> = Checkers::default().names().into_iter().collect();
     assert_eq!(seen, all);
-}
-
-#[test]
-fn every_rule_of_real_processes_has_a_scenario() {
-    for rule in REAL {
-        let mut scenarios = scenarios::ALL.iter();
-        assert!(
-            scenarios.any(|one| one.fails_without.contains(rule)),
-            "{rule:?}"
-        );
-    }
 }
 
 #[test]

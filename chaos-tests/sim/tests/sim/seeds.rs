@@ -1,8 +1,8 @@
 //! The simulation as a test: some seeds find nothing, and a seed replays. `make sim SEEDS=n` runs
 //! as many as one likes.
 
-use kuorum_chaos_tests::sim::groups::{self, orders};
-use kuorum_chaos_tests::sim::{Options, Tally, run, transactions};
+use kuorum_sim::groups::{self, orders};
+use kuorum_sim::{Options, Tally, run, transactions};
 
 /// Seeds enough to meet every kind of fault, and few enough for every build.
 const SEEDS: std::ops::RangeInclusive<u64> = 33..=58;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use kuorum_chaos_tests::sim::stories::Story;
-use kuorum_chaos_tests::sim::{Plan, Topic};
 use kuorum_protocol::{BrokerId, Offset};
 use kuorum_replication::Durability;
+use kuorum_sim::stories::Story;
+use kuorum_sim::{Plan, Topic};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);

@@ -12,6 +12,7 @@ use kuorum_protocol::record::{BatchView, batches};
 use tokio::time::sleep;
 
 use super::{CHAOS_BUILD, Lab, Mutation, NOTHING, QUICK, Scenario};
+use crate::admin::http_client;
 use crate::chaos::lab::every_process;
 use crate::chaos::sandbox;
 use crate::chaos::watch::{log_lines, wall_clock};
@@ -528,7 +529,7 @@ async fn hanging_disk(lab: &Lab) -> Result<()> {
     let process = Process::Broker(led);
     let epochs = epochs_of(lab, "here").await?;
 
-    let asking = reqwest::Client::builder().timeout(UNDISTURBED).build()?;
+    let asking = http_client().timeout(UNDISTURBED).build()?;
     let brokers = lab.admin.brokers().await?;
     let it = brokers.iter().find(|one| one.id == led);
     let livez = format!("http://{}/livez", it.context("it is registered")?.http);

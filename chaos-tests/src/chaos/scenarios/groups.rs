@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 
 use super::{Lab, Mutation, NOTHING, Scenario};
-use crate::chaos::checkers;
 use crate::chaos::group::{self, Reader};
-use crate::chaos::history::{Entry, Event, Membership};
 use crate::chaos::workload::Stream;
 use crate::cluster::Process;
-use crate::member::Subscription;
+use kuorum_checks::checkers;
+use kuorum_checks::history::{Entry, Event, Membership};
+use kuorum_checks::member::Subscription;
 
 const TOPIC: &str = "bank-transfers";
 const GROUP: &str = "bookkeeping";

@@ -8,7 +8,7 @@ use std::pin::Pin;
 
 use anyhow::Result;
 
-use kuorum_replication::Mutation;
+use kuorum_mutations::Mutation;
 
 use super::lab::Lab;
 
@@ -118,7 +118,15 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::chaos::checkers;
+    use kuorum_checks::checkers;
+
+    #[test]
+    fn every_rule_that_the_simulation_omits_has_a_scenario() {
+        for rule in kuorum_checks::MUTATIONS_OF_REAL_PROCESSES {
+            let guarded = ALL.iter().any(|one| one.fails_without.contains(rule));
+            assert!(guarded, "{rule:?}");
+        }
+    }
 
     #[test]
     fn every_scenario_names_a_rule_and_checkers_that_exist() {

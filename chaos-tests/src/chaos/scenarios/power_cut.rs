@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 use super::unclean::offset_of;
 use super::{AVAILABLE, CHAOS_BUILD, Lab, Mutation, QUICK, Scenario};
-use crate::chaos::history::Event;
 use crate::chaos::workload::{self, Stream};
 use crate::cluster::{LocalCluster, Process};
+use kuorum_checks::history::Event;
 
 const PATH_A_TOPIC: &str = "telemetry-logs";
 const PATH_B_TOPIC: &str = "bank-transfers";

@@ -10,13 +10,14 @@ use anyhow::{Result, bail};
 use super::{Lab, Mutation, NOTHING, Needs, QUICK, Scenario};
 use crate::brokers::{self, Brokers};
 use crate::chaos::bookkeeper::{Bookkeeper, Books};
-use crate::chaos::checkers;
-use crate::chaos::history::{Booking, Event, Outcome};
 use crate::chaos::workload::Stream;
 use crate::cluster::Process;
-use crate::member::{self, Ask, Subscription, Told};
+use crate::member_wire;
 use crate::teller::Teller;
 use crate::workload::Side;
+use kuorum_checks::checkers;
+use kuorum_checks::history::{Booking, Event, Outcome};
+use kuorum_checks::member::{Ask, Subscription, Told};
 
 const TRANSFERS: &str = "bank-transfers";
 const ACCOUNTS: &str = "accounts";
@@ -194,7 +195,7 @@ async fn note_consumed(lab: &Lab) -> Result<()> {
     let brokers = Brokers::new(lab.bootstrap());
     let (_, coordinator) = brokers.reach(BOOKS.group, "auditor").await?;
     let ask = Ask::Offsets((0..PARTITIONS).collect());
-    let told = member::wire::ask(&coordinator, &group, &ask, brokers::PATIENCE).await?;
+    let told = member_wire::ask(&coordinator, &group, &ask, brokers::PATIENCE).await?;
     let Told::Offsets(offsets) = told else {
         bail!("what is committed is answered with {told:?}");
     };
@@ -270,7 +271,7 @@ fn sides_read(lab: &Lab, wanted: u64) -> usize {
     let count = |entries: &[_]| {
         entries
             .iter()
-            .filter(|entry: &&crate::chaos::history::Entry| is_side(&entry.event))
+            .filter(|entry: &&kuorum_checks::history::Entry| is_side(&entry.event))
             .count()
     };
     lab.history.look(count)

@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::{AVAILABLE, CHAOS_BUILD, Lab, Mutation, NOTHING, QUICK, Scenario};
-use crate::chaos::history::{Event, Outcome};
 use crate::chaos::workload::Stream;
 use crate::cluster::Process;
+use kuorum_checks::history::{Event, Outcome};
 
 const CLEAN: &str = "bank-transfers";
 const UNCLEAN: &str = "telemetry-logs";

@@ -10,7 +10,7 @@ use kuorum_client::{
 };
 use tokio::sync::watch;
 
-use crate::stage::{PARTITIONS, POLL, Settings, Stage, TIMEOUT, places};
+use super::stage::{PARTITIONS, POLL, Settings, Stage, TIMEOUT, places};
 
 const MANUAL: (&str, &str) = ("enable.auto.commit", "false");
 const STATIC: Settings = &[("group.instance.id", "one")];

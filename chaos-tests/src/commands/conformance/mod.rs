@@ -3,8 +3,6 @@
 //! Each story has a topic and a group of its own, and all run at once. With `--reader` it serves the
 //! client matrix instead.
 
-#![allow(clippy::print_stdout, reason = "the report is this program's output")]
-
 mod groups;
 mod reader;
 mod records;
@@ -46,14 +44,23 @@ const QUICK: (&str, &str) = ("heartbeat.interval.ms", "200");
 const STICKY: (&str, &str) = ("partition.assignment.strategy", "cooperative-sticky");
 const CONSUMER: Settings = &[("group.protocol", "consumer")];
 
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    /// Runs only the tests whose names contain this.
+    filter: Option<String>,
+    /// Acts as a reader of the client matrix instead.
+    #[arg(long)]
+    reader: bool,
+}
+
 #[tokio::main]
-async fn main() -> Result<ExitCode> {
+pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     let bootstrap = std::env::var("KUORUM_BOOTSTRAP").context("KUORUM_BOOTSTRAP")?;
     let replicas = std::env::var("RF")
         .map_or(Ok(3), |text| text.parse())
         .context("RF")?;
-    let chosen = std::env::args().nth(1).unwrap_or_default();
-    if chosen == "--reader" {
+    let chosen = arguments.filter.clone().unwrap_or_default();
+    if arguments.reader {
         return reader::run(&bootstrap).await.map(|()| ExitCode::SUCCESS);
     }
     let suites: [(&str, Settings, _); 5] = [

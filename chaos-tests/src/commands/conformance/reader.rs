@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use kuorum_client::{ConsumerConfig, GroupConsumer, TopicPartition};
 
-use crate::stage::{POLL, TIMEOUT};
+use super::stage::{POLL, TIMEOUT};
 
 pub async fn run(bootstrap: &str) -> Result<()> {
     loop {

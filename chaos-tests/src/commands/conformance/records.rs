@@ -6,7 +6,7 @@ use kuorum_client::{
     TopicPartition,
 };
 
-use crate::stage::{POLL, Stage, TIMEOUT};
+use super::stage::{POLL, Stage, TIMEOUT};
 
 async fn read(consumer: &mut Consumer, count: usize) -> Result<Vec<ConsumerRecord>> {
     let mut records = Vec::new();

@@ -1,0 +1,20 @@
+//! Histories of test runs and the checkers that judge them, shared by the simulations and by the
+//! tests with real processes. A checker sees only the history, never the system that produced it.
+
+pub mod checkers;
+pub mod history;
+pub mod member;
+
+use kuorum_mutations::Mutation;
+
+/// Rules that the simulation cannot exercise. For each, a scenario with real processes must fail
+/// when the rule is disabled (`make chaos-mutations`).
+pub const MUTATIONS_OF_REAL_PROCESSES: &[Mutation] = &[
+    Mutation::DamageGoesUntold,
+    Mutation::DiskFailureGoesUntold,
+    Mutation::SessionsByWallClock,
+    Mutation::OneControllerDecides,
+    Mutation::TornTailStays,
+    Mutation::FailedSyncIsRepeated,
+    Mutation::ReplaysAreForgotten,
+];

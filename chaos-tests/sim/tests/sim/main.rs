@@ -1,0 +1,6 @@
+//! Tests that run the simulation.
+
+#[cfg(feature = "mutations")]
+mod mutations;
+mod seeds;
+mod stories;

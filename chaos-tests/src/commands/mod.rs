@@ -1,0 +1,8 @@
+//! The subcommands of `harness`.
+
+pub mod chaos;
+pub mod conformance;
+pub mod demo;
+pub mod handover;
+pub mod kill_a_broker;
+pub mod many_replicas;

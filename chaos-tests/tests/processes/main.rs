@@ -1,0 +1,6 @@
+//! Tests with real processes. They run in parallel, so each needs its own port base.
+
+mod cluster;
+mod ordered;
+mod reassignment;
+mod salvage;
