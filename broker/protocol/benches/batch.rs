@@ -1,4 +1,4 @@
-//! What a produced batch costs before it reaches the log: decoding the request around it, and
+//! Measures the cost of a produced batch before it reaches the log: decoding its request and
 //! validating it.
 
 use std::hint::black_box;
@@ -9,7 +9,7 @@ use kuorum_protocol::Timestamp;
 use kuorum_protocol::api_key::ApiKey;
 use kuorum_protocol::frame;
 use kuorum_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use kuorum_protocol::record::batch::validate_produced;
+use kuorum_protocol::record::validate_produced;
 use kuorum_protocol::record::{BatchBuilder, Codec, ProduceLimits};
 
 const RECORDS: usize = 1_000;

@@ -10,7 +10,7 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 
 /// The checksum of `head` followed by `body`.
 #[must_use]
-pub fn crc32c_joined(head: &[u8], body: &[u8]) -> u32 {
+pub fn crc32c_concat(head: &[u8], body: &[u8]) -> u32 {
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     digest.update(head);
     digest.update(body);
@@ -31,7 +31,7 @@ mod tests {
                 let (head, body) = part.split_at(len / 3);
                 let expected = ::crc32c::crc32c(part);
                 assert_eq!(crc32c(part), expected, "{len} bytes from {start}");
-                assert_eq!(crc32c_joined(head, body), expected, "{len} from {start}");
+                assert_eq!(crc32c_concat(head, body), expected, "{len} from {start}");
             }
         }
     }

@@ -44,14 +44,14 @@ impl RequestHeader {
 
     /// Decodes a header, leaving the body in `input`. An unknown API key is an error.
     pub fn decode(input: &mut Decoder) -> Result<Self, WireError> {
-        input.set_only_shown(true);
+        input.set_lossy_utf8(true);
         let header = Self {
             api_key: ApiKey::try_from(input.get_i16()?)?,
             api_version: input.get_i16()?,
             correlation_id: input.get_i32()?,
             client_id: input.get_legacy_string()?,
         };
-        input.set_only_shown(false);
+        input.set_lossy_utf8(false);
         if header.api_key.is_flexible(header.api_version) {
             input.get_tagged(|_, _| Ok(false))?;
         }
@@ -84,7 +84,7 @@ fn request<M: RequestMessage>(header: &RequestHeader, message: &M) -> Result<Enc
     assert_eq!(
         header.api_key,
         M::API,
-        "the header speaks of the body it stands before"
+        "the header's API key must match the body"
     );
     let mut out = start(message.size_hint());
     header.encode(&mut out)?;
@@ -101,7 +101,7 @@ pub fn encode_response<M: Message>(
     correlation_id: i32,
     message: &M,
 ) -> Result<Vec<Bytes>, WireError> {
-    assert_eq!(api, M::API, "an answer belongs to the API that was asked");
+    assert_eq!(api, M::API, "the response's API key must match the request");
     response(version, correlation_id, message, Vec::new()).map(Encoder::finish_parts)
 }
 
@@ -200,7 +200,7 @@ pub fn api_versions_fallback(correlation_id: i32) -> Bytes {
         ..ApiVersionsResponse::default()
     };
     encode_response(ApiKey::ApiVersions, 0, correlation_id, &message)
-        .expect("one row of fixed size has a form in version 0")
+        .expect("a single entry can be encoded in version 0")
         .concat()
         .into()
 }

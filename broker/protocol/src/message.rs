@@ -41,8 +41,8 @@ pub trait Message: Sized + Clone + Default + std::fmt::Debug + PartialEq {
     /// Returns the approximate encoded size of the body, for preallocation.
     fn size_hint(&self) -> usize;
 
-    /// Calls `tell` with every non-zero error code in the message, so that errors can be counted.
-    fn errors(&self, tell: &mut dyn FnMut(i16));
+    /// Calls `report` with every non-zero error code in the message, so that errors can be counted.
+    fn errors(&self, report: &mut dyn FnMut(i16));
 }
 
 /// A request, linked to its response type.
@@ -130,9 +130,9 @@ impl Field for i16 {
         input.get_i16()
     }
 
-    fn error(&self, tell: &mut dyn FnMut(i16)) {
+    fn error(&self, report: &mut dyn FnMut(i16)) {
         if *self != 0 {
-            tell(*self);
+            report(*self);
         }
     }
 }
@@ -216,9 +216,9 @@ impl<T: Field> Field for Vec<T> {
         self.iter().map(T::size_hint).sum::<usize>() + 5
     }
 
-    fn errors(&self, tell: &mut dyn FnMut(i16)) {
+    fn errors(&self, report: &mut dyn FnMut(i16)) {
         for element in self {
-            element.errors(tell);
+            element.errors(report);
         }
     }
 }
@@ -250,8 +250,8 @@ impl<T: Field> Field for Option<Vec<T>> {
         self.is_none()
     }
 
-    fn errors(&self, tell: &mut dyn FnMut(i16)) {
-        self.iter().for_each(|elements| elements.errors(tell));
+    fn errors(&self, report: &mut dyn FnMut(i16)) {
+        self.iter().for_each(|elements| elements.errors(report));
     }
 }
 
@@ -288,8 +288,8 @@ impl<T: Struct> Field for Option<T> {
         self.is_none()
     }
 
-    fn errors(&self, tell: &mut dyn FnMut(i16)) {
-        self.iter().for_each(|value| value.errors(tell));
+    fn errors(&self, report: &mut dyn FnMut(i16)) {
+        self.iter().for_each(|value| value.errors(report));
     }
 }
 
@@ -405,10 +405,10 @@ macro_rules! message {
                 1 $(+ $crate::message::Field::size_hint(&self.$field))+
             }
 
-            fn errors(&self, tell: &mut dyn FnMut(i16)) {
+            fn errors(&self, report: &mut dyn FnMut(i16)) {
                 $(match stringify!($field) {
-                    "error_code" | "partition_error_code" => $crate::message::Field::error(&self.$field, tell),
-                    _ => $crate::message::Field::errors(&self.$field, tell),
+                    "error_code" | "partition_error_code" => $crate::message::Field::error(&self.$field, report),
+                    _ => $crate::message::Field::errors(&self.$field, report),
                 })+
             }
         }
@@ -467,8 +467,8 @@ macro_rules! message {
                 $crate::message::Field::size_hint(self)
             }
 
-            fn errors(&self, tell: &mut dyn FnMut(i16)) {
-                $crate::message::Field::errors(self, tell);
+            fn errors(&self, report: &mut dyn FnMut(i16)) {
+                $crate::message::Field::errors(self, report);
             }
         }
     };

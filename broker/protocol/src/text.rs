@@ -7,7 +7,7 @@
 use thiserror::Error;
 
 /// The UTF-8 byte order mark. Windows editors write it, and it is not part of any key or value.
-const MARK: &[u8] = b"\xef\xbb\xbf";
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Why a text cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -26,10 +26,10 @@ pub enum TextError {
 ///
 /// # Errors
 /// If the text is UTF-16 or UTF-32.
-pub fn unmarked(text: &[u8]) -> Result<&[u8], TextError> {
-    match foreign(text) {
+pub fn strip_bom(text: &[u8]) -> Result<&[u8], TextError> {
+    match detect_other_encoding(text) {
         Some(encoding) => Err(TextError::Encoding(encoding)),
-        None => Ok(text.strip_prefix(MARK).unwrap_or(text)),
+        None => Ok(text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)),
     }
 }
 
@@ -38,7 +38,7 @@ pub fn unmarked(text: &[u8]) -> Result<&[u8], TextError> {
 /// # Errors
 /// If the file is not UTF-8.
 pub fn read(file: &[u8]) -> Result<&str, TextError> {
-    let text = unmarked(file)?;
+    let text = strip_bom(file)?;
     std::str::from_utf8(text).map_err(|error| {
         let before = &text[..error.valid_up_to()];
         TextError::NotUtf8(before.iter().filter(|byte| **byte == b'\n').count() + 1)
@@ -73,7 +73,7 @@ fn is_text(bytes: &[u8]) -> bool {
 
 /// Detects UTF-16 or UTF-32 from the byte order mark, and UTF-16 also from alternating zero bytes
 /// in an ASCII first line. Returns the encoding's name.
-fn foreign(text: &[u8]) -> Option<&'static str> {
+fn detect_other_encoding(text: &[u8]) -> Option<&'static str> {
     match text {
         [0xff, 0xfe, 0, 0, ..] => return Some("UTF-32LE"),
         [0, 0, 0xfe, 0xff, ..] => return Some("UTF-32BE"),

@@ -13,7 +13,7 @@ use crate::api_key::ApiKey;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum WireError {
     /// The input ends in the middle of a value.
-    #[error("{needed} bytes needed where {remaining} remain")]
+    #[error("the message is truncated: expected {needed} more bytes, found {remaining}")]
     Truncated {
         /// The number of bytes that the value needs.
         needed: usize,
@@ -24,10 +24,10 @@ pub enum WireError {
     #[error("length {0} is negative")]
     NegativeLength(i64),
     /// The decoded message would exceed the memory budget for a frame of this size.
-    #[error("the message would take more memory than its size justifies")]
+    #[error("the decoded message would exceed the memory limit for a frame of this size")]
     OverBudget,
     /// A null in a field that is not nullable in this version.
-    #[error("null where the version allows none")]
+    #[error("a field is null but is not nullable in this version")]
     UnexpectedNull,
     /// A string that is not UTF-8.
     #[error("a string is not UTF-8")]
@@ -45,7 +45,7 @@ pub enum WireError {
     #[error("a value of {0} bytes or elements is too long for its length field")]
     TooLong(usize),
     /// A version of an API that this crate cannot read or write.
-    #[error("{api} has no version {version}")]
+    #[error("version {version} of {api} is not supported")]
     UnsupportedVersion {
         /// The API.
         api: ApiKey,
@@ -58,7 +58,7 @@ pub enum WireError {
 }
 
 /// The maximum string length in bytes, in both the legacy and the compact encoding.
-const LONGEST_STRING: usize = i16::MAX as usize;
+const MAX_STRING_BYTES: usize = i16::MAX as usize;
 
 /// Returns how much memory decoding a frame of `len` bytes may allocate. Small values can be about
 /// ten times larger in memory than on the wire. Large frames consist of records, which are not
@@ -77,7 +77,7 @@ fn memory_budget(len: usize) -> usize {
 pub struct Decoder {
     bytes: Bytes,
     flexible: bool,
-    only_shown: bool,
+    lossy_utf8: bool,
     budget: usize,
 }
 
@@ -88,7 +88,7 @@ impl Decoder {
         Self {
             bytes,
             flexible: false,
-            only_shown: false,
+            lossy_utf8: false,
             budget,
         }
     }
@@ -105,8 +105,8 @@ impl Decoder {
 
     /// Sets whether the following strings are for display only. Invalid UTF-8 in such strings is
     /// replaced, as in Kafka; in other strings it is an error.
-    pub fn set_only_shown(&mut self, only_shown: bool) {
-        self.only_shown = only_shown;
+    pub fn set_lossy_utf8(&mut self, lossy_utf8: bool) {
+        self.lossy_utf8 = lossy_utf8;
     }
 
     /// Returns the number of unread bytes.
@@ -191,7 +191,7 @@ impl Decoder {
 
     /// Reads an unsigned varint of at most five bytes.
     pub fn get_unsigned_varint(&mut self) -> Result<u32, WireError> {
-        u32::try_from(self.groups_of_seven(5)?).map_err(|_| WireError::VarintTooLong)
+        u32::try_from(self.get_base128(5)?).map_err(|_| WireError::VarintTooLong)
     }
 
     /// Reads a zig-zag encoded 32-bit varint of at most five bytes.
@@ -202,11 +202,11 @@ impl Decoder {
 
     /// Reads a zig-zag encoded 64-bit varint of at most ten bytes.
     pub fn get_varlong(&mut self) -> Result<i64, WireError> {
-        let raw = self.groups_of_seven(10)?;
+        let raw = self.get_base128(10)?;
         Ok((raw >> 1) as i64 ^ -((raw & 1) as i64))
     }
 
-    fn groups_of_seven(&mut self, most: u32) -> Result<u64, WireError> {
+    fn get_base128(&mut self, most: u32) -> Result<u64, WireError> {
         let mut value = 0u64;
         for group in 0..most {
             self.need(1)?;
@@ -249,7 +249,7 @@ impl Decoder {
         match self.compact_length()? {
             None => Ok(None),
             // Kafka applies the legacy limit to compact strings too.
-            Some(length) if length > LONGEST_STRING => Err(WireError::TooLong(length)),
+            Some(length) if length > MAX_STRING_BYTES => Err(WireError::TooLong(length)),
             Some(length) => self.utf8(length).map(Some),
         }
     }
@@ -269,7 +269,7 @@ impl Decoder {
         self.charge(length)?;
         let text = match std::str::from_utf8(&self.bytes[..length]) {
             Ok(text) => text.to_owned(),
-            Err(_) if self.only_shown => {
+            Err(_) if self.lossy_utf8 => {
                 // Each invalid byte can become a three-byte replacement character.
                 self.charge(2 * length)?;
                 String::from_utf8_lossy(&self.bytes[..length]).into_owned()
@@ -328,7 +328,7 @@ impl Decoder {
             let mut inner = Self {
                 bytes,
                 flexible: self.flexible,
-                only_shown: self.only_shown,
+                lossy_utf8: self.lossy_utf8,
                 budget: self.budget,
             };
             if field(tag, &mut inner)? {
@@ -341,7 +341,7 @@ impl Decoder {
 }
 
 /// Byte strings of at least this length become a separate output part instead of being copied.
-const SHARED_LEAST: usize = 4096;
+const MIN_SHARED_BYTES: usize = 4096;
 
 /// Encodes primitive values into a growing buffer. Large shared byte strings (records) are
 /// referenced instead of copied, so the output consists of several parts.
@@ -369,7 +369,7 @@ impl Part {
         match self {
             Self::Own(bytes) => bytes.freeze(),
             Self::Shared(bytes) => bytes,
-            Self::Gap => unreachable!("what has gaps is finished in runs"),
+            Self::Gap => unreachable!("output with gaps must use finish_runs"),
         }
     }
 }
@@ -388,7 +388,7 @@ impl Encoder {
         }
     }
 
-    fn flexible_form() -> Self {
+    fn new_flexible() -> Self {
         Self {
             flexible: true,
             ..Self::default()
@@ -456,7 +456,7 @@ impl Encoder {
         let first = match self.parts.first_mut() {
             Some(Part::Own(bytes)) => bytes,
             Some(Part::Shared(_) | Part::Gap) => {
-                unreachable!("a length stands before what is shared")
+                unreachable!("a shared part always follows its length")
             }
             None => &mut self.bytes,
         };
@@ -505,20 +505,20 @@ impl Encoder {
 
     /// Writes an unsigned varint.
     pub fn put_unsigned_varint(&mut self, value: u32) {
-        self.put_groups_of_seven(u64::from(value));
+        self.put_base128(u64::from(value));
     }
 
     /// Writes a zig-zag encoded 32-bit varint.
     pub fn put_varint(&mut self, value: i32) {
-        self.put_groups_of_seven(u64::from(((value << 1) ^ (value >> 31)) as u32));
+        self.put_base128(u64::from(((value << 1) ^ (value >> 31)) as u32));
     }
 
     /// Writes a zig-zag encoded 64-bit varint.
     pub fn put_varlong(&mut self, value: i64) {
-        self.put_groups_of_seven(((value << 1) ^ (value >> 63)) as u64);
+        self.put_base128(((value << 1) ^ (value >> 63)) as u64);
     }
 
-    fn put_groups_of_seven(&mut self, mut value: u64) {
+    fn put_base128(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.bytes.put_u8((value & 0x7f) as u8 | 0x80);
             value >>= 7;
@@ -542,7 +542,7 @@ impl Encoder {
         match value {
             None => self.put_unsigned_varint(0),
             Some(text) => {
-                if text.len() > LONGEST_STRING {
+                if text.len() > MAX_STRING_BYTES {
                     return Err(WireError::TooLong(text.len()));
                 }
                 self.put_compact_length(text.len())?;
@@ -577,7 +577,7 @@ impl Encoder {
     /// How many of these bytes [`Self::put_shared_bytes`] copies.
     pub(crate) fn bytes_copied(bytes: &Bytes) -> usize {
         match bytes.len() {
-            length if length >= SHARED_LEAST => 0,
+            length if length >= MIN_SHARED_BYTES => 0,
             length => length,
         }
     }
@@ -624,7 +624,7 @@ impl Tagged {
     pub fn new() -> Self {
         Self {
             count: 0,
-            fields: Encoder::flexible_form(),
+            fields: Encoder::new_flexible(),
         }
     }
 
@@ -634,7 +634,7 @@ impl Tagged {
         tag: u32,
         value: impl FnOnce(&mut Encoder) -> Result<(), WireError>,
     ) -> Result<(), WireError> {
-        let mut inner = Encoder::flexible_form();
+        let mut inner = Encoder::new_flexible();
         value(&mut inner)?;
         self.count += 1;
         self.fields.put_unsigned_varint(tag);

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kuorum_protocol::crc::{crc32c, crc32c_joined};
+use kuorum_protocol::crc::{crc32c, crc32c_concat};
 use kuorum_protocol::record::{BatchView, EndMarker, TransactionEnd};
 use kuorum_protocol::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
@@ -445,7 +445,7 @@ impl ProducerStates {
 fn checksum(version: u16, body: &[u8]) -> u32 {
     match version {
         0..=2 => crc32c(body),
-        _ => crc32c_joined(&version.to_be_bytes(), body),
+        _ => crc32c_concat(&version.to_be_bytes(), body),
     }
 }
 

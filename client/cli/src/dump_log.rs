@@ -275,7 +275,7 @@ impl Dump {
     }
 
     fn record(&self, record: &Record, control: bool) -> Result<(), Failure> {
-        let marker = control.then(|| match ControlType::of_record(record) {
+        let marker = control.then(|| match ControlType::from_record(record) {
             Some(ControlType::Abort) => "abort".to_owned(),
             Some(ControlType::Commit) => "commit".to_owned(),
             Some(ControlType::Unknown(kind)) => format!("marker {kind}"),

@@ -481,7 +481,7 @@ fn next_line(reader: &mut impl BufRead, cut: Cut, is_first: bool) -> Result<Opti
         return Ok(Some(line.slice_ref(text::line(&line))));
     }
     let unless = "if it is no text of lines, --raw takes it as it is";
-    let text = text::unmarked(&line).map_err(|error| format!("{error}; {unless}"))?;
+    let text = text::strip_bom(&line).map_err(|error| format!("{error}; {unless}"))?;
     if text::has_only_cr(text) {
         return Err(format!(
             "the lines end in CR alone, and LF is needed: convert them with tr '\\r' '\\n'; {unless}"

@@ -175,7 +175,7 @@ impl Fetched {
         let open = || RecordsReader::new(&self.bytes, DecompressLimit::CONSUMED);
         if batch.is_control() {
             let marker = open()?.next().transpose()?;
-            let kind = marker.as_ref().and_then(ControlType::of_record);
+            let kind = marker.as_ref().and_then(ControlType::from_record);
             self.aborted.on_marker(batch, kind);
             return Ok(true);
         }

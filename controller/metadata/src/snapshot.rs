@@ -12,7 +12,7 @@ use std::io::Read;
 
 use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
-use kuorum_protocol::crc::crc32c_joined;
+use kuorum_protocol::crc::crc32c_concat;
 
 const MAGIC: [u8; 8] = *b"KUORSNAP";
 const HISTORY_MAGIC: [u8; 8] = *b"KUORHIST";
@@ -76,7 +76,7 @@ fn seal(magic: [u8; 8], offset: i64, text: &[u8]) -> Vec<u8> {
     bytes.extend(offset.to_be_bytes());
     bytes.extend((text.len() as u64).to_be_bytes());
     bytes.extend((body.len() as u64).to_be_bytes());
-    let crc = crc32c_joined(&bytes, &body);
+    let crc = crc32c_concat(&bytes, &body);
     bytes.extend(crc.to_be_bytes());
     bytes.extend(body);
     bytes
@@ -128,7 +128,7 @@ fn open(magic: [u8; 8], bytes: &[u8]) -> Result<(i64, Vec<u8>), SnapshotError> {
         return Err(SnapshotError::WrongLength { expected, found });
     }
     let body = &bytes[ENVELOPE..];
-    let crc = crc32c_joined(&bytes[..HEADER], body);
+    let crc = crc32c_concat(&bytes[..HEADER], body);
     if crc.to_be_bytes() != bytes[HEADER..ENVELOPE] {
         return Err(SnapshotError::Damaged);
     }

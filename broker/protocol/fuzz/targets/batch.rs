@@ -1,5 +1,5 @@
-//! Batches as they come: views, the walk over several, the checks of Produce. The second pass mends
-//! magic, length and CRC first, so that the checks behind them are reached too.
+//! Fuzzes batch views, iteration over several batches, and Produce validation. The second pass
+//! repairs the magic, length and CRC first, so that the later checks are reached too.
 
 #![no_main]
 
@@ -44,7 +44,7 @@ fuzz_target!(|data: &[u8]| {
     mended[8..12].copy_from_slice(&length.to_be_bytes());
     mended[16] = 2;
     if let Ok(mut batch) = BatchMut::parse(&mut mended) {
-        batch.renew_crc();
+        batch.update_crc();
     }
     assert!(BatchView::parse(&mended).is_ok_and(|batch| batch.crc_is_valid()));
     look(&mended);

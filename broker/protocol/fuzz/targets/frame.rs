@@ -1,5 +1,4 @@
-//! A frame as a broker meets it: header, then body. It is read or refused, and what is read can be
-//! written again.
+//! Fuzzes a whole frame: header, then body. A frame that decodes must encode again.
 
 #![no_main]
 

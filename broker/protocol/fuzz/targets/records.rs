@@ -1,6 +1,6 @@
-//! The records of a batch that is whole and has a good CRC: one byte chooses the codec, two the
-//! count, the rest is the payload. No payload grows beyond its limit. What is valid stays so when
-//! it is compressed in another way.
+//! Fuzzes the records of a complete batch with a valid CRC: one byte selects the codec, two the
+//! count, and the rest is the payload. Decompression must respect its limit, and a valid batch must
+//! stay valid after recompression.
 
 #![no_main]
 
@@ -33,7 +33,7 @@ fuzz_target!(|data: &[u8]| {
     bytes.extend_from_slice(payload);
     BatchMut::parse(&mut bytes)
         .expect("magic and length are good")
-        .renew_crc();
+        .update_crc();
 
     let limits = ProduceLimits {
         decompress: LIMIT,

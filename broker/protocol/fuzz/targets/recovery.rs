@@ -1,6 +1,6 @@
-//! A restart after damage: a log is written, its process killed, bytes of its files changed, and
-//! the log opened again. It opens or says why not; what it hands out is sound and in order; and
-//! opening it once more loses nothing in silence.
+//! Fuzzes recovery: writes a log, kills its process, corrupts its files and reopens it. Opening
+//! must succeed or return an error, reads must return valid batches in order, and a second recovery
+//! must report any data that it drops.
 
 #![no_main]
 
@@ -9,7 +9,7 @@ use kuorum_protocol::{LeaderEpoch, Now, Offset, Timestamp};
 use kuorum_storage::{Dir, DirFile, Known, Log, LogConfig, SimDir};
 use libfuzzer_sys::fuzz_target;
 
-/// What the first bytes of the input decide.
+/// Takes the test's choices from the fuzzer's input.
 struct Plan {
     batches: u8,
     records: u8,
@@ -59,7 +59,7 @@ fn write(dir: &SimDir, plan: &Plan) -> Known {
     known
 }
 
-/// Changes files by what the input says: which, where, and what to.
+/// Corrupts files. The input selects the file, the position and the new value.
 fn damage(dir: &SimDir, mut script: &[u8]) {
     let names = dir.list().expect("the directory exists");
     while let [which, high, low, length, rest @ ..] = script {
@@ -79,7 +79,7 @@ fn damage(dir: &SimDir, mut script: &[u8]) {
     }
 }
 
-/// Everything the log hands out is whole, sound and without a gap.
+/// Checks that the log returns complete, valid batches without offset gaps.
 fn read_all(log: &Log<SimDir>) {
     let mut next = log.start_offset();
     while next < log.end_offset() {
@@ -133,8 +133,8 @@ fuzz_target!(|data: &[u8]| {
     let (log, recovery) = again.expect("what opened once opens again");
     assert_eq!(log.start_offset(), start);
     assert!(log.end_offset() <= end);
-    // The first opening believed what lies below the recovery point; a later one may look, and then
-    // has to say so.
+    // The first recovery trusted the data below the recovery point. A later one may scan it, and
+    // must then report any damage.
     assert!(log.end_offset() == end || recovery.corruption.is_some());
     read_all(&log);
 });

@@ -1,5 +1,5 @@
-//! The body of a response: two bytes choose the API and the version, the rest is the body. What is
-//! read can be written, and reads the same again.
+//! Fuzzes response bodies: two bytes select the API and the version, and the rest is the body. A
+//! body that decodes must survive a round trip.
 
 #![no_main]
 

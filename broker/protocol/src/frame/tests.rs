@@ -1,4 +1,4 @@
-//! Frames byte by byte: the forms of the headers, and the way out of a version nobody knows.
+//! Tests the bytes of frame headers, and the ApiVersions fallback for unknown versions.
 
 use bytes::{Buf, Bytes};
 
@@ -41,7 +41,7 @@ fn request_headers() {
             header(ApiKey::ApiVersions, 3, None),
             &[0, 18, 0, 3, 0, 0, 0, 7, 0xff, 0xff, 0],
         ),
-        // A version from the future still has a header that can be read.
+        // The header of an unknown future version can still be decoded.
         (
             header(ApiKey::ApiVersions, 99, None),
             &[0, 18, 0, 99, 0, 0, 0, 7, 0xff, 0xff, 0],
@@ -56,8 +56,8 @@ fn request_headers() {
     }
 }
 
-/// Latin-1, a cut character, nothing but bad bytes: a name that is only shown is no reason to
-/// leave.
+/// The client id is only displayed, so Latin-1, a truncated character or invalid bytes must not
+/// close the connection.
 #[test]
 fn a_client_that_is_not_called_in_utf_8_is_read() {
     for (client_id, shown) in [
@@ -76,7 +76,8 @@ fn a_client_that_is_not_called_in_utf_8_is_read() {
     }
 }
 
-/// The software's name is only shown as well; the name of a topic is a key, and nothing is guessed.
+/// The client software name is also only displayed. A topic name is a key, so it must be valid
+/// UTF-8.
 #[test]
 fn bad_bytes_are_replaced_only_where_they_are_shown() {
     let software = Bytes::from_static(&[2, 0xfc, 2, b'1', 0]);
@@ -212,7 +213,7 @@ fn an_answer_to_api_versions_in_the_version_asked_for() {
 }
 
 #[test]
-#[should_panic(expected = "the header speaks of the body it stands before")]
+#[should_panic(expected = "the header's API key must match the body")]
 fn a_header_of_another_api_is_a_mistake_of_the_caller() {
     let header = header(ApiKey::DescribeCluster, 0, None);
     let _ = encode_request(&header, &ApiVersionsRequest::default());

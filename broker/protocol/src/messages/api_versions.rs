@@ -12,7 +12,7 @@ use crate::wire::{Decoder, WireError};
 /// the handler can validate them and report an error in the response.
 pub fn decode_request(version: i16, body: Bytes) -> Result<ApiVersionsRequest, WireError> {
     let mut input = Decoder::new(body);
-    input.set_only_shown(true);
+    input.set_lossy_utf8(true);
     let request = ApiVersionsRequest::decode(version, &mut input)?;
     input.finish().map(|()| request)
 }

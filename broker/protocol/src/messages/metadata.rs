@@ -26,7 +26,7 @@ pub fn decode_request(version: i16, body: Bytes) -> Result<MetadataRequest, Wire
 }
 
 /// The value of an authorized operations field that was not requested.
-pub const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
+pub const AUTHORIZED_OPERATIONS_OMITTED: i32 = i32::MIN;
 
 message! {
     /// A Metadata request.
@@ -62,7 +62,7 @@ message! {
         /// The topics.
         topics: Vec<MetadataResponseTopic> [0..],
         /// The client's authorized operations on the cluster, as a bit set.
-        cluster_authorized_operations: i32 [8..=10] = OPERATIONS_NOT_ASKED,
+        cluster_authorized_operations: i32 [8..=10] = AUTHORIZED_OPERATIONS_OMITTED,
         /// The top-level error code, or 0 (KIP-1102).
         error_code: i16 [13..],
     }
@@ -92,7 +92,7 @@ message! {
         /// The topic's partitions.
         partitions: Vec<MetadataResponsePartition> [0..],
         /// The client's authorized operations on the topic, as a bit set.
-        topic_authorized_operations: i32 [8..] = OPERATIONS_NOT_ASKED,
+        topic_authorized_operations: i32 [8..] = AUTHORIZED_OPERATIONS_OMITTED,
     }
 
     /// One partition.

@@ -1,5 +1,5 @@
-//! Every message at every version: against itself, against another implementation, and against
-//! hostile bytes.
+//! Tests every message at every version: round trips, agreement with the `kafka_protocol` crate,
+//! and malformed input.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message as TheirMessage};
@@ -12,7 +12,7 @@ use crate::frame::decode_body;
 use crate::message::Message;
 use crate::wire::{Encoder, WireError};
 
-/// What another implementation's message can do.
+/// The traits that the tests need of a `kafka_protocol` message.
 pub(crate) trait Theirs:
     TheirMessage + HeaderVersion + Encodable + Decodable + std::fmt::Debug
 {
@@ -33,8 +33,8 @@ fn encode<M: Message>(version: i16, message: &M) -> Bytes {
     out.finish()
 }
 
-/// `{:?}` of both implementations says the same once names of types, and what only one of them
-/// keeps, are gone.
+/// Removes type names, and fields that only one implementation has, so that the `Debug` outputs of
+/// both can be compared.
 fn normalised(debug: &str) -> String {
     const WRAPPERS: [&str; 5] = [
         "BrokerId",
@@ -87,8 +87,8 @@ fn normalised(debug: &str) -> String {
             c => out.push(c),
         }
     }
-    // An absent nullable field is null here and empty there; the bytes tell the two apart where
-    // they matter.
+    // An absent nullable field is null here and empty in `kafka_protocol`. The byte comparison
+    // distinguishes the two where it matters.
     out.replace(", unknown_tagged_fields: {}", "")
         // Fields of versions that are not stable yet, which this crate does not have.
         .replace(", enable_2_pc: false, keep_prepared_txn: false", "")
@@ -105,8 +105,8 @@ fn normalised(debug: &str) -> String {
         .replace("Some([])", "None")
 }
 
-/// What the other implementation does not have yet: offsets by topic id (KIP-848), markers that say
-/// their version (KIP-1228).
+/// The versions that `kafka_protocol` lacks: offsets by topic id (KIP-848) and markers with a
+/// transaction version (KIP-1228).
 const ONLY_HERE: [(&str, i16); 5] = [
     ("OffsetCommitRequest", 10),
     ("OffsetFetchRequest", 10),
@@ -115,7 +115,8 @@ const ONLY_HERE: [(&str, i16); 5] = [
     ("WriteTxnMarkersResponse", 2),
 ];
 
-/// What we write we read back, and so does another implementation, name by name and byte for byte.
+/// Checks that both implementations decode our encoding to the same fields, and encode the same
+/// bytes.
 struct SameAsTheirs(Random);
 
 impl Visitor for SameAsTheirs {
@@ -152,10 +153,10 @@ impl Visitor for SameAsTheirs {
     }
 }
 
-/// Every place where bytes can end is an error, and so is a byte too many.
-struct Ends(Random);
+/// Checks that a truncated body is an error, and so is a trailing byte.
+struct Truncation(Random);
 
-impl Visitor for Ends {
+impl Visitor for Truncation {
     fn visit<M: Message + Sample, T: Theirs>(&mut self, name: &str) {
         for version in M::API.versions() {
             let bytes = encode(version, &M::sample(version, &mut self.0));
@@ -176,12 +177,12 @@ impl Visitor for Ends {
     }
 }
 
-/// Damaged bytes are an error or another message, and never more.
+/// Checks that corrupt bytes decode to an error or to a message that survives a round trip.
 struct Damage(Random);
 
 impl Visitor for Damage {
     fn visit<M: Message + Sample, T: Theirs>(&mut self, name: &str) {
-        const LIES: [&[u8]; 5] = [
+        const BAD_LENGTHS: [&[u8]; 5] = [
             &[0x7f, 0xff, 0xff, 0xff],
             &[0x80, 0, 0, 0],
             &[0xff, 0xff, 0xff, 0xff, 0x0f],
@@ -195,10 +196,10 @@ impl Visitor for Damage {
             }
             for _ in 0..16 {
                 let at = self.0.below(bytes.len() as u64) as usize;
-                let lie = LIES[self.0.below(LIES.len() as u64) as usize];
-                let end = (at + lie.len()).min(bytes.len());
+                let bad_length = BAD_LENGTHS[self.0.below(BAD_LENGTHS.len() as u64) as usize];
+                let end = (at + bad_length.len()).min(bytes.len());
                 let saved = bytes.clone();
-                bytes[at..end].copy_from_slice(&lie[..end - at]);
+                bytes[at..end].copy_from_slice(&bad_length[..end - at]);
                 if let Ok(message) = decode_body::<M>(version, Bytes::from(bytes.clone())) {
                     let again = decode_body::<M>(version, encode(version, &message));
                     // Compared as text, because a damaged float may be NaN.
@@ -232,15 +233,15 @@ proptest! {
 #[test]
 fn every_message_ends_where_it_ends() {
     for seed in 0..3 {
-        for_every_message(&mut Ends(Random(seed)));
+        for_every_message(&mut Truncation(Random(seed)));
     }
 }
 
-/// The longest lie an array can tell, in every message that begins with one.
+/// Tries the largest array counts at each of the first positions of every message.
 #[test]
 fn a_count_is_believed_only_as_far_as_the_bytes_go() {
-    struct Liar;
-    impl Visitor for Liar {
+    struct HugeCounts;
+    impl Visitor for HugeCounts {
         fn visit<M: Message + Sample, T: Theirs>(&mut self, name: &str) {
             for version in M::API.versions() {
                 for head in 0..24 {
@@ -250,7 +251,7 @@ fn a_count_is_believed_only_as_far_as_the_bytes_go() {
                             .collect();
                         let decoded = decode_body::<M>(version, bytes.clone());
                         if let Ok(message) = decoded {
-                            // Then the lie sat in a number, which may be anything.
+                            // The bytes fell into a numeric field, where any value is valid.
                             assert!(format!("{message:?}").len() < 4096, "{name} {version}");
                         }
                     }
@@ -258,7 +259,7 @@ fn a_count_is_believed_only_as_far_as_the_bytes_go() {
             }
         }
     }
-    for_every_message(&mut Liar);
+    for_every_message(&mut HugeCounts);
 }
 
 #[test]
@@ -440,10 +441,10 @@ fn a_message_tells_the_errors_in_it_however_deep() {
         }],
         ..FetchResponse::default()
     };
-    let mut told = Vec::new();
-    response.errors(&mut |code| told.push(code));
-    assert_eq!(told, [71, 6, 74, 6]);
-    let mut told = Vec::new();
-    FetchResponse::default().errors(&mut |code| told.push(code));
-    assert_eq!(told, [0; 0]);
+    let mut reported = Vec::new();
+    response.errors(&mut |code| reported.push(code));
+    assert_eq!(reported, [71, 6, 74, 6]);
+    let mut reported = Vec::new();
+    FetchResponse::default().errors(&mut |code| reported.push(code));
+    assert_eq!(reported, [0; 0]);
 }

@@ -8,7 +8,6 @@ use std::ops::Range;
 use thiserror::Error;
 
 use super::compression::Codec;
-pub use super::validate::{InvalidBatch, ProduceLimits, Produced, validate_produced};
 use crate::crc::crc32c;
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use crate::time::Timestamp;
@@ -59,7 +58,7 @@ pub mod attributes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BatchError {
     /// The input ends before the batch does. More bytes may complete it.
-    #[error("the batch needs {needed} bytes and {available} are here")]
+    #[error("the batch is truncated: expected {needed} bytes, found {available}")]
     Truncated {
         /// The number of bytes that the batch needs, as far as is known.
         needed: usize,
@@ -67,10 +66,10 @@ pub enum BatchError {
         available: usize,
     },
     /// The magic is not 2.
-    #[error("magic {0} is not 2")]
+    #[error("unsupported magic byte {0}, expected 2")]
     BadMagic(i8),
     /// The length field is invalid for this format.
-    #[error("a batch cannot have the length {0}")]
+    #[error("invalid batch length {0}")]
     BadLength(i32),
 }
 
@@ -197,7 +196,7 @@ impl<'a> BatchView<'a> {
 
     /// The compression codec. An unrecognized id yields [`Codec::Unknown`].
     pub fn compression(&self) -> Codec {
-        Codec::of_attributes(self.attributes())
+        Codec::from_attributes(self.attributes())
     }
 
     /// Whether the timestamp type is LogAppendTime.
@@ -353,13 +352,13 @@ impl<'a> BatchMut<'a> {
         let attributes = self.view().attributes() | attributes::LOG_APPEND_TIME;
         self.bytes[ATTRIBUTES].copy_from_slice(&attributes.to_be_bytes());
         self.bytes[MAX_TIMESTAMP].copy_from_slice(&timestamp.0.to_be_bytes());
-        self.renew_crc();
+        self.update_crc();
     }
 
     /// Sets the maximum timestamp and recomputes the CRC. The records are not modified.
     pub fn set_max_timestamp(&mut self, timestamp: Timestamp) {
         self.bytes[MAX_TIMESTAMP].copy_from_slice(&timestamp.0.to_be_bytes());
-        self.renew_crc();
+        self.update_crc();
     }
 
     /// Sets the producer id, epoch and base sequence, and recomputes the CRC. Only the batch's
@@ -368,11 +367,11 @@ impl<'a> BatchMut<'a> {
         self.bytes[PRODUCER_ID].copy_from_slice(&id.0.to_be_bytes());
         self.bytes[PRODUCER_EPOCH].copy_from_slice(&epoch.0.to_be_bytes());
         self.bytes[BASE_SEQUENCE].copy_from_slice(&base.0.to_be_bytes());
-        self.renew_crc();
+        self.update_crc();
     }
 
     /// Recomputes and stores the CRC.
-    pub fn renew_crc(&mut self) {
+    pub fn update_crc(&mut self) {
         let crc = crc32c(&self.bytes[CRC_BEGIN..]);
         self.bytes[CRC].copy_from_slice(&crc.to_be_bytes());
     }
@@ -407,7 +406,7 @@ pub(crate) fn write_header(batch: &mut [u8], fields: &HeaderFields) {
     batch[PRODUCER_EPOCH].copy_from_slice(&fields.producer_epoch.0.to_be_bytes());
     batch[BASE_SEQUENCE].copy_from_slice(&fields.base_sequence.0.to_be_bytes());
     batch[RECORD_COUNT].copy_from_slice(&fields.record_count.to_be_bytes());
-    BatchMut { bytes: batch }.renew_crc();
+    BatchMut { bytes: batch }.update_crc();
 }
 
 /// Updates the length, codec and CRC of a header copied from another batch, after the records have
@@ -415,26 +414,26 @@ pub(crate) fn write_header(batch: &mut [u8], fields: &HeaderFields) {
 ///
 /// # Panics
 /// If the batch is 2 GiB or larger.
-pub(crate) fn amend_header(batch: &mut [u8], codec: Codec) {
+pub(crate) fn update_header(batch: &mut [u8], codec: Codec) {
     let length = i32::try_from(batch.len() - LOG_OVERHEAD).expect("a batch is smaller than 2 GiB");
     batch[LENGTH].copy_from_slice(&length.to_be_bytes());
     let mut batch = BatchMut { bytes: batch };
     let attributes = batch.view().attributes() & !attributes::CODEC_MASK | codec.id();
     batch.bytes[ATTRIBUTES].copy_from_slice(&attributes.to_be_bytes());
-    batch.renew_crc();
+    batch.update_crc();
 }
 
 /// Updates a header copied from another batch to describe the `count` records that were kept from
-/// it. Sets the base and maximum timestamps and, if `gets_horizon`, marks the base timestamp as a
+/// it. Sets the base and maximum timestamps and, if `sets_delete_horizon`, marks the base timestamp as a
 /// delete horizon.
 ///
 /// # Panics
 /// If the batch is 2 GiB or larger.
-pub(crate) fn amend_records(
+pub(crate) fn update_record_fields(
     batch: &mut [u8],
     count: i32,
     (base, highest): (Timestamp, Timestamp),
-    gets_horizon: bool,
+    sets_delete_horizon: bool,
 ) {
     batch[RECORD_COUNT].copy_from_slice(&count.to_be_bytes());
     batch[BASE_TIMESTAMP].copy_from_slice(&base.0.to_be_bytes());
@@ -445,11 +444,11 @@ pub(crate) fn amend_records(
             kept &= !attributes::DELETE_HORIZON;
             Codec::None
         }
-        _ => Codec::of_attributes(kept),
+        _ => Codec::from_attributes(kept),
     };
-    if gets_horizon {
+    if sets_delete_horizon {
         kept |= attributes::DELETE_HORIZON;
     }
     batch[ATTRIBUTES].copy_from_slice(&kept.to_be_bytes());
-    amend_header(batch, codec);
+    update_header(batch, codec);
 }

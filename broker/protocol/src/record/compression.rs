@@ -38,7 +38,7 @@ pub enum Codec {
 
 impl Codec {
     /// Returns the codec selected by a batch's attributes.
-    pub fn of_attributes(attributes: i16) -> Self {
+    pub fn from_attributes(attributes: i16) -> Self {
         match attributes & CODEC_MASK {
             0 => Self::None,
             1 => Self::Gzip,
@@ -96,7 +96,7 @@ impl std::fmt::Display for Codec {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CompressionError {
     /// The codec id is not recognized.
-    #[error("there is no codec {0}")]
+    #[error("unknown compression codec {0}")]
     UnknownCodec(u8),
     /// The data is invalid for the codec, or not every client can read it.
     #[error("the {codec} data cannot be read: {reason}")]
@@ -192,7 +192,7 @@ impl DecompressLimit {
 pub fn compress(codec: Codec, input: &[u8]) -> Result<Vec<u8>, CompressionError> {
     let mut out = Vec::new();
     compress_into(Compression::of(codec), &mut &*input, input.len(), &mut out)
-        .map_err(|error| CompressionError::of_reading(codec, error))?;
+        .map_err(|error| CompressionError::from_io(codec, error))?;
     Ok(out)
 }
 
@@ -220,10 +220,13 @@ pub(crate) fn compress_into(
 ///
 /// # Errors
 /// `Malformed` if any of these clients would reject the options.
-pub(crate) fn readable_by_all(codec: Codec, input: &[u8]) -> Result<(), CompressionError> {
+pub(crate) fn check_client_compatibility(
+    codec: Codec,
+    input: &[u8],
+) -> Result<(), CompressionError> {
     let readable = match codec {
-        Codec::Gzip => gzip::readable_by_all(input),
-        Codec::Lz4 => lz4::readable_by_all(input),
+        Codec::Gzip => gzip::check_client_compatibility(input),
+        Codec::Lz4 => lz4::check_client_compatibility(input),
         // For these codecs, decompression already rejects whatever the clients reject.
         Codec::None | Codec::Snappy | Codec::Zstd | Codec::Unknown(_) => Ok(()),
     };
@@ -242,13 +245,13 @@ pub fn decompress(
     let mut reader = Decompressor::new(codec, input, limit)?;
     let mut out = Vec::new();
     let read = reader.read_to_end(&mut out);
-    read.map_err(|error| CompressionError::of_reading(codec, error))?;
+    read.map_err(|error| CompressionError::from_io(codec, error))?;
     Ok(out.into())
 }
 
 impl CompressionError {
     /// Converts an I/O error returned by a [`Decompressor`].
-    pub(crate) fn of_reading(codec: Codec, error: io::Error) -> Self {
+    pub(crate) fn from_io(codec: Codec, error: io::Error) -> Self {
         let malformed = |error: io::Error| Self::malformed(codec, &error);
         error.downcast::<Self>().unwrap_or_else(malformed)
     }
@@ -331,7 +334,7 @@ impl<'a> Decompressor<'a> {
     }
 
     /// Returns the number of bytes decompressed so far.
-    pub(crate) fn unpacked(&self) -> usize {
+    pub(crate) fn decompressed_bytes(&self) -> usize {
         self.limit - self.left
     }
 }
@@ -349,7 +352,7 @@ impl Read for Decompressor<'_> {
         }
         let behind = self.rest.0.get().len();
         if read == 0 && !buffer.is_empty() && behind > 0 {
-            let reason = format!("{behind} bytes follow its end");
+            let reason = format!("{behind} bytes follow the compressed data");
             return Err(io::Error::other(CompressionError::malformed(
                 self.codec, &reason,
             )));

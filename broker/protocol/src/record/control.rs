@@ -24,7 +24,7 @@ pub enum ControlType {
 
 impl ControlType {
     /// Parses the type from a control record's key. Returns `None` if the key is too short.
-    pub fn of_key(key: &[u8]) -> Option<Self> {
+    pub fn from_key(key: &[u8]) -> Option<Self> {
         let kind: [u8; 2] = key.get(2..4)?.try_into().ok()?;
         Some(match i16::from_be_bytes(kind) {
             0 => Self::Abort,
@@ -34,8 +34,8 @@ impl ControlType {
     }
 
     /// The type of a record that was read from a control batch.
-    pub fn of_record(record: &Record) -> Option<Self> {
-        Self::of_key(record.key.as_deref()?)
+    pub fn from_record(record: &Record) -> Option<Self> {
+        Self::from_key(record.key.as_deref()?)
     }
 
     fn id(self) -> i16 {
@@ -65,7 +65,7 @@ impl EndMarker {
         }
         let marker = RawRecords::new(batch.payload(), batch.record_count()).next()?;
         let marker = marker.ok()?;
-        let committed = match ControlType::of_key(marker.key?)? {
+        let committed = match ControlType::from_key(marker.key?)? {
             ControlType::Abort => false,
             ControlType::Commit => true,
             ControlType::Unknown(_) => return None,

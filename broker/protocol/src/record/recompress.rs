@@ -6,7 +6,7 @@ use std::io::{self, Write};
 
 use bytes::BytesMut;
 
-use super::batch::{HEADER_SIZE, amend_header};
+use super::batch::{HEADER_SIZE, update_header};
 use super::compression::{Codec, CompressionError, DecompressLimit, Decompressor, compress_into};
 use super::validate::{InvalidBatch, ProduceLimits, Produced};
 
@@ -37,7 +37,7 @@ pub fn recompress(
         if let Err(error) = compressed
             && !out.full
         {
-            let error = CompressionError::of_reading(to.codec, error);
+            let error = CompressionError::from_io(to.codec, error);
             return Err(InvalidBatch::Records(error.into()));
         }
     }
@@ -47,7 +47,7 @@ pub fn recompress(
             max: limits.max_message_bytes,
         });
     }
-    amend_header(&mut out.bytes, to.codec);
+    update_header(&mut out.bytes, to.codec);
     Ok(Some(out.bytes))
 }
 

@@ -17,12 +17,12 @@ use crate::time::Timestamp;
 
 /// The minimum record size: one byte each for the length, attributes, timestamp, offset, key, value
 /// and header count.
-pub const SMALLEST_RECORD: usize = 7;
+pub const MIN_RECORD_SIZE: usize = 7;
 
 /// The maximum size of a varint, in bytes.
-const LONGEST_VARINT: usize = 10;
+const MAX_VARINT_BYTES: usize = 10;
 
-const BEYOND_THE_BATCH: &str = "its length points beyond the batch";
+const LENGTH_EXCEEDS_BATCH: &str = "its length points beyond the batch";
 
 /// A decoded record, as an application sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -106,15 +106,17 @@ impl<'a> RawRecord<'a> {
     pub(crate) fn read(payload: &mut &'a [u8]) -> Result<Self, &'static str> {
         let length = read_int(payload).ok_or("its length is cut off")?;
         let length = usize::try_from(length).map_err(|_| "its length is negative")?;
-        let (body, rest) = payload.split_at_checked(length).ok_or(BEYOND_THE_BATCH)?;
-        let record = Self::of_body(body)?;
+        let (body, rest) = payload
+            .split_at_checked(length)
+            .ok_or(LENGTH_EXCEEDS_BATCH)?;
+        let record = Self::from_body(body)?;
         *payload = rest;
         Ok(record)
     }
 
     /// Parses a record from `body`, which is the whole record without its length prefix.
     #[inline]
-    fn of_body(mut body: &'a [u8]) -> Result<Self, &'static str> {
+    fn from_body(mut body: &'a [u8]) -> Result<Self, &'static str> {
         let (_attributes, after) = body.split_first().ok_or("its attributes are cut off")?;
         body = after;
         let timestamp_delta = read_long(&mut body).ok_or("its timestamp is cut off")?;
@@ -268,10 +270,10 @@ impl<'a> RecordHeads<'a> {
     }
 
     /// How many bytes have been decompressed so far.
-    pub(crate) fn unpacked(&self) -> usize {
+    pub(crate) fn decompressed_bytes(&self) -> usize {
         match self {
             Self::Plain(_) => 0,
-            Self::Compressed(records) => records.input.get_ref().unpacked(),
+            Self::Compressed(records) => records.input.get_ref().decompressed_bytes(),
         }
     }
 }
@@ -334,7 +336,7 @@ impl StreamedRecords<'_> {
     /// Returns the next record, or `None` after the last one that the header declares.
     fn read_next(&mut self) -> Result<Option<RecordHead>, RecordError> {
         let (codec, index) = (self.codec, self.index);
-        let broken = |error: io::Error| CompressionError::of_reading(codec, error);
+        let broken = |error: io::Error| CompressionError::from_io(codec, error);
         let ahead = self.input.fill_buf().map_err(broken)?.len();
         if index >= self.count {
             return match ahead {
@@ -350,12 +352,12 @@ impl StreamedRecords<'_> {
         }
         self.index += 1;
         self.read_head().map(Some).map_err(|unread| match unread {
-            Unread::Malformed(reason) => RecordError::Malformed { index, reason },
-            Unread::Broken(error) => broken(error).into(),
+            ReadFailure::Malformed(reason) => RecordError::Malformed { index, reason },
+            ReadFailure::Io(error) => broken(error).into(),
         })
     }
 
-    fn read_head(&mut self) -> Result<RecordHead, Unread> {
+    fn read_head(&mut self) -> Result<RecordHead, ReadFailure> {
         let mut length = Body {
             input: &mut self.input,
             left: usize::MAX,
@@ -393,21 +395,21 @@ impl StreamedRecords<'_> {
 }
 
 /// Why a record could not be read to its end.
-enum Unread {
+enum ReadFailure {
     Malformed(&'static str),
     /// The codec's error.
-    Broken(io::Error),
+    Io(io::Error),
 }
 
-impl From<&'static str> for Unread {
+impl From<&'static str> for ReadFailure {
     fn from(reason: &'static str) -> Self {
         Self::Malformed(reason)
     }
 }
 
-impl From<io::Error> for Unread {
+impl From<io::Error> for ReadFailure {
     fn from(error: io::Error) -> Self {
-        Self::Broken(error)
+        Self::Io(error)
     }
 }
 
@@ -418,9 +420,9 @@ struct Body<'r, R> {
 }
 
 impl<R: BufRead> Body<'_, R> {
-    fn byte(&mut self, cut_off: &'static str) -> Result<u8, Unread> {
-        self.left = self.left.checked_sub(1).ok_or(cut_off)?;
-        let byte = *self.input.fill_buf()?.first().ok_or(BEYOND_THE_BATCH)?;
+    fn byte(&mut self, truncated: &'static str) -> Result<u8, ReadFailure> {
+        self.left = self.left.checked_sub(1).ok_or(truncated)?;
+        let byte = *self.input.fill_buf()?.first().ok_or(LENGTH_EXCEEDS_BATCH)?;
         self.input.consume(1);
         Ok(byte)
     }
@@ -428,20 +430,20 @@ impl<R: BufRead> Body<'_, R> {
     fn number<N>(
         &mut self,
         read: fn(&mut &[u8]) -> Option<N>,
-        cut_off: &'static str,
-    ) -> Result<N, Unread> {
-        let mut bytes = [0; LONGEST_VARINT];
+        truncated: &'static str,
+    ) -> Result<N, ReadFailure> {
+        let mut bytes = [0; MAX_VARINT_BYTES];
         for at in 0..bytes.len() {
-            bytes[at] = self.byte(cut_off)?;
+            bytes[at] = self.byte(truncated)?;
             if bytes[at] & 0x80 == 0 {
-                return Ok(read(&mut &bytes[..=at]).ok_or(cut_off)?);
+                return Ok(read(&mut &bytes[..=at]).ok_or(truncated)?);
             }
         }
-        Err(cut_off.into())
+        Err(truncated.into())
     }
 
     /// Skips a nullable byte string. Returns whether it was non-null.
-    fn skip_nullable(&mut self) -> Result<bool, Unread> {
+    fn skip_nullable(&mut self) -> Result<bool, ReadFailure> {
         let length = self.number(read_int, "a length is cut off")?;
         if length == -1 {
             return Ok(false);
@@ -452,7 +454,7 @@ impl<R: BufRead> Body<'_, R> {
         while length > 0 {
             let here = self.input.fill_buf()?.len().min(length);
             if here == 0 {
-                return Err(BEYOND_THE_BATCH.into());
+                return Err(LENGTH_EXCEEDS_BATCH.into());
             }
             self.input.consume(here);
             length -= here;

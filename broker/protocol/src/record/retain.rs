@@ -5,7 +5,9 @@
 
 use std::borrow::Cow;
 
-use super::batch::{BatchMut, BatchView, HEADER_SIZE, HeaderFields, amend_records, write_header};
+use super::batch::{
+    BatchMut, BatchView, HEADER_SIZE, HeaderFields, update_record_fields, write_header,
+};
 use super::compression::{Codec, DecompressLimit, compress, decompress};
 use super::record::{RawRecord, RawRecords, RecordError};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
@@ -37,7 +39,7 @@ fn payload<'a>(batch: &BatchView<'a>) -> Result<Cow<'a, [u8]>, RecordError> {
 ///
 /// # Errors
 /// If the records cannot be read.
-pub fn look_at_records(
+pub fn for_each_record(
     batch: &BatchView<'_>,
     mut look: impl FnMut(Offset, &RawRecord<'_>),
 ) -> Result<(), RecordError> {
@@ -76,12 +78,12 @@ pub fn retain(
     if kept.is_empty() {
         return Ok(Retained::Nothing);
     }
-    let gets_horizon = has_tombstone && !batch.has_delete_horizon();
-    if kept.len() == batch.record_count() as usize && !gets_horizon {
+    let sets_delete_horizon = has_tombstone && !batch.has_delete_horizon();
+    if kept.len() == batch.record_count() as usize && !sets_delete_horizon {
         return Ok(Retained::Unchanged);
     }
     let before = batch.base_timestamp();
-    let base = match gets_horizon {
+    let base = match sets_delete_horizon {
         true => horizon,
         false => before,
     };
@@ -101,8 +103,8 @@ pub fn retain(
         true => batch.max_timestamp(),
         false => latest,
     };
-    let count = i32::try_from(kept.len()).expect("no more than there were");
-    amend_records(&mut bytes, count, (base, latest), gets_horizon);
+    let count = i32::try_from(kept.len()).expect("the record count cannot grow");
+    update_record_fields(&mut bytes, count, (base, latest), sets_delete_horizon);
     Ok(Retained::Rewritten(bytes))
 }
 
@@ -111,7 +113,7 @@ pub fn retain(
 pub fn without_records(batch: &BatchView<'_>) -> Vec<u8> {
     let mut bytes = batch.as_bytes()[..HEADER_SIZE].to_vec();
     let times = (Timestamp::NONE, batch.max_timestamp());
-    amend_records(&mut bytes, 0, times, false);
+    update_record_fields(&mut bytes, 0, times, false);
     bytes
 }
 
@@ -122,8 +124,8 @@ pub fn without_records(batch: &BatchView<'_>) -> Vec<u8> {
 /// If the range is empty or larger than a batch can cover.
 pub fn filler(base: Offset, next: Offset, epoch: LeaderEpoch) -> Vec<u8> {
     let mut bytes = vec![0; HEADER_SIZE];
-    let delta = i32::try_from(next.0 - base.0 - 1).expect("no more offsets than a batch covers");
-    assert!(delta >= 0, "it covers something");
+    let delta = i32::try_from(next.0 - base.0 - 1).expect("the offset range fits in one batch");
+    assert!(delta >= 0, "the offset range is not empty");
     write_header(
         &mut bytes,
         &HeaderFields {
@@ -137,7 +139,7 @@ pub fn filler(base: Offset, next: Offset, epoch: LeaderEpoch) -> Vec<u8> {
             record_count: 0,
         },
     );
-    let mut batch = BatchMut::parse(&mut bytes).expect("it was written a moment ago");
+    let mut batch = BatchMut::parse(&mut bytes).expect("the batch was just encoded");
     batch.set_base_offset(base);
     batch.set_leader_epoch(epoch);
     bytes

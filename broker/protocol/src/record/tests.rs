@@ -9,7 +9,7 @@ use super::compression::{
 use super::control::{ControlType, EndMarker, TransactionEnd, end_marker};
 use super::recompress::recompress;
 use super::record::{Record, RecordError, RecordsReader, find_record};
-use super::retain::{Retained, filler, is_filler, look_at_records, retain, without_records};
+use super::retain::{Retained, filler, for_each_record, is_filler, retain, without_records};
 use super::validate::{InvalidBatch, ProduceLimits, TimestampType, validate_produced};
 use super::varint::{long_size, read_int, read_long, write_long};
 use super::writer::{BatchBuilder, Header};
@@ -25,8 +25,7 @@ const CODECS: [Codec; 5] = [
     Codec::Zstd,
 ];
 
-/// One batch as a Java client of 2017 sent it: one record, no key, value "123", one broker's
-/// epoch 1.
+/// A batch captured from a Java client of 2017: one record, no key, value "123", leader epoch 1.
 const GOLDEN: &[u8] = b"\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00;\x00\x00\x00\x01\x02\x03\x18\xa2p\x00\x00\
     \x00\x00\x00\x00\x00\x00\x01]\xff{\x06<\x00\x00\x01]\xff{\x06<\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\
     \xff\xff\xff\x00\x00\x00\x01\x12\x00\x00\x00\x01\x06123\x00";
@@ -138,8 +137,8 @@ fn a_written_batch_is_the_one_the_oracle_writes() {
     };
     oracle::RecordBatchEncoder::encode(&mut theirs, &records, &options).unwrap();
 
-    // The oracle takes the lowest timestamp as the base and we take the first, as Java does:
-    // compare what it reads.
+    // The oracle uses the lowest timestamp as the base, while we use the first, as Java does. So
+    // compare the decoded records, not the bytes.
     let mut ours = story().build();
     let read = oracle::RecordBatchDecoder::decode(&mut ours)
         .unwrap()
@@ -212,15 +211,18 @@ fn an_end_marker_is_one_control_record() {
     assert_eq!(records[0].key.as_deref(), Some(&[0, 0, 0, 1][..]));
     assert_eq!(records[0].value.as_deref(), Some(&[0, 0, 0, 0, 0, 17][..]));
     assert_eq!(
-        ControlType::of_record(&records[0]),
+        ControlType::from_record(&records[0]),
         Some(ControlType::Commit)
     );
-    assert_eq!(ControlType::of_key(&[0, 0, 0, 0]), Some(ControlType::Abort));
     assert_eq!(
-        ControlType::of_key(&[0, 0, 0, 9]),
+        ControlType::from_key(&[0, 0, 0, 0]),
+        Some(ControlType::Abort)
+    );
+    assert_eq!(
+        ControlType::from_key(&[0, 0, 0, 9]),
         Some(ControlType::Unknown(9))
     );
-    assert_eq!(ControlType::of_key(&[0, 0, 0]), None);
+    assert_eq!(ControlType::from_key(&[0, 0, 0]), None);
 }
 
 #[test]
@@ -324,11 +326,11 @@ fn a_bomb_is_refused_before_it_is_unpacked() {
         assert_eq!(decompress(*codec, &bomb, any_ratio).unwrap(), input);
     }
     // A bare block that claims 4 GiB in five bytes.
-    let lie = [0xff, 0xff, 0xff, 0xff, 0x0f, 0];
-    assert!(decompress(Codec::Snappy, &lie, DecompressLimit::CONSUMED).is_err());
+    let bad_length = [0xff, 0xff, 0xff, 0xff, 0x0f, 0];
+    assert!(decompress(Codec::Snappy, &bad_length, DecompressLimit::CONSUMED).is_err());
 }
 
-/// Empty headers are two bytes each and compress to nothing, but reading them takes its time.
+/// Empty headers take two bytes each and compress very well, but are slow to decode.
 #[test]
 fn more_headers_than_anybody_writes_are_refused_early() {
     let headers = |count: usize| {
@@ -399,7 +401,7 @@ fn a_batch_is_recompressed_as_the_topic_asks_and_nothing_else_changes() {
         assert_eq!(now.batch.compression(), to);
         assert_eq!(now.max_timestamp, produced.max_timestamp);
         assert_eq!(now.records_size, produced.records_size);
-        let told = |batch: BatchView<'_>| {
+        let reported = |batch: BatchView<'_>| {
             (
                 (batch.base_timestamp(), batch.max_timestamp()),
                 (batch.producer_id(), batch.producer_epoch()),
@@ -407,7 +409,11 @@ fn a_batch_is_recompressed_as_the_topic_asks_and_nothing_else_changes() {
                 (batch.record_count(), batch.last_offset_delta()),
             )
         };
-        assert_eq!(told(now.batch), told(produced.batch), "{from} to {to}");
+        assert_eq!(
+            reported(now.batch),
+            reported(produced.batch),
+            "{from} to {to}"
+        );
         assert_eq!(read_all(&kept.freeze()), read_all(&plain), "{from} to {to}");
     }
 }
@@ -429,7 +435,7 @@ fn levels_are_kafkas() {
         assert!(validate_produced(&kept, &limits).is_ok(), "{codec} {level}");
         kept.len()
     };
-    // The lowest, the usual and the highest; the lowest and the usual of lz4 are both fast.
+    // The lowest, default and highest levels. For lz4, the first two both select the fast mode.
     for (codec, [low, usual, high]) in [
         (Codec::Gzip, [1, -1, 9]),
         (Codec::Lz4, [1, 9, 17]),
@@ -448,7 +454,8 @@ fn levels_are_kafkas() {
 
 #[test]
 fn a_batch_that_outgrows_the_topic_when_it_is_recompressed_is_too_large() {
-    // Zstd sees the repetition of what no codec can compress; gzip looks back 32 KiB only.
+    // Zstd finds the repeated incompressible data. Gzip does not, because its window is only 32
+    // KiB.
     let mut noise = vec![0u8; 100_000];
     let mut state = 1_u32;
     for byte in &mut noise {
@@ -510,7 +517,7 @@ fn every_truncation_of_compressed_bytes_is_an_error_or_yields_what_came_before()
         for end in 0..whole.len() {
             if let Ok(out) = decompress(*codec, &whole[..end], DecompressLimit::CONSUMED) {
                 assert!(input.starts_with(&out), "{codec} cut at {end}");
-                // Only snappy has nothing that says where it ends.
+                // Snappy is the only codec without an end marker.
                 assert_eq!(*codec, Codec::Snappy, "cut at {end}");
             }
         }
@@ -526,13 +533,13 @@ fn batches_of_one_request_share_what_they_may_decompress_to() {
             builder = builder.push(Timestamp(n), None, Some(b"value"), &[]);
         }
         let batch = builder.build();
-        let mut room = usize::MAX;
-        super::validate::validate_within(&batch, &limits, &mut room).unwrap();
-        let one = usize::MAX - room;
+        let mut budget = usize::MAX;
+        super::validate::validate_within(&batch, &limits, &mut budget).unwrap();
+        let one = usize::MAX - budget;
         assert!(one > 100, "{codec}: {one}");
-        let mut room = 2 * one + 1;
+        let mut budget = 2 * one + 1;
         let mut codes = (0..4).map(|_| {
-            let result = super::validate::validate_within(&batch, &limits, &mut room);
+            let result = super::validate::validate_within(&batch, &limits, &mut budget);
             result.map_or_else(|error| ErrorCode::from(&error), |_| ErrorCode::None)
         });
         let expected = [
@@ -572,13 +579,13 @@ fn every_truncation_of_a_batch_is_an_error() {
     }
 }
 
-/// Changes bytes of a batch and renews its length and CRC, so that only the change is wrong.
+/// Changes bytes of a batch and updates its length and CRC, so that only the change is invalid.
 fn patched(builder: BatchBuilder, patch: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut bytes = builder.build().to_vec();
     patch(&mut bytes);
     let length = (bytes.len() - 12) as i32;
     bytes[8..12].copy_from_slice(&length.to_be_bytes());
-    BatchMut::parse(&mut bytes).unwrap().renew_crc();
+    BatchMut::parse(&mut bytes).unwrap().update_crc();
     bytes
 }
 
@@ -863,7 +870,7 @@ fn invalid_batches() {
                 b[57..61].copy_from_slice(&claimed.to_be_bytes());
             })
         };
-        // The same payload as it would be, but for one record's offset.
+        // A valid payload, except for one record's offset.
         let other_delta = patched(packed(Codec::None, 3), |b| {
             let record = (b.len() - HEADER_SIZE) / 3;
             b[HEADER_SIZE + record + 3] = 4;
@@ -961,7 +968,7 @@ fn invalid_batches() {
         assert_eq!(ErrorCode::from(&error), code, "{name}");
     }
     assert!(validate_produced(&good, &limits).is_ok());
-    // The header's highest timestamp is not believed; nor refused, for Kafka mends it too.
+    // A wrong maximum timestamp in the header is corrected, not rejected, as in Kafka.
     for codec in CODECS {
         let late = patched(packed(codec, 3), |b| {
             b[35..43].copy_from_slice(&i64::MAX.to_be_bytes());
@@ -1048,7 +1055,7 @@ fn what_is_retained_keeps_its_offset_and_time() {
         let batch = BatchView::parse(&bytes).unwrap();
         let all = read_all(&bytes.clone().into());
         let mut seen = Vec::new();
-        look_at_records(&batch, |offset, record| {
+        for_each_record(&batch, |offset, record| {
             seen.push((offset.0, record.key.unwrap().to_vec()));
         })
         .unwrap();
@@ -1061,14 +1068,14 @@ fn what_is_retained_keeps_its_offset_and_time() {
             ]
         );
 
-        // Which offsets stay; whether the batch gets a horizon for its tombstone.
+        // (the offsets to keep, whether the batch gets a delete horizon)
         let rows: [(&[i64], bool); 4] = [
             (&[42], false),
             (&[40, 42], false),
             (&[41], true),
             (&[40, 41, 42], true),
         ];
-        for (kept, gets_horizon) in rows {
+        for (kept, sets_delete_horizon) in rows {
             let retained = retain(&batch, horizon, |offset, _| kept.contains(&offset.0)).unwrap();
             let Retained::Rewritten(bytes) = retained else {
                 panic!("{kept:?}: {retained:?}");
@@ -1081,15 +1088,15 @@ fn what_is_retained_keeps_its_offset_and_time() {
             );
             assert_eq!(left.last_sequence(), Sequence(7));
             assert_eq!(left.compression(), codec);
-            assert_eq!(left.has_delete_horizon(), gets_horizon, "{kept:?}");
-            assert_eq!(left.base_timestamp() == horizon, gets_horizon);
+            assert_eq!(left.has_delete_horizon(), sets_delete_horizon, "{kept:?}");
+            assert_eq!(left.base_timestamp() == horizon, sets_delete_horizon);
             let expected: Vec<_> = all
                 .iter()
                 .filter(|it| kept.contains(&it.offset.0))
                 .cloned()
                 .collect();
             assert_eq!(read_all(&bytes.clone().into()), expected);
-            // A horizon that is there stays, and then nothing changes.
+            // An existing delete horizon is kept, so the batch is unchanged.
             let again = retain(&left, Timestamp(9_000), |_, _| true).unwrap();
             assert_eq!(again, Retained::Unchanged);
         }
@@ -1173,7 +1180,7 @@ proptest! {
         for codec in CODECS {
             let _ = decompress(codec, &noise, DecompressLimit::bytes(100_000));
         }
-        // Damage behind a good CRC, so that the walk meets it.
+        // The CRC is valid, so the corruption is found only when the records are read.
         let mut bytes = BatchBuilder::new(CODECS[codec])
             .push(Timestamp(1), Some(b"key"), Some(&[9; 200]), &[("h".into(), None)])
             .push(Timestamp(2), None, None, &[])
@@ -1183,7 +1190,7 @@ proptest! {
         for (at, value) in flips {
             if at % size >= 21 { bytes[at % size] = value; }
         }
-        BatchMut::parse(&mut bytes).unwrap().renew_crc();
+        BatchMut::parse(&mut bytes).unwrap().update_crc();
         let _ = validate_produced(&bytes, &ProduceLimits::default());
         if let Ok(reader) = RecordsReader::new(&bytes.into(), DecompressLimit::bytes(100_000)) {
             let results: Vec<Result<Record, RecordError>> = reader.collect();

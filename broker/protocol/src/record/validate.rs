@@ -6,8 +6,10 @@
 use thiserror::Error;
 
 use super::batch::{BatchError, BatchView, MAGIC, MAGIC_OFFSET};
-use super::compression::{Codec, Compression, CompressionError, DecompressLimit, readable_by_all};
-use super::record::{RecordError, RecordHeads, SMALLEST_RECORD};
+use super::compression::{
+    Codec, Compression, CompressionError, DecompressLimit, check_client_compatibility,
+};
+use super::record::{MIN_RECORD_SIZE, RecordError, RecordHeads};
 use crate::error_code::ErrorCode;
 use crate::ids::{Offset, ProducerEpoch, ProducerId, Sequence};
 use crate::time::Timestamp;
@@ -73,7 +75,7 @@ impl ProduceLimits {
 }
 
 /// The maximum number of invalid records listed in an error.
-const NAMED_AT_MOST: usize = 1_000;
+const MAX_RECORD_ERRORS: usize = 1_000;
 
 /// A batch that passed validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,14 +92,14 @@ pub struct Produced<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum InvalidBatch {
     /// The data does not contain a complete batch.
-    #[error("the request holds no whole record batch for this partition")]
+    #[error("the request contains no complete record batch for this partition")]
     NoBatch,
     /// The magic is not 2. Kafka reports a higher magic as corruption, but it gets this error too,
     /// because a retry would not help.
     #[error("record format {0} is not accepted: format 2 is needed")]
     Magic(i8),
     /// Bytes follow the batch.
-    #[error("a partition takes exactly one record batch in a request")]
+    #[error("a request must contain exactly one record batch per partition")]
     SeveralBatches,
     /// The data is not a batch, or was damaged in transit. The producer may retry.
     #[error("the record batch is corrupt: {0}")]
@@ -106,7 +108,7 @@ pub enum InvalidBatch {
     #[error("zstd needs version 7 or later of the Produce request")]
     ZstdTooOld,
     /// The codec id is not recognized.
-    #[error("there is no codec {0}")]
+    #[error("unknown compression codec {0}")]
     UnknownCodec(u8),
     /// The base offset is not 0. Only the log assigns offsets.
     #[error("the base offset is {0} and must be 0")]
@@ -122,7 +124,8 @@ pub enum InvalidBatch {
     /// The batch fits as produced, but is too large after recompression to the topic's
     /// `compression.type`.
     #[error(
-        "compressed as the topic's compression.type asks, {codec}, the record batch has more than {max} bytes, which is max.message.bytes"
+        "the record batch exceeds max.message.bytes ({max}) after recompression \
+         to the topic's compression.type ({codec})"
     )]
     TooLargeCompressed {
         /// The topic's codec.
@@ -142,7 +145,7 @@ pub enum InvalidBatch {
     #[error("a client may not write control batches")]
     Control,
     /// The producer id is below −1, or a valid producer id has a negative epoch.
-    #[error("a batch cannot be of the producer id {0} in epoch {1}")]
+    #[error("invalid combination of producer id {0} and epoch {1}")]
     Producer(ProducerId, ProducerEpoch),
     /// The batch has a producer id but no sequence number.
     #[error("a batch with producer id {0} needs a sequence")]
@@ -236,19 +239,19 @@ pub fn validate_produced<'a>(
     bytes: &'a [u8],
     limits: &ProduceLimits,
 ) -> Result<Produced<'a>, InvalidBatch> {
-    let mut room = usize::MAX;
-    validate_within(bytes, limits, &mut room)
+    let mut budget = usize::MAX;
+    validate_within(bytes, limits, &mut budget)
 }
 
-/// Validates one of several batches that share a decompression budget of `room` bytes, and
+/// Validates one of several batches that share a decompression budget of `budget` bytes, and
 /// subtracts this batch's usage from it.
 ///
 /// # Errors
-/// As [`validate_produced`]. Exceeding `room` is reported as too large.
+/// As [`validate_produced`]. Exceeding `budget` is reported as too large.
 pub fn validate_within<'a>(
     bytes: &'a [u8],
     limits: &ProduceLimits,
-    room: &mut usize,
+    budget: &mut usize,
 ) -> Result<Produced<'a>, InvalidBatch> {
     let batch = exactly_one(bytes)?;
     if batch.compression() == Codec::Zstd && limits.produce_version < 7 {
@@ -267,18 +270,18 @@ pub fn validate_within<'a>(
         return Err(InvalidBatch::Corrupt("its CRC does not match"));
     }
     header(&batch, limits)?;
-    readable_by_all(batch.compression(), batch.payload())
+    check_client_compatibility(batch.compression(), batch.payload())
         .map_err(|error| InvalidBatch::Records(error.into()))?;
-    let heads = RecordHeads::new(&batch, limits.decompress.within(*room));
+    let heads = RecordHeads::new(&batch, limits.decompress.within(*budget));
     let mut heads = heads.map_err(InvalidBatch::Records)?;
     let max_timestamp = records(&batch, limits, &mut heads);
-    *room = room.saturating_sub(heads.unpacked());
+    *budget = budget.saturating_sub(heads.decompressed_bytes());
     Ok(Produced {
         batch,
         max_timestamp: max_timestamp?,
         records_size: match batch.compression() {
             Codec::None => batch.payload().len(),
-            _ => heads.unpacked(),
+            _ => heads.decompressed_bytes(),
         },
     })
 }
@@ -293,7 +296,7 @@ fn exactly_one(bytes: &[u8]) -> Result<BatchView<'_>, InvalidBatch> {
     let batch = BatchView::parse(bytes).map_err(|error| match error {
         BatchError::Truncated { .. } => InvalidBatch::NoBatch,
         BatchError::BadMagic(magic) => InvalidBatch::Magic(magic),
-        BatchError::BadLength(_) => InvalidBatch::Corrupt("its length is impossible"),
+        BatchError::BadLength(_) => InvalidBatch::Corrupt("its length is invalid"),
     })?;
     match batch.size() == bytes.len() {
         true => Ok(batch),
@@ -308,8 +311,8 @@ fn header(batch: &BatchView<'_>, limits: &ProduceLimits) -> Result<(), InvalidBa
     }
     let (count, last_offset_delta) = (batch.record_count(), batch.last_offset_delta());
     // Reject a count that cannot fit within the limit before decompressing anything.
-    let room = limits.decompress.for_input(batch.payload().len());
-    let fits = usize::try_from(count).is_ok_and(|count| count <= room / SMALLEST_RECORD);
+    let budget = limits.decompress.for_input(batch.payload().len());
+    let fits = usize::try_from(count).is_ok_and(|count| count <= budget / MIN_RECORD_SIZE);
     if last_offset_delta < 0 || count <= 0 || count - 1 != last_offset_delta || !fits {
         return Err(InvalidBatch::Count {
             count,
@@ -361,10 +364,10 @@ fn records(
         }
         let timestamp = batch.base_timestamp().0.wrapping_add(head.timestamp_delta);
         max_timestamp = max_timestamp.max(Timestamp(timestamp));
-        if check_time && !in_range(timestamp) && bad_time.len() < NAMED_AT_MOST {
+        if check_time && !in_range(timestamp) && bad_time.len() < MAX_RECORD_ERRORS {
             bad_time.push(index);
         }
-        if limits.compacted && !head.has_key && no_key.len() < NAMED_AT_MOST {
+        if limits.compacted && !head.has_key && no_key.len() < MAX_RECORD_ERRORS {
             no_key.push(index);
         }
     }

@@ -1,4 +1,4 @@
-//! Primitive values: their bytes, and the lies told about their lengths.
+//! Tests the encoding of primitive values, and the handling of invalid lengths.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -274,7 +274,7 @@ fn lies_in_tagged_sections() {
 
 #[test]
 fn what_is_too_long_for_its_length_is_not_written() {
-    let text = "a".repeat(LONGEST_STRING + 1);
+    let text = "a".repeat(MAX_STRING_BYTES + 1);
     for flexible in [false, true] {
         let mut out = Encoder::new();
         out.set_flexible(flexible);
@@ -288,7 +288,11 @@ fn what_is_too_long_for_its_length_is_not_written() {
 
 #[test]
 fn what_is_long_and_shared_is_not_copied() {
-    for (length, copied) in [(0, true), (SHARED_LEAST - 1, true), (SHARED_LEAST, false)] {
+    for (length, copied) in [
+        (0, true),
+        (MIN_SHARED_BYTES - 1, true),
+        (MIN_SHARED_BYTES, false),
+    ] {
         let shared = Bytes::from(vec![7; length]);
         let mut out = Encoder::new();
         out.put_i32(0);

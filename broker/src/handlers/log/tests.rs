@@ -203,11 +203,11 @@ async fn refused_batches() {
     .await;
     let cx = desk.client();
     let plain = || batch(&["a", "b"]);
-    let changed = |at: usize, value: u8, renew_crc: bool| {
+    let changed = |at: usize, value: u8, update_crc: bool| {
         let mut bytes = BytesMut::from(&plain()[..]);
         bytes[at] = value;
-        if renew_crc {
-            BatchMut::parse(&mut bytes).expect("a batch").renew_crc();
+        if update_crc {
+            BatchMut::parse(&mut bytes).expect("a batch").update_crc();
         }
         bytes.freeze()
     };
@@ -227,7 +227,7 @@ async fn refused_batches() {
             .build()
             .to_vec();
         change(&mut bytes);
-        BatchMut::parse(&mut bytes).expect("a batch").renew_crc();
+        BatchMut::parse(&mut bytes).expect("a batch").update_crc();
         Bytes::from(bytes)
     };
     let garbage = packed(|bytes| bytes[61..].fill(0x5a));
@@ -487,7 +487,7 @@ async fn linked_lz4_blocks_are_refused_with_the_reason() {
         .to_vec();
     // The frame's flags follow its magic.
     batch[61 + 4] &= !(1 << 5);
-    BatchMut::parse(&mut batch).expect("a batch").renew_crc();
+    BatchMut::parse(&mut batch).expect("a batch").update_crc();
     let answer = produced(&desk.client(), "orders", batch.into()).await;
     let code = ErrorCode::from(answer.error_code);
     assert_eq!(code, ErrorCode::InvalidRecord);

@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
-use kuorum_protocol::record::{BatchView, look_at_records};
+use kuorum_protocol::record::{BatchView, for_each_record};
 use kuorum_protocol::{Offset, Timestamp};
 
 use super::CompactionError;
@@ -27,7 +27,7 @@ impl Horizon {
         }
         // A batch keeps its horizon after its tombstones are gone.
         let mut has_tombstone = false;
-        let looked = look_at_records(batch, |_, record| has_tombstone |= record.value.is_none());
+        let looked = for_each_record(batch, |_, record| has_tombstone |= record.value.is_none());
         if looked.is_ok() && has_tombstone {
             self.0 = Some(horizon);
         }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use kuorum_protocol::record::{
     BatchMut, BatchView, Codec, EndMarker, RawRecord, RecordError, Retained, batches, filler,
-    is_filler, look_at_records, retain, without_records,
+    for_each_record, is_filler, retain, without_records,
 };
 use kuorum_protocol::{LeaderEpoch, Offset, Timestamp};
 use thiserror::Error;
@@ -164,7 +164,7 @@ impl<D: Dir> Compaction<D> {
                 pace(batch.size() as u64)?;
                 let counts = !batch.is_control() && !self.fates.is_aborted(&batch);
                 if batch.next_offset() > self.cleaned && counts {
-                    let looked = look_at_records(&batch, |offset, record| {
+                    let looked = for_each_record(&batch, |offset, record| {
                         found.extend(record.key.map(|key| (keys.hashed(key), offset)));
                     });
                     looked.map_err(|error| damage(&batch, error))?;

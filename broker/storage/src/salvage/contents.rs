@@ -315,7 +315,7 @@ fn ended(batch: &BatchView<'_>, open: &mut HashMap<ProducerId, Offset>) -> Optio
         .ok()?
         .next()?
         .ok()?;
-    let abort = match ControlType::of_record(&marker)? {
+    let abort = match ControlType::from_record(&marker)? {
         ControlType::Abort => true,
         ControlType::Commit => false,
         ControlType::Unknown(_) => return None,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kuorum_protocol::Offset;
-use kuorum_protocol::record::{BatchMut, BatchView, HEADER_SIZE, look_at_records};
+use kuorum_protocol::record::{BatchMut, BatchView, HEADER_SIZE, for_each_record};
 
 use super::SegmentError;
 use crate::compaction::part_of_filler;
@@ -220,7 +220,7 @@ fn is_gap<F: DirFile>(log: &F, header: &BatchHeader, from: Offset) -> Result<boo
         return Ok(false);
     };
     let mut has_more = false;
-    let looked = look_at_records(&batch, |offset, _| has_more |= offset >= from);
+    let looked = for_each_record(&batch, |offset, _| has_more |= offset >= from);
     Ok(looked.is_ok() && !has_more)
 }
 

@@ -21,7 +21,7 @@ pub struct RawConfig {
 impl RawConfig {
     /// Parses the raw bytes of a file. Comments may use any ASCII-compatible encoding.
     pub fn read(file: &[u8]) -> Result<Self, ConfigError> {
-        let text = text::unmarked(file).map_err(|error| ConfigError {
+        let text = text::strip_bom(file).map_err(|error| ConfigError {
             key: None,
             message: error.to_string(),
         })?;

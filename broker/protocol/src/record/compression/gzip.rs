@@ -18,11 +18,11 @@ use flate2::write::GzEncoder;
 pub(super) const DEFAULT_LEVEL: i32 = -1;
 
 /// The longest name or comment in a header: 512 bytes including the terminating zero.
-const LONGEST_TEXT: usize = 511;
+const MAX_HEADER_TEXT_BYTES: usize = 511;
 
 /// Checks that every client accepts the header's options. A malformed header is reported later,
 /// during decompression.
-pub(super) fn readable_by_all(input: &[u8]) -> Result<(), &'static str> {
+pub(super) fn check_client_compatibility(input: &[u8]) -> Result<(), &'static str> {
     let decoder = GzDecoder::new(input);
     let Some(header) = decoder.header() else {
         return Ok(());
@@ -31,7 +31,7 @@ pub(super) fn readable_by_all(input: &[u8]) -> Result<(), &'static str> {
     if texts
         .into_iter()
         .flatten()
-        .any(|text| text.len() > LONGEST_TEXT)
+        .any(|text| text.len() > MAX_HEADER_TEXT_BYTES)
     {
         return Err("the name or the comment in its header is longer than 511 bytes");
     }

@@ -37,11 +37,11 @@ const IS_UNCOMPRESSED: u32 = 1 << 31;
 pub(super) fn reader(input: &[u8]) -> Result<Decoder<&[u8]>, CompressionError> {
     let malformed = |reason| CompressionError::malformed(Codec::Lz4, &reason);
     Frame::of(input).map_err(malformed)?;
-    Decoder::new(input).map_err(|error| CompressionError::of_reading(Codec::Lz4, error))
+    Decoder::new(input).map_err(|error| CompressionError::from_io(Codec::Lz4, error))
 }
 
 /// Checks that every client accepts the frame's options.
-pub(super) fn readable_by_all(input: &[u8]) -> Result<(), &'static str> {
+pub(super) fn check_client_compatibility(input: &[u8]) -> Result<(), &'static str> {
     let frame = Frame::of(input)?;
     if frame.has(HAS_DICTIONARY) {
         return Err("the frame needs a dictionary");
@@ -78,9 +78,9 @@ impl Frame {
     /// Parses the frame structure of `input`, which must be exactly one frame. The library verifies
     /// the checksums and block contents.
     fn of(input: &[u8]) -> Result<Self, &'static str> {
-        const CUT_OFF: &str = "the frame is cut off";
+        const TRUNCATED: &str = "the frame is cut off";
         fn word(rest: &mut &[u8]) -> Result<u32, &'static str> {
-            let (word, after) = rest.split_first_chunk::<4>().ok_or(CUT_OFF)?;
+            let (word, after) = rest.split_first_chunk::<4>().ok_or(TRUNCATED)?;
             *rest = after;
             Ok(u32::from_le_bytes(*word))
         }
@@ -89,7 +89,7 @@ impl Frame {
             return Err("it does not begin with an LZ4 frame");
         }
         let [flags, block_size, ..] = *rest else {
-            return Err(CUT_OFF);
+            return Err(TRUNCATED);
         };
         let mut frame = Self {
             flags,
@@ -100,7 +100,7 @@ impl Frame {
         let header = 3
             + 8 * usize::from(frame.has(HAS_CONTENT_SIZE))
             + 4 * usize::from(frame.has(HAS_DICTIONARY));
-        rest = rest.get(header..).ok_or(CUT_OFF)?;
+        rest = rest.get(header..).ok_or(TRUNCATED)?;
         let checksum = 4 * usize::from(frame.has(HAS_BLOCK_CHECKSUMS));
         loop {
             let head = word(&mut rest)?;
@@ -110,11 +110,11 @@ impl Frame {
             let size = (head & !IS_UNCOMPRESSED) as usize;
             // A one-byte compressed block can only encode zero literals, so it is empty too.
             frame.has_empty_block |= size == 0 || head == 1;
-            rest = rest.get(size + checksum..).ok_or(CUT_OFF)?;
+            rest = rest.get(size + checksum..).ok_or(TRUNCATED)?;
         }
         let end = 4 * usize::from(frame.has(HAS_CONTENT_CHECKSUM));
         match rest.get(end..) {
-            None => Err(CUT_OFF),
+            None => Err(TRUNCATED),
             Some([]) => Ok(frame),
             Some(_) => Err("bytes follow the frame"),
         }

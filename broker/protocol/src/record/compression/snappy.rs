@@ -55,7 +55,7 @@ impl<'a> Blocks<'a> {
             .get(begin..)
             .ok_or_else(|| malformed(&"the header is cut off"))?;
         if !framed && rest.is_empty() {
-            return Err(malformed(&"not even a block is here"));
+            return Err(malformed(&"the data contains no block"));
         }
         Ok(Self { rest, framed })
     }

@@ -1,4 +1,5 @@
-//! What is taken of each codec's options: a row per option, as the tables in the codecs' files say.
+//! Tests which options of each codec are accepted, with one row for each option in the tables of
+//! the codec modules.
 
 use std::io::Write;
 
@@ -6,14 +7,14 @@ use ::lz4::liblz4::BlockChecksum;
 use ::lz4::{BlockMode, BlockSize, ContentChecksum, EncoderBuilder};
 use flate2::GzBuilder;
 
-use super::{Codec, DecompressLimit, compress, decompress, readable_by_all};
+use super::{Codec, DecompressLimit, check_client_compatibility, compress, decompress};
 
-/// More than a block of any codec's usual size.
+/// Larger than the default block size of every codec.
 fn input() -> Vec<u8> {
     (0..70_000_u32).flat_map(u32::to_le_bytes).collect()
 }
 
-/// An option, bytes that use it, and a part of the reason why they are refused, if they are.
+/// An option's name, data that uses it, and part of the expected error if it is rejected.
 type Row = (&'static str, Vec<u8>, Option<&'static str>);
 
 fn lz4_frame(options: impl FnOnce(&mut EncoderBuilder)) -> Vec<u8> {
@@ -30,15 +31,15 @@ fn lz4_frame(options: impl FnOnce(&mut EncoderBuilder)) -> Vec<u8> {
     frame
 }
 
-/// A frame with these options behind its magic, and the right checksum behind them: only the
-/// options may be wrong.
+/// Builds a frame with these options and a valid header checksum, so that only the options can be
+/// wrong.
 fn lz4_with(options: &[u8]) -> Vec<u8> {
     let frame = lz4_frame(|_| {});
     let checksum = (xxh32(options) >> 8) as u8;
     [&frame[..4], options, &[checksum], &frame[7..]].concat()
 }
 
-/// Of less than 16 bytes.
+/// The input must be shorter than 16 bytes.
 fn xxh32(bytes: &[u8]) -> u32 {
     const PRIMES: [u32; 5] = [
         0x9E37_79B1,
@@ -277,12 +278,12 @@ fn gzip_rows() -> Vec<Row> {
         (
             "several members",
             plain.repeat(2),
-            Some("bytes follow its end"),
+            Some("bytes follow the compressed data"),
         ),
         (
             "a byte behind the member",
             [&plain[..], &[0]].concat(),
-            Some("1 bytes follow its end"),
+            Some("1 bytes follow the compressed data"),
         ),
         ("a zlib header", zlib.finish().unwrap(), Some("")),
     ]
@@ -339,7 +340,7 @@ fn what_one_client_cannot_read_is_refused_and_the_rest_is_taken() {
     ];
     for (codec, rows) in codecs {
         for (option, bytes, refused) in rows {
-            let result = readable_by_all(codec, &bytes)
+            let result = check_client_compatibility(codec, &bytes)
                 .and_then(|()| decompress(codec, &bytes, DecompressLimit::CONSUMED));
             match (refused, result) {
                 (None, Ok(_)) => {}
@@ -353,7 +354,7 @@ fn what_one_client_cannot_read_is_refused_and_the_rest_is_taken() {
     }
 }
 
-/// Earlier versions took linked blocks, so logs hold them.
+/// Earlier releases accepted linked blocks, so existing logs may contain them.
 #[test]
 fn what_lies_in_a_log_can_be_read_though_it_would_not_be_taken_any_more() {
     let linked = lz4_frame(|options| {

@@ -17,14 +17,12 @@ use super::{Codec, CompressionError};
 
 /// The base-2 logarithm of the largest window that the zstd library, and therefore the Java client,
 /// accepts when streaming.
-const LARGEST_WINDOW_LOG: u32 = 27;
+const MAX_WINDOW_LOG: u32 = 27;
 
 pub(super) fn reader<'a, R: BufRead + 'a>(input: R) -> Result<Decoder<'a, R>, CompressionError> {
-    let malformed = |error| CompressionError::of_reading(Codec::Zstd, error);
+    let malformed = |error| CompressionError::from_io(Codec::Zstd, error);
     let mut decoder = Decoder::with_buffer(input).map_err(malformed)?;
-    decoder
-        .window_log_max(LARGEST_WINDOW_LOG)
-        .map_err(malformed)?;
+    decoder.window_log_max(MAX_WINDOW_LOG).map_err(malformed)?;
     Ok(decoder)
 }
 

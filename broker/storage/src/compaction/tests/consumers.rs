@@ -30,7 +30,7 @@ pub(super) fn consume(log: &Log<SimDir>, from: i64, until: Offset, max_bytes: us
         let before = offsets.len();
         for batch in &found {
             assert!(batch.record_count() > 0, "from {position}: {batch:?}");
-            let looked = look_at_records(batch, |offset, _| {
+            let looked = for_each_record(batch, |offset, _| {
                 offsets.extend((offset.0 >= position).then_some(offset.0));
             });
             looked.expect("records");
