@@ -146,6 +146,36 @@ impl ApiKey {
         version >= self.flexible_from()
     }
 
+    /// Whether a client that uses `version` pauses by itself for the response's
+    /// `throttle_time_ms` (KIP-219). Older clients take the field for a delay that is already over.
+    pub fn client_throttles(self, version: i16) -> bool {
+        let first = match self {
+            // These responses have no throttle time.
+            Self::SaslHandshake
+            | Self::SaslAuthenticate
+            | Self::WriteTxnMarkers
+            | Self::DescribeQuorum => return false,
+            Self::Fetch => 8,
+            Self::Produce | Self::Metadata => 6,
+            Self::OffsetCommit | Self::OffsetFetch => 4,
+            Self::ListOffsets | Self::JoinGroup | Self::CreateTopics => 3,
+            Self::FindCoordinator
+            | Self::Heartbeat
+            | Self::LeaveGroup
+            | Self::SyncGroup
+            | Self::DescribeGroups
+            | Self::ListGroups
+            | Self::ApiVersions
+            | Self::DeleteTopics
+            | Self::OffsetForLeaderEpoch
+            | Self::DescribeConfigs => 2,
+            // The other APIs up to this key existed before KIP-219, with only version 0.
+            api if api <= Self::DeleteGroups => 1,
+            _ => 0,
+        };
+        version >= first
+    }
+
     /// Fails unless `version` can be encoded and decoded.
     pub(crate) fn check(self, version: i16) -> Result<(), WireError> {
         if self.supports(version) {

@@ -17,13 +17,16 @@
 //!
 //! `null [1..]` after the versions of an `Option` field gives the versions in which it is nullable.
 //! Without it, the field is always nullable. A field that is absent from a version is not encoded,
-//! and decodes as its default.
+//! and decodes as its default. `@secret` after the versions hides the field's value from `Debug`.
 
 use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::api_key::ApiKey;
 use crate::wire::{Decoder, Encoder, WireError};
+
+/// What `Debug` shows in place of a secret field's value.
+pub(crate) const REDACTED: &str = "<redacted>";
 
 /// A request or a response.
 pub trait Message: Sized + Clone + Default + std::fmt::Debug + PartialEq {
@@ -43,6 +46,14 @@ pub trait Message: Sized + Clone + Default + std::fmt::Debug + PartialEq {
 
     /// Calls `report` with every non-zero error code in the message, so that errors can be counted.
     fn errors(&self, report: &mut dyn FnMut(i16));
+
+    /// Returns how long the client is throttled, or 0 if the message has no such field.
+    fn throttle_time_ms(&self) -> i32 {
+        0
+    }
+
+    /// Sets how long the client is throttled. Does nothing if the message has no such field.
+    fn set_throttle_time_ms(&mut self, _ms: i32) {}
 }
 
 /// A request, linked to its response type.
@@ -326,18 +337,27 @@ macro_rules! message {
         $name:ident $(($api:ident))? {
             $(
                 $(#[$field_doc:meta])*
-                $field:ident: $type:ty [$versions:expr] $(null [$null:expr])? $(tag $tag:literal)? $(= $default:expr)?
+                $field:ident: $type:ty [$versions:expr] $(@$secret:ident)?
+                    $(null [$null:expr])? $(tag $tag:literal)? $(= $default:expr)?
             ),+ $(,)?
         }
     )+) => {$(
         $(#[$doc])*
-        #[derive(Clone, Debug, PartialEq)]
+        #[derive(Clone, PartialEq)]
         pub struct $name {
             $(
                 $(#[$field_doc])*
                 #[doc = concat!(" Versions `", stringify!($versions), "`.")]
                 pub $field: $type,
             )+
+        }
+
+        impl ::std::fmt::Debug for $name {
+            fn fmt(&self, f: &mut ::std::fmt::Formatter<'_>) -> ::std::fmt::Result {
+                f.debug_struct(stringify!($name))
+                    $(.field(stringify!($field), message!(@debug &self.$field $(, $secret)?)))+
+                    .finish()
+            }
         }
 
         impl Default for $name {
@@ -415,7 +435,7 @@ macro_rules! message {
 
         impl $crate::message::Struct for $name {}
 
-        message!(@message $name $($api)?);
+        message!(@message $name [$($field)+] $($api)?);
 
         #[cfg(test)]
         impl $crate::messages::sample::Sample for $name {
@@ -439,8 +459,22 @@ macro_rules! message {
     (@untagged => $body:block) => { $body };
     (@untagged $tag:literal => $body:block) => {};
 
-    (@message $name:ident) => {};
-    (@message $name:ident $api:ident) => {
+    (@debug $value:expr) => { $value };
+    (@debug $value:expr, secret) => { &format_args!("{}", $crate::message::REDACTED) };
+
+    (@throttle throttle_time_ms) => {
+        fn throttle_time_ms(&self) -> i32 {
+            self.throttle_time_ms
+        }
+
+        fn set_throttle_time_ms(&mut self, ms: i32) {
+            self.throttle_time_ms = ms;
+        }
+    };
+    (@throttle $other:ident) => {};
+
+    (@message $name:ident [$($field:ident)+]) => {};
+    (@message $name:ident [$($field:ident)+] $api:ident) => {
         impl $crate::message::Message for $name {
             const API: $crate::api_key::ApiKey = $crate::api_key::ApiKey::$api;
 
@@ -470,6 +504,8 @@ macro_rules! message {
             fn errors(&self, report: &mut dyn FnMut(i16)) {
                 $crate::message::Field::errors(self, report);
             }
+
+            $(message!(@throttle $field);)+
         }
     };
 }

@@ -26,7 +26,7 @@ message! {
         /// The config name.
         name: String [0..],
         /// The config value.
-        value: Option<String> [0..],
+        value: Option<String> [0..] @secret,
     }
 
     /// An AlterConfigs response.

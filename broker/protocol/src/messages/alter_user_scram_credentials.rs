@@ -30,9 +30,9 @@ message! {
         /// The number of hash iterations.
         iterations: i32 [0..],
         /// A random salt.
-        salt: Bytes [0..],
+        salt: Bytes [0..] @secret,
         /// The hash of the salted password.
-        salted_password: Bytes [0..],
+        salted_password: Bytes [0..] @secret,
     }
 
     /// An AlterUserScramCredentials response.

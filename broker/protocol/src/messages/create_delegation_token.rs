@@ -46,7 +46,7 @@ message! {
         /// The token's id.
         token_id: String [0..],
         /// The token's HMAC.
-        hmac: Bytes [0..],
+        hmac: Bytes [0..] @secret,
         /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
     }

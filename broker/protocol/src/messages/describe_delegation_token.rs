@@ -48,7 +48,7 @@ message! {
         /// The token's id.
         token_id: String [0..],
         /// The token's HMAC.
-        hmac: Bytes [0..],
+        hmac: Bytes [0..] @secret,
         /// The principals that may renew the token.
         renewers: Vec<DescribedDelegationTokenRenewer> [0..],
     }

@@ -8,7 +8,7 @@ message! {
     /// An ExpireDelegationToken request.
     ExpireDelegationTokenRequest (ExpireDelegationToken) {
         /// The token's HMAC.
-        hmac: Bytes [0..],
+        hmac: Bytes [0..] @secret,
         /// The time until the token expires; negative to expire it immediately.
         expiry_time_period_ms: i64 [0..],
     }

@@ -28,7 +28,7 @@ message! {
         /// The operation: 0 set, 1 delete, 2 append, 3 subtract.
         config_operation: i8 [0..],
         /// The value; null to delete.
-        value: Option<String> [0..],
+        value: Option<String> [0..] @secret,
     }
 
     /// An IncrementalAlterConfigs response.

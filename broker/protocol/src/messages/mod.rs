@@ -81,6 +81,20 @@ macro_rules! apis {
                 }
             }
 
+            /// Returns how long the client is throttled, or 0 if the API has no such field.
+            pub fn throttle_time_ms(&self) -> i32 {
+                match self {
+                    $(Self::$api(message) => message.throttle_time_ms(),)+
+                }
+            }
+
+            /// Sets how long the client is throttled. Does nothing if the API has no such field.
+            pub fn set_throttle_time_ms(&mut self, ms: i32) {
+                match self {
+                    $(Self::$api(message) => message.set_throttle_time_ms(ms),)+
+                }
+            }
+
             /// Returns the response's API key.
             pub fn api(&self) -> ApiKey {
                 match self {

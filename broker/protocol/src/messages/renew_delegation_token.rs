@@ -8,7 +8,7 @@ message! {
     /// A RenewDelegationToken request.
     RenewDelegationTokenRequest (RenewDelegationToken) {
         /// The token's HMAC.
-        hmac: Bytes [0..],
+        hmac: Bytes [0..] @secret,
         /// The renewal period, in milliseconds.
         renew_period_ms: i64 [0..],
     }

@@ -8,7 +8,7 @@ message! {
     /// A SaslAuthenticate request.
     SaslAuthenticateRequest (SaslAuthenticate) {
         /// The client's SASL bytes, as defined by the mechanism.
-        auth_bytes: Bytes [0..],
+        auth_bytes: Bytes [0..] @secret,
     }
 
     /// A SaslAuthenticate response.
@@ -18,7 +18,7 @@ message! {
         /// The error message.
         error_message: Option<String> [0..],
         /// The broker's SASL bytes, as defined by the mechanism.
-        auth_bytes: Bytes [0..],
+        auth_bytes: Bytes [0..] @secret,
         /// The time until the client must reauthenticate; 0 for never.
         session_lifetime_ms: i64 [1..],
     }

@@ -9,7 +9,7 @@ use super::sample::{Random, Sample};
 use super::{Request, Response, for_every_message};
 use crate::api_key::ApiKey;
 use crate::frame::decode_body;
-use crate::message::Message;
+use crate::message::{Message, REDACTED};
 use crate::wire::{Encoder, WireError};
 
 /// The traits that the tests need of a `kafka_protocol` message.
@@ -99,10 +99,25 @@ fn normalised(debug: &str) -> String {
         // A field that only this crate has yet.
         .replace(", transaction_version: 0", "")
         // A keyword, which each implementation escapes in its own way.
-        .replace(", _match: ", ", match: ")
+        .replace(", _match: ", ", r#match: ")
         .replace("unknown_tagged_fields: {} ", "")
         .replace("Some(\"\")", "None")
         .replace("Some([])", "None")
+}
+
+/// Redacts the values in `theirs` at the positions where `ours` has a redacted value.
+fn redact_like(ours: &str, theirs: &str) -> String {
+    let mut theirs = theirs.to_owned();
+    for (at, _) in ours.match_indices(REDACTED) {
+        let (mut quoted, mut escaped) = (false, false);
+        let length = theirs[at..].find(|c| {
+            quoted ^= c == '"' && !escaped;
+            escaped = c == '\\' && !escaped;
+            !quoted && matches!(c, ',' | ' ')
+        });
+        theirs.replace_range(at..at + length.expect("the value ends"), REDACTED);
+    }
+    theirs
 }
 
 /// The versions that `kafka_protocol` lacks: offsets by topic id (KIP-848) and markers with a
@@ -139,11 +154,9 @@ impl Visitor for SameAsTheirs {
             let theirs = T::decode(&mut input, version)
                 .unwrap_or_else(|error| panic!("{name} {version}: {error} on {ours:?}"));
             assert!(input.is_empty(), "{name} {version} leaves bytes");
-            assert_eq!(
-                normalised(&format!("{ours:?}")),
-                normalised(&format!("{theirs:?}")),
-                "{name} {version}"
-            );
+            let shown = normalised(&format!("{ours:?}"));
+            let expected = redact_like(&shown, &normalised(&format!("{theirs:?}")));
+            assert_eq!(shown, expected, "{name} {version}");
             let mut out = BytesMut::new();
             theirs
                 .encode(&mut out, version)
@@ -447,4 +460,90 @@ fn a_message_tells_the_errors_in_it_however_deep() {
     let mut reported = Vec::new();
     FetchResponse::default().errors(&mut |code| reported.push(code));
     assert_eq!(reported, [0; 0]);
+}
+
+#[test]
+fn debug_output_hides_secrets() {
+    use super::alter_user_scram_credentials::ScramCredentialUpsertion;
+    use super::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
+    use super::{alter_configs, incremental_alter_configs};
+
+    let secret = || Bytes::from_static(b"hunter2");
+    let messages: [&dyn std::fmt::Debug; 5] = [
+        &Request::SaslAuthenticate(SaslAuthenticateRequest {
+            auth_bytes: secret(),
+        }),
+        &SaslAuthenticateResponse {
+            auth_bytes: secret(),
+            ..Default::default()
+        },
+        &ScramCredentialUpsertion {
+            salt: secret(),
+            salted_password: secret(),
+            ..Default::default()
+        },
+        &alter_configs::AlterableConfig {
+            value: Some("hunter2".into()),
+            ..Default::default()
+        },
+        &incremental_alter_configs::AlterableConfig {
+            value: Some("hunter2".into()),
+            ..Default::default()
+        },
+    ];
+    for message in messages {
+        let shown = format!("{message:?} {message:#?}");
+        assert!(
+            shown.contains(REDACTED) && !shown.contains("hunter2"),
+            "{shown}"
+        );
+    }
+}
+
+#[test]
+fn the_throttle_time_reaches_every_client_that_pauses_for_it() {
+    struct Throttled;
+    impl Visitor for Throttled {
+        fn visit<M: Message + Sample, T: Theirs>(&mut self, name: &str) {
+            if !name.ends_with("Response") {
+                return;
+            }
+            for version in M::API.versions() {
+                let body = encode(version, &M::sample(version, &mut Random(1)));
+                let mut response = Response::decode(M::API, version, body).expect("a valid body");
+                response.set_throttle_time_ms(250);
+                let mut out = Encoder::new();
+                response
+                    .encode(version, &mut out)
+                    .expect("a valid response");
+                let back = Response::decode(M::API, version, out.finish()).expect("a valid body");
+                let arrived = back.throttle_time_ms() == 250;
+                let pauses = M::API.client_throttles(version);
+                assert!(arrived || !pauses, "{name} {version}");
+                if version == *M::API.versions().end() {
+                    assert_eq!(arrived, pauses, "{name} {version}");
+                }
+            }
+        }
+    }
+    for_every_message(&mut Throttled);
+}
+
+#[test]
+fn clients_throttle_themselves_from_the_versions_of_kip_219() {
+    for (api, first) in [
+        (ApiKey::Produce, 6),
+        (ApiKey::Fetch, 8),
+        (ApiKey::Metadata, 6),
+        (ApiKey::ListOffsets, 3),
+        (ApiKey::OffsetCommit, 4),
+        (ApiKey::Heartbeat, 2),
+        (ApiKey::InitProducerId, 1),
+        (ApiKey::DeleteGroups, 1),
+        (ApiKey::ElectLeaders, 0),
+        (ApiKey::ConsumerGroupHeartbeat, 0),
+    ] {
+        assert!(api.client_throttles(first), "{api}");
+        assert!(!api.client_throttles(first - 1), "{api}");
+    }
 }
