@@ -3,7 +3,6 @@
 //! Law: a write's latency counts from when it was due, not from when it could be sent.
 
 use std::fmt;
-use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -11,8 +10,9 @@ use kuorum_admin_api::{Broker, BrokerState};
 
 use crate::admin::Admin;
 use crate::cluster::{LocalCluster, Process};
-use crate::history::{Outcome, Verdict, judge};
-use crate::workload::{self, Progress, Stream, Writing};
+use kuorum_checks::history::{Event, History, Outcome};
+use kuorum_checks::summary::Summary;
+use crate::workload::{self, Stream};
 
 const TOPIC: &str = "handed-over";
 
@@ -29,7 +29,7 @@ pub struct Handover {
 /// What was seen.
 #[derive(Clone, Debug)]
 pub struct Report {
-    pub verdict: Verdict,
+    pub verdict: Summary,
     /// Writes that were not acknowledged.
     pub failed: usize,
     /// The longest a write waited for its acknowledgement while all was quiet.
@@ -85,7 +85,9 @@ impl Handover {
         admin.wait_until_whole(TOPIC, self.settle).await?;
 
         let started = Instant::now();
-        let writing = Writing::begin(&bootstrap, TOPIC, 0, self.rate);
+        let history = History::default();
+        let stream = Stream::transfers(TOPIC, 0..u64::MAX, Some(self.rate));
+        let writing = workload::write(&bootstrap, stream, &history);
         let progress = writing.progress.clone();
         let flow = async || {
             let enough = progress.acknowledged() + 3 * self.rate;
@@ -133,22 +135,22 @@ impl Handover {
         stopped?;
         moved?;
         flow().await?;
-        let writes = writing.end().await?;
+        writing.stop().await?;
+        let writes = history.entries();
         cluster.start(Process::Broker(broker))?;
-        let reads =
-            workload::read_all(&bootstrap, TOPIC, self.partitions, &AtomicU64::new(0)).await?;
+        let verdict = workload::verify(&bootstrap, TOPIC, self.partitions, writes.clone()).await?;
 
         let (mut failed, mut slowest_before, mut slowest) = (0, Duration::ZERO, Duration::ZERO);
         for write in &writes {
-            let Outcome::Acknowledged { at, .. } = write.outcome else {
+            let Event::Wrote { id, outcome: Outcome::Acked, .. } = write.event else {
                 failed += 1;
                 continue;
             };
-            let due = Duration::from_secs_f64(write.id as f64 / self.rate as f64);
-            let waited = at.saturating_sub(due);
-            if write.id + self.rate / 10 >= signalled {
+            let due = Duration::from_secs_f64(id as f64 / self.rate as f64);
+            let waited = Duration::from_secs_f64(write.at / 1e3).saturating_sub(due);
+            if id + self.rate / 10 >= signalled {
                 slowest = slowest.max(waited);
-            } else if write.id >= quiet_from {
+            } else if id >= quiet_from {
                 slowest_before = slowest_before.max(waited);
             }
         }
@@ -156,7 +158,7 @@ impl Handover {
             bail!("nothing was written");
         }
         Ok(Report {
-            verdict: judge(&writes, &reads),
+            verdict,
             failed,
             slowest_before,
             slowest,
@@ -190,7 +192,7 @@ pub struct PolicyReport {
     /// From the answer to the change of the policy until the partition was led.
     pub led_after: Duration,
     /// Of the topic that stayed clean, after the complete replica came back.
-    pub clean: Verdict,
+    pub clean: Summary,
 }
 
 impl Policy {
@@ -234,21 +236,16 @@ impl Policy {
                     Ok(first(&admin, topic).await?.isr == [1])
                 })
                 .await?;
-            let stream = Stream {
-                topic: topic.to_owned(),
-                first: 0,
-                count: RECORDS,
-                rate: None,
-            };
-            let written = workload::write(&bootstrap, stream, Progress::default()).await?;
-            let is_acknowledged = |write: &crate::history::Write| {
-                matches!(write.outcome, Outcome::Acknowledged { .. })
-            };
-            if !written.iter().all(is_acknowledged) {
+            let history = History::default();
+            let stream = Stream::transfers(topic, 0..RECORDS, None);
+            let writing = workload::write(&bootstrap, stream, &history);
+            let progress = writing.progress.clone();
+            writing.end().await?;
+            if progress.acknowledged() != RECORDS {
                 bail!("{topic}: a write failed although its leader lives");
             }
             if topic == CLEAN {
-                writes = written;
+                writes = history.entries();
             }
         }
         cluster.kill(Process::Broker(1))?;
@@ -311,20 +308,17 @@ impl Policy {
         led_by(CLEAN, Some(1)).await?;
         admin.wait_until_whole(CLEAN, self.settle).await?;
         admin.wait_until_whole(UNCLEAN, self.settle).await?;
-        let reads = workload::read_all(&bootstrap, CLEAN, 1, &AtomicU64::new(0)).await?;
-        let unclean = workload::read_all(&bootstrap, UNCLEAN, 1, &AtomicU64::new(0)).await?;
-        if !unclean.is_empty() {
-            bail!(
-                "{UNCLEAN}: {} records came back that were cut",
-                unclean.len()
-            );
+        let clean = workload::verify(&bootstrap, CLEAN, 1, writes).await?;
+        let returned = workload::verify(&bootstrap, UNCLEAN, 1, Vec::new()).await?.read;
+        if returned > 0 {
+            bail!("{UNCLEAN}: {returned} records came back that were cut");
         }
         let events = admin.events("unclean_election").await?;
         let unclean = events.into_iter().filter_map(|event| event.topic).collect();
         Ok(PolicyReport {
             unclean,
             led_after,
-            clean: judge(&writes, &reads),
+            clean,
         })
     }
 }

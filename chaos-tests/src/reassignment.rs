@@ -4,7 +4,6 @@
 //! pass.
 
 use std::path::Path;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -12,8 +11,9 @@ use kuorum_admin_api::{PartitionAssignment, ReassignmentRequest};
 
 use crate::admin::Admin;
 use crate::cluster::{LocalCluster, Process};
-use crate::history::{Verdict, judge};
-use crate::workload::{self, Progress, Stream, Writing};
+use kuorum_checks::history::History;
+use kuorum_checks::summary::Summary;
+use crate::workload::{self, Stream, Writing};
 
 const TOPIC: &str = "moving";
 const PARTITIONS: i32 = 12;
@@ -45,7 +45,7 @@ impl Moves {
         self,
         cluster: &LocalCluster,
         tell: impl Fn(String),
-    ) -> Result<Vec<(String, Verdict)>> {
+    ) -> Result<Vec<(String, Summary)>> {
         let admin = Admin::new(cluster.admin()?)?;
         let bootstrap = cluster.bootstrap()?;
         admin
@@ -54,13 +54,14 @@ impl Moves {
         NEW.into_iter().try_for_each(|id| cluster.add_broker(id))?;
         self.wait_for_brokers(&admin, 3 + NEW.len()).await?;
 
-        let writing = Writing::begin(&bootstrap, TOPIC, 0, self.rate);
+        let history = History::default();
+        let stream = Stream::transfers(TOPIC, 0..u64::MAX, Some(self.rate));
+        let writing = workload::write(&bootstrap, stream, &history);
         writing.flow(&admin, self.before, self.settle).await?;
         self.clean_move(cluster, &admin, &writing, &tell).await?;
         self.cancelled_move(cluster, &admin, &tell).await?;
-        let writes = writing.end().await?;
-        let reads = workload::read_all(&bootstrap, TOPIC, PARTITIONS, &AtomicU64::new(0)).await?;
-        let moved = judge(&writes, &reads);
+        writing.stop().await?;
+        let moved = workload::verify(&bootstrap, TOPIC, PARTITIONS, history.entries()).await?;
         let anew = self.made_anew(cluster, &admin, &bootstrap).await?;
         tell("a topic was made anew while a replica of the old one slept".to_owned());
         Ok(vec![
@@ -165,17 +166,14 @@ impl Moves {
         cluster: &LocalCluster,
         admin: &Admin,
         bootstrap: &str,
-    ) -> Result<Verdict> {
+    ) -> Result<Summary> {
         const AGAIN: &str = "made-anew";
         const SLEEPER: i32 = 3;
-        let write = async |first, count| {
-            let stream = Stream {
-                topic: AGAIN.to_owned(),
-                first,
-                count,
-                rate: None,
-            };
-            workload::write(bootstrap, stream, Progress::default()).await
+        let write = async |ids| {
+            let history = History::default();
+            let stream = Stream::transfers(AGAIN, ids, None);
+            workload::write(bootstrap, stream, &history).end().await?;
+            anyhow::Ok(history.entries())
         };
         let place = |replicas: &[i32]| ReassignmentRequest {
             partitions: Some(vec![PartitionAssignment {
@@ -197,7 +195,7 @@ impl Moves {
             .create_topic(AGAIN, 1, &[("min.insync.replicas", "2")])
             .await?;
         settled(&[1, 2, SLEEPER]).await?;
-        write(1_000_000, 500).await?;
+        write(1_000_000..1_000_500).await?;
         cluster.pause(Process::Broker(SLEEPER))?;
         let woken = async {
             admin.delete_topic(AGAIN).await?;
@@ -206,7 +204,7 @@ impl Moves {
                 .await?;
             admin.reassign(&place(&[1, 2, SLEEPER])).await?;
             // Fewer than before: what the sleeper has would fit.
-            write(0, 200).await
+            write(0..200).await
         };
         let woken = woken.await;
         cluster.resume(Process::Broker(SLEEPER))?;
@@ -218,8 +216,7 @@ impl Moves {
             Ok(admin.partition(AGAIN, 0).await?.leader == Some(SLEEPER))
         })
         .await?;
-        let reads = workload::read_all(bootstrap, AGAIN, 1, &AtomicU64::new(0)).await?;
-        Ok(judge(&writes, &reads))
+        workload::verify(bootstrap, AGAIN, 1, writes).await
     }
 
     /// Waits until the topic has no log on brokers 1, 2 and 3.

@@ -3,7 +3,6 @@
 //! was promised and what is there.
 
 use std::fmt;
-use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -11,8 +10,9 @@ use kuorum_admin_api::Event;
 
 use crate::admin::Admin;
 use crate::cluster::{LocalCluster, Process};
-use crate::history::{Verdict, judge};
-use crate::workload::{self, Writing};
+use kuorum_checks::history::History;
+use kuorum_checks::summary::{Summary, longest_pause};
+use crate::workload::{self, Stream};
 
 const TOPIC: &str = "bank-transfers";
 const PARTITIONS: i32 = 3;
@@ -38,7 +38,7 @@ pub struct KillTheLeader {
 pub struct Report {
     /// After the rounds, and again each time all six were killed at once: everything that was
     /// written until then.
-    pub verdicts: Vec<(String, Verdict)>,
+    pub verdicts: Vec<(String, Summary)>,
     /// What the cluster's own history says of leaders that may lack records. All that died came
     /// back: there may be none.
     pub unclean_elections: Vec<String>,
@@ -99,7 +99,9 @@ impl KillTheLeader {
         admin
             .create_topic(TOPIC, PARTITIONS, &[("min.insync.replicas", "2")])
             .await?;
-        let writing = Writing::begin(&bootstrap, TOPIC, 0, self.rate);
+        let history = History::default();
+        let stream = Stream::transfers(TOPIC, 0..u64::MAX, Some(self.rate));
+        let writing = workload::write(&bootstrap, stream, &history);
         let mut until_next_write = Vec::new();
         for round in 1..=self.rounds {
             // A round begins in full flow.
@@ -141,16 +143,15 @@ impl KillTheLeader {
                 killed.elapsed().as_millis(),
             ));
         }
-        let mut writes = writing.end().await?;
-        let mut verdicts = Vec::new();
-        let reads = workload::read_all(&bootstrap, TOPIC, PARTITIONS, &AtomicU64::new(0)).await?;
-        verdicts.push((
-            format!("after {} rounds", self.rounds),
-            judge(&writes, &reads),
-        ));
+        writing.stop().await?;
+        let mut writes = history.entries();
+        let verdict = workload::verify(&bootstrap, TOPIC, PARTITIONS, writes.clone()).await?;
+        let mut verdicts = vec![(format!("after {} rounds", self.rounds), verdict)];
         for order in RESTART_ORDERS.into_iter().cycle().take(self.all_at_once) {
             let first = writes.len() as u64;
-            let writing = Writing::begin(&bootstrap, TOPIC, first, self.rate);
+            let history = History::default();
+            let stream = Stream::transfers(TOPIC, first..u64::MAX, Some(self.rate));
+            let writing = workload::write(&bootstrap, stream, &history);
             writing.flow(&admin, self.rate / 2, self.settle).await?;
             kill_everything_and_restart(cluster, order)?;
             let under_way = writing.progress.sent();
@@ -160,14 +161,11 @@ impl KillTheLeader {
             tell(format!(
                 "killed all six at once, started again in the order {order:?}; {under_way} writes had no answer by then"
             ));
-            let stream = writing.end().await?;
-            let longest_pause = judge(&stream, &[]).longest_pause;
-            writes.extend(stream);
-            let reads =
-                workload::read_all(&bootstrap, TOPIC, PARTITIONS, &AtomicU64::new(0)).await?;
-            let verdict = Verdict {
-                longest_pause,
-                ..judge(&writes, &reads)
+            writing.stop().await?;
+            writes.extend(history.entries());
+            let verdict = Summary {
+                longest_pause: longest_pause(&history.entries()),
+                ..workload::verify(&bootstrap, TOPIC, PARTITIONS, writes.clone()).await?
             };
             verdicts.push((
                 format!("after everything was killed under writes, restarted as {order:?}"),
@@ -210,7 +208,7 @@ impl WithoutAController {
         self,
         cluster: &LocalCluster,
         tell: impl Fn(String),
-    ) -> Result<(Verdict, Vec<String>)> {
+    ) -> Result<(Summary, Vec<String>)> {
         const TOPIC: &str = "without-a-controller";
         const TROUBLE: &str = "broker_fenced,leader_changed,isr_shrunk";
         let admin = Admin::new(cluster.admin()?)?;
@@ -219,7 +217,9 @@ impl WithoutAController {
             .create_topic(TOPIC, PARTITIONS, &[("min.insync.replicas", "2")])
             .await?;
         let before = admin.events(TROUBLE).await?.len();
-        let writing = Writing::begin(&bootstrap, TOPIC, 0, self.rate);
+        let history = History::default();
+        let stream = Stream::transfers(TOPIC, 0..u64::MAX, Some(self.rate));
+        let writing = workload::write(&bootstrap, stream, &history);
         let flow = async || writing.flow(&admin, 2 * self.rate, self.settle).await;
         flow().await?;
         for id in 1..=3 {
@@ -252,11 +252,11 @@ impl WithoutAController {
                 "round {round}: controller {active}, the active one, was killed and restarted"
             ));
         }
-        let writes = writing.end().await?;
-        let reads = workload::read_all(&bootstrap, TOPIC, PARTITIONS, &AtomicU64::new(0)).await?;
+        writing.stop().await?;
+        let verdict = workload::verify(&bootstrap, TOPIC, PARTITIONS, history.entries()).await?;
         let trouble = admin.events(TROUBLE).await?.into_iter().skip(before);
         let trouble = trouble.map(|event| event.message).collect();
-        Ok((judge(&writes, &reads), trouble))
+        Ok((verdict, trouble))
     }
 }
 
@@ -282,17 +282,17 @@ mod tests {
 
     #[test]
     fn a_report_holds_only_if_nothing_was_lost_and_nobody_led_uncleanly() {
-        let lost = Verdict {
-            lost: vec![7],
-            ..Verdict::default()
+        let lost = Summary {
+            violations: vec![("acked-is-read", "7 is lost".to_owned())],
+            ..Summary::default()
         };
         // (verdicts, unclean elections, changes of leaders, rounds) ⇒ holds
         let rows = [
-            (vec![Verdict::default(); 2], 0, 2, 2, true),
-            (vec![Verdict::default(), lost], 0, 2, 2, false),
-            (vec![Verdict::default()], 1, 2, 2, false),
+            (vec![Summary::default(); 2], 0, 2, 2, true),
+            (vec![Summary::default(), lost], 0, 2, 2, false),
+            (vec![Summary::default()], 1, 2, 2, false),
             // Then the history that was asked for unclean elections is not that of this story.
-            (vec![Verdict::default()], 0, 1, 2, false),
+            (vec![Summary::default()], 0, 1, 2, false),
         ];
         for (verdicts, unclean, leader_changes, rounds, holds) in rows {
             let report = Report {

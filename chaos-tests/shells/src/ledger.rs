@@ -1,9 +1,11 @@
-//! What producers were told and consumers saw, against what the logs hold in the end.
-//! Law: what was acknowledged is where it was said to be, once; what was refused is nowhere; what a
-//! consumer saw stays; what was acknowledged to one producer is in the order in which it was sent.
+//! Records what producers sent and consumers received, and turns it into a history for
+//! [`kuorum_checks`] to judge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kuorum_checks::checkers::FINAL;
+use kuorum_checks::history::{Entry, Event, Outcome};
+use kuorum_checks::summary::Summary;
 use kuorum_protocol::ProducerId;
 
 /// A partition of a topic.
@@ -27,6 +29,7 @@ pub(crate) enum Fate {
 
 #[derive(Clone, Debug)]
 struct Sent {
+    id: u64,
     place: Place,
     fate: Fate,
 }
@@ -36,7 +39,9 @@ struct Sent {
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     sent: BTreeMap<String, Sent>,
-    seen: BTreeMap<Place, Contents>,
+    /// The id of each value, in the order in which the values first appeared.
+    ids: BTreeMap<String, u64>,
+    reads: Vec<Event>,
     /// Where each consumer is.
     positions: BTreeMap<(String, Place), i64>,
     producer_ids: BTreeSet<ProducerId>,
@@ -55,8 +60,25 @@ impl Ledger {
     }
 
     pub(crate) fn sent(&mut self, value: String, place: Place) {
-        let fate = Fate::Waiting;
-        self.sent.insert(value, Sent { place, fate });
+        let (id, fate) = (self.id(&value), Fate::Waiting);
+        self.sent.insert(value, Sent { id, place, fate });
+    }
+
+    fn id(&mut self, value: &str) -> u64 {
+        let next = self.ids.len() as u64;
+        *self.ids.entry(value.to_owned()).or_insert(next)
+    }
+
+    fn polled(&mut self, reader: &str, place: &Place, offset: i64, value: &str) -> Event {
+        Event::Polled {
+            reader: reader.into(),
+            topic: place.0.as_str().into(),
+            partition: place.1,
+            offset,
+            // No election is unclean here, so an offset identifies a record whatever its epoch.
+            leader_epoch: 0,
+            id: self.id(value),
+        }
     }
 
     pub(crate) fn told(&mut self, value: &str, fate: Fate) {
@@ -85,25 +107,10 @@ impl Ledger {
 
     /// Consumer `who` was given a record.
     pub(crate) fn seen(&mut self, who: &str, place: &Place, offset: i64, value: &str) {
-        let position = self
-            .positions
-            .entry((who.to_owned(), place.clone()))
-            .or_default();
-        let expected = std::mem::replace(position, offset + 1);
-        if expected != offset {
-            self.violated(format!(
-                "read-in-order: {who} was given offset {offset} of {place:?}, after {}",
-                expected - 1
-            ));
-        }
-        let known = self.seen.entry(place.clone()).or_default();
-        let first = known.entry(offset).or_insert_with(|| value.to_owned());
-        if *first != value {
-            let what = format!(
-                "committed-is-final: {who} was given {value} at {offset} of {place:?}, where {first} had been read"
-            );
-            self.violated(what);
-        }
+        self.positions
+            .insert((who.to_owned(), place.clone()), offset + 1);
+        let event = self.polled(who, place, offset, value);
+        self.reads.push(event);
     }
 
     /// Where a consumer goes on reading.
@@ -120,71 +127,56 @@ impl Ledger {
     }
 
     /// Compares what is known with what the logs hold.
-    pub(crate) fn check(&self, logs: &BTreeMap<Place, Contents>) -> Result<(), String> {
-        let mut places: BTreeMap<&str, (&Place, i64)> = BTreeMap::new();
+    pub(crate) fn check(&mut self, logs: &BTreeMap<Place, Contents>) -> Result<(), String> {
+        let mut events: Vec<Event> = self
+            .sent
+            .iter()
+            .map(|(value, sent)| sent.event(value))
+            .collect();
+        events.extend_from_slice(&self.reads);
+        // A topic that was written to counts as read even if it no longer exists.
+        let topics: BTreeSet<&str> = self
+            .sent
+            .values()
+            .map(|sent| sent.place.0.as_str())
+            .collect();
+        events.extend(topics.into_iter().map(|topic| Event::Assigned {
+            reader: FINAL.into(),
+            topic: topic.into(),
+        }));
         for (place, contents) in logs {
-            let mut latest: BTreeMap<&str, &str> = BTreeMap::new();
             for (offset, value) in contents {
-                let Some(sent) = self.sent.get(value) else {
-                    return Err(format!(
-                        "nothing-from-nowhere: {value} at {offset} of {place:?} was never sent"
-                    ));
-                };
-                if sent.place != *place {
-                    return Err(format!(
-                        "nothing-from-nowhere: {value} was sent to {:?}, and is at {offset} of {place:?}",
-                        sent.place
-                    ));
-                }
-                if let Some((_, first)) = places.insert(value, (place, *offset)) {
-                    return Err(format!(
-                        "once: {value} is at {first} and at {offset} of {place:?}"
-                    ));
-                }
-                // One of which nobody knows may have been on its way for long.
-                if !matches!(sent.fate, Fate::At(_)) {
-                    continue;
-                }
-                let producer = value.split('/').next().unwrap_or_default();
-                if let Some(before) = latest.insert(producer, value)
-                    && before > value.as_str()
-                {
-                    return Err(format!(
-                        "sent-in-order: {value} at {offset} of {place:?} stands behind {before}, which was sent later"
-                    ));
-                }
+                events.push(self.polled(FINAL, place, *offset, value));
             }
         }
-        for (value, sent) in &self.sent {
-            let found = places.get(value.as_str()).map(|(_, offset)| *offset);
-            match (sent.fate, found) {
-                (Fate::At(told), Some(offset)) if told == offset => {}
-                (Fate::At(told), found) => {
-                    return Err(format!(
-                        "acknowledged-is-there: {value} was acknowledged at {told} of {:?}; it is at {found:?}",
-                        sent.place
-                    ));
-                }
-                (Fate::Absent, Some(offset)) => {
-                    return Err(format!(
-                        "refused-is-absent: {value} was refused, and is at {offset} of {:?}",
-                        sent.place
-                    ));
-                }
-                (Fate::Absent, None) | (Fate::Unknown | Fate::Waiting, _) => {}
-            }
+        let entries: Vec<Entry> = events
+            .into_iter()
+            .map(|event| Entry { at: 0.0, event })
+            .collect();
+        match Summary::of_many_producers(&entries).violations.first() {
+            Some((checker, what)) => Err(format!("{checker}: {what}")),
+            None => Ok(()),
         }
-        for (place, seen) in &self.seen {
-            for (offset, value) in seen {
-                let found = logs.get(place).and_then(|contents| contents.get(offset));
-                if found != Some(value) {
-                    return Err(format!(
-                        "committed-is-final: {value} was read at {offset} of {place:?}, where {found:?} is"
-                    ));
-                }
-            }
+    }
+}
+
+impl Sent {
+    fn event(&self, value: &str) -> Event {
+        let (outcome, offset) = match self.fate {
+            Fate::At(offset) => (Outcome::Acked, Some(offset)),
+            Fate::Waiting | Fate::Unknown => (Outcome::Unknown, None),
+            Fate::Absent => (Outcome::Failed, None),
+        };
+        Event::Wrote {
+            stream: value.split('/').next().unwrap_or_default().into(),
+            topic: self.place.0.as_str().into(),
+            partition: self.place.1,
+            id: self.id,
+            sent: 0.0,
+            outcome,
+            offset,
+            error: None,
         }
-        Ok(())
     }
 }
 
@@ -202,37 +194,40 @@ mod tests {
         type Row = (&'static str, fn(&mut Ledger, &mut Contents));
         let rows: [Row; 11] = [
             ("", |_, _| ()),
-            ("acknowledged-is-there", |_, log| {
+            ("acked-is-read", |_, log| {
                 log.remove(&0);
             }),
-            ("acknowledged-is-there", |ledger, _| {
+            ("acked-is-read", |ledger, _| {
                 ledger.told(&value("a", 2), Fate::At(0));
             }),
-            ("refused-is-absent", |ledger, _| {
+            ("aborted-read", |ledger, _| {
                 ledger.told(&value("a", 2), Fate::Absent);
             }),
-            ("once", |_, log| {
+            ("duplicate", |_, log| {
                 log.insert(2, value("a", 1));
             }),
-            ("nothing-from-nowhere", |_, log| {
+            ("aborted-read", |_, log| {
                 log.insert(2, value("b", 1));
             }),
-            ("nothing-from-nowhere", |ledger, log| {
+            ("right-partition", |ledger, log| {
                 ledger.sent(value("a", 3), ("t".to_owned(), 1));
                 log.insert(2, value("a", 3));
             }),
-            ("sent-in-order", |ledger, log| {
-                ledger.sent(value("a", 0), place());
-                ledger.told(&value("a", 0), Fate::At(2));
-                log.insert(2, value("a", 0));
+            ("send-order", |ledger, log| {
+                for (number, offset) in [(3, 3), (4, 2)] {
+                    ledger.sent(value("a", number), place());
+                    ledger.told(&value("a", number), Fate::At(offset));
+                    log.insert(offset, value("a", number));
+                }
             }),
-            ("committed-is-final", |ledger, _| {
+            ("inconsistent-offsets", |ledger, _| {
                 ledger.seen("y", &place(), 0, &value("a", 2));
             }),
-            ("committed-is-final", |_, log| {
+            ("read-stays", |_, log| {
                 log.remove(&1);
             }),
-            ("read-in-order", |ledger, _| {
+            ("poll-order", |ledger, _| {
+                ledger.sent(value("a", 9), place());
                 ledger.seen("x", &place(), 3, &value("a", 9));
             }),
         ];
@@ -248,7 +243,7 @@ mod tests {
             ledger.told(&value("a", 2), Fate::Unknown);
             change(&mut ledger, &mut log);
             let logs = BTreeMap::from([(place(), log)]);
-            let found = ledger.violation.clone().or(ledger.check(&logs).err());
+            let found = ledger.check(&logs).err();
             let named = found.as_deref().and_then(|found| found.split(':').next());
             assert_eq!(named.unwrap_or_default(), check, "{found:?}");
         }

@@ -18,7 +18,7 @@ use kuorum_protocol::messages::find_coordinator::FindCoordinatorRequest;
 use kuorum_transport::Connection;
 use tokio::task::JoinHandle;
 
-use super::workload::polled;
+use crate::workload::polled;
 use crate::member_wire as wire;
 use kuorum_checks::history::{Event, History, Membership};
 use kuorum_checks::member::{Ask, Member, Subscription, Told};

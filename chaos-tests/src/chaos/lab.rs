@@ -13,10 +13,11 @@ use kuorum_admin_api::{BrokerState, CreateTopic, Partition};
 use super::faults::Faults;
 use super::network::Network;
 use super::watch::{self, Watching};
-use super::workload::{self, Following, Stream, Waiting, Writing};
+use crate::workload::{self, Following, Stream, Waiting, Writing};
 use crate::admin::Admin;
 use crate::cluster::{LocalCluster, Process};
 use kuorum_checks::checkers::{self, FINAL, Loss, Run, Verdict};
+use kuorum_checks::summary::longest_pause;
 use kuorum_checks::history::{Entry, Event, History, Outcome};
 
 /// How long anything may take that is not itself measured.
@@ -202,7 +203,7 @@ impl Lab {
     /// Begins to write.
     #[must_use]
     pub fn write(&self, stream: Stream) -> Writing {
-        workload::write(self.bootstrap.clone(), stream, self.history.clone())
+        workload::write(&self.bootstrap, stream, &self.history)
     }
 
     /// Whether a broker's disk says that partition 0 of a topic is committed up to here.
@@ -501,26 +502,6 @@ impl Lab {
         ensure!(count == 0, "{count} writes failed:\n{}", shown.join("\n"));
         Ok(())
     }
-}
-
-/// The longest time between two acknowledgements of one stream.
-fn longest_pause(entries: &[Entry]) -> Duration {
-    let mut last: std::collections::HashMap<&str, f64> = std::collections::HashMap::new();
-    let mut longest: f64 = 0.0;
-    for entry in entries {
-        if let Event::Wrote {
-            stream,
-            sent,
-            outcome: Outcome::Acked,
-            ..
-        } = &entry.event
-        {
-            // What had not been handed over yet was not waited for.
-            let since = last.insert(stream, entry.at).unwrap_or(*sent).max(*sent);
-            longest = longest.max(entry.at - since);
-        }
-    }
-    Duration::from_secs_f64(longest / 1e3)
 }
 
 /// All six.

@@ -15,4 +15,3 @@ pub mod sandbox;
 pub mod scenarios;
 pub mod stock;
 pub mod watch;
-pub mod workload;

@@ -2,15 +2,14 @@
 //! half-way.
 
 use std::process::ExitCode;
-use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use indicatif::{ProgressBar, ProgressStyle};
 use kuorum_chaos_tests::admin::Admin;
 use kuorum_chaos_tests::cluster::{LocalCluster, Place, Process};
-use kuorum_chaos_tests::history::judge;
-use kuorum_chaos_tests::workload::{self, Progress, Stream};
+use kuorum_chaos_tests::workload::{self, Stream};
+use kuorum_checks::history::History;
 
 const TRANSFERS: u64 = 100_000;
 /// Transfers a second: slow enough to watch, and to be in full flow when the leader dies.
@@ -50,18 +49,11 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     );
 
     println!("Writing {TRANSFERS} bank transfers, each acknowledged only when it is safe …");
-    let progress = Progress::default();
-    let stream = Stream {
-        topic: topic.clone(),
-        first: 0,
-        count: TRANSFERS,
-        rate: Some(RATE),
-    };
-    let bar = bar("acknowledged")?;
-    let writer = tokio::spawn({
-        let (bootstrap, progress) = (bootstrap.clone(), progress.clone());
-        async move { workload::write(&bootstrap, stream, progress).await }
-    });
+    let history = History::default();
+    let stream = Stream::transfers(&topic, 0..TRANSFERS, Some(RATE));
+    let bar = bar()?;
+    let writer = workload::write(&bootstrap, stream, &history);
+    let progress = writer.progress.clone();
     let victim = loop {
         bar.set_position(progress.acknowledged());
         if progress.acknowledged() >= TRANSFERS / 2 || writer.is_finished() {
@@ -116,7 +108,7 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let writes = writer.await??;
+    writer.end().await?;
     bar.finish_and_clear();
     if !restarted {
         cluster.start(Process::Broker(victim))?;
@@ -128,11 +120,7 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     println!("  broker {victim} has caught up: all replicas are in sync\n");
 
     println!("Reading everything back …");
-    let bar = self::bar("read")?;
-    let seen = AtomicU64::new(0);
-    let reads = workload::read_all(&bootstrap, &topic, PARTITIONS, &seen).await?;
-    bar.finish_and_clear();
-    let verdict = judge(&writes, &reads);
+    let verdict = workload::verify(&bootstrap, &topic, PARTITIONS, history.entries()).await?;
     println!("{verdict}\n");
 
     let binaries = LocalCluster::built_binaries()?;
@@ -153,7 +141,7 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
         if verdict.holds() && verdict.acknowledged as u64 == TRANSFERS {
             ExitCode::SUCCESS
         } else {
-            println!("\nThis is not what was promised: {verdict:?}");
+            println!("\nFAILED: not every transfer was acknowledged and read back correctly.");
             ExitCode::FAILURE
         },
     )
@@ -168,8 +156,7 @@ fn say(bar: &ProgressBar, line: &str) {
     }
 }
 
-fn bar(what: &str) -> Result<ProgressBar> {
-    let style =
-        ProgressStyle::with_template(&format!("  {{bar:40}} {{pos}}/{{len}} {what}, {{per_sec}}"))?;
+fn bar() -> Result<ProgressBar> {
+    let style = ProgressStyle::with_template("  {bar:40} {pos}/{len} acknowledged, {per_sec}")?;
     Ok(ProgressBar::new(TRANSFERS).with_style(style))
 }

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use kuorum_admin_api::{ReplayState, SalvageItem, SalvagePage, SalvageReplay};
 use kuorum_chaos_tests::admin::{Admin, http_client};
 use kuorum_chaos_tests::cluster::{LocalCluster, Process};
-use kuorum_chaos_tests::workload::{Progress, Stream, read_all, write};
+use kuorum_chaos_tests::workload::{Stream, read_all, write};
+use kuorum_checks::checkers::FINAL;
+use kuorum_checks::history::{Event, History};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -91,27 +92,24 @@ impl Api {
 
 /// How often each id is read, those in `ids` at least.
 async fn counts(bootstrap: &str, topic: &str, ids: Range<u64>) -> BTreeMap<u64, usize> {
-    let reads = read_all(bootstrap, topic, 1, &AtomicU64::new(0))
+    let history = History::default();
+    read_all(bootstrap, FINAL, topic, 1, &history)
         .await
         .expect("the topic can be read");
     let mut counts: BTreeMap<u64, usize> = ids.map(|id| (id, 0)).collect();
-    for read in reads {
-        *counts.entry(read.id).or_default() += 1;
+    for entry in history.entries() {
+        if let Event::Polled { id, .. } = entry.event {
+            *counts.entry(id).or_default() += 1;
+        }
     }
     counts
 }
 
 async fn produce(bootstrap: &str, first: u64, count: u64) {
-    let stream = Stream {
-        topic: TOPIC.to_owned(),
-        first,
-        count,
-        rate: None,
-    };
-    let progress = Progress::default();
-    write(bootstrap, stream, progress.clone())
-        .await
-        .expect("the stream is written");
+    let stream = Stream::transfers(TOPIC, first..first + count, None);
+    let writing = write(bootstrap, stream, &History::default());
+    let progress = writing.progress.clone();
+    writing.end().await.expect("the stream is written");
     assert_eq!(progress.acknowledged(), count, "all were acknowledged");
 }
 

@@ -12,10 +12,10 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use kuorum_chaos_tests::chaos::lab::{Lab, Options};
 use kuorum_chaos_tests::chaos::stock::{self, Kind, Streaming};
-use kuorum_chaos_tests::chaos::workload::Stream;
 use kuorum_chaos_tests::chaos::{sandbox, watch};
 use kuorum_chaos_tests::cluster::{LocalCluster, Process};
 use kuorum_chaos_tests::workload::Progress;
+use kuorum_chaos_tests::workload::Stream;
 use kuorum_checks::history::{Event, Outcome};
 use page::{Account, Freeze, Phases, Series};
 

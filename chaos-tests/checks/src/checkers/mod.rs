@@ -19,6 +19,7 @@ mod committed_is_read;
 mod documented_errors;
 mod duplicate;
 mod heard_members_stay;
+mod ids_ascend;
 mod inconsistent_offsets;
 mod leader_in_isr;
 mod lost_write;
@@ -29,7 +30,10 @@ mod offset_immutable;
 mod one_leader_per_epoch;
 mod one_owner_per_generation;
 mod poll_order;
+mod read_stays;
+mod reads_from_zero;
 mod replicas_identical;
+mod right_partition;
 mod send_order;
 mod totals_stay;
 
@@ -212,7 +216,7 @@ pub struct Checker {
     pub check: fn(&Run<'_>) -> Vec<String>,
 }
 
-/// All of them.
+/// The checkers that judge every scenario.
 pub const ALL: &[Checker] = &[
     acked_is_read::CHECKER,
     lost_write::CHECKER,
@@ -238,6 +242,25 @@ pub const ALL: &[Checker] = &[
     booked_once::CHECKER,
     all_or_nothing::CHECKER,
 ];
+
+/// The checkers for plain writes in a run that may lose nothing and whose readers start at offset 0.
+/// The last three rely on that, and so are not in [`ALL`].
+pub const OF_LOSSLESS_RUNS: &[Checker] = &[
+    acked_is_read::CHECKER,
+    lost_write::CHECKER,
+    duplicate::CHECKER,
+    aborted_read::CHECKER,
+    inconsistent_offsets::CHECKER,
+    offset_immutable::CHECKER,
+    poll_order::CHECKER,
+    send_order::CHECKER,
+    read_stays::CHECKER,
+    reads_from_zero::CHECKER,
+    right_partition::CHECKER,
+];
+
+/// A further checker for runs in which one producer at a time writes.
+pub const OF_ONE_PRODUCER: Checker = ids_ascend::CHECKER;
 
 /// Those that say what transactions promise.
 pub const OF_TRANSACTIONS: &[&str] = &["totals-stay", "booked-once", "all-or-nothing"];

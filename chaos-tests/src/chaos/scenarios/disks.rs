@@ -16,7 +16,7 @@ use crate::admin::http_client;
 use crate::chaos::lab::every_process;
 use crate::chaos::sandbox;
 use crate::chaos::watch::{log_lines, wall_clock};
-use crate::chaos::workload::{Stream, Writing};
+use crate::workload::{Stream, Writing};
 use crate::cluster::Process;
 
 const TOPIC: &str = "bank-transfers";

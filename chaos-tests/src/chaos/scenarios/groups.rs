@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 
 use super::{Lab, Mutation, NOTHING, Scenario};
 use crate::chaos::group::{self, Reader};
-use crate::chaos::workload::Stream;
+use crate::workload::Stream;
 use crate::cluster::Process;
 use kuorum_checks::checkers;
 use kuorum_checks::history::{Entry, Event, Membership};

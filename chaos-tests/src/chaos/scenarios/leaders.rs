@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::{HOSTS, Lab, Mutation, NOTHING, QUICK, Scenario};
-use crate::chaos::workload::Stream;
+use crate::workload::Stream;
 use crate::cluster::Process;
 
 const TOPIC: &str = "bank-transfers";

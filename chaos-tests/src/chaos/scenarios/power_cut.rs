@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::unclean::offset_of;
 use super::{AVAILABLE, CHAOS_BUILD, Lab, Mutation, QUICK, Scenario};
-use crate::chaos::workload::{self, Stream};
+use crate::workload::{self, Stream};
 use crate::cluster::{LocalCluster, Process};
 use kuorum_checks::history::Event;
 

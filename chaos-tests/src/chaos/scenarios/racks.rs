@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 
 use super::{HOSTS, Lab, Mutation, Scenario};
-use crate::chaos::workload::{Stream, Writing};
+use crate::workload::{Stream, Writing};
 use crate::cluster::Process;
 
 const TOPIC: &str = "bank-transfers";

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::{AVAILABLE, CHAOS_BUILD, Lab, Mutation, NOTHING, QUICK, Scenario};
-use crate::chaos::workload::Stream;
+use crate::workload::Stream;
 use crate::cluster::Process;
 use kuorum_checks::history::{Event, Outcome};
 
