@@ -4,6 +4,7 @@
 pub mod checkers;
 pub mod history;
 pub mod member;
+pub mod seeds;
 pub mod summary;
 
 use kuorum_mutations::Mutation;

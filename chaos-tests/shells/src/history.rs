@@ -4,7 +4,6 @@
 //! epoch one controller is in office.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,69 +34,17 @@ struct Answer {
     answered: Duration,
 }
 
-/// What happened in a run, in numbers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
-    /// Proposals that were acknowledged.
-    pub acknowledged: u64,
-    /// Proposals whose outcome nobody knows.
-    pub unknown: u64,
-    /// Entries of the log.
-    pub entries: u64,
-    /// Offices taken.
-    pub offices: u64,
-    /// Processes that were ended, with or without losing what was not synced.
-    pub crashes: u64,
-    /// Links cut or held.
-    pub cuts: u64,
-    /// Images taken from a snapshot, by a controller or a follower.
-    pub snapshots: u64,
-    /// Records that were acknowledged to a producer.
-    pub records: u64,
-    /// Records of which nobody knows.
-    pub lost_sight_of: u64,
-    /// Leader epochs that began.
-    pub elections: u64,
-}
-
-impl Tally {
-    /// Adds up.
-    pub fn add(&mut self, other: &Self) {
-        self.acknowledged += other.acknowledged;
-        self.unknown += other.unknown;
-        self.entries += other.entries;
-        self.offices += other.offices;
-        self.crashes += other.crashes;
-        self.cuts += other.cuts;
-        self.snapshots += other.snapshots;
-        self.records += other.records;
-        self.lost_sight_of += other.lost_sight_of;
-        self.elections += other.elections;
-    }
-}
-
-impl fmt::Display for Tally {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} acknowledged, {} unknown, {} entries, {} offices, {} crashes, {} cuts, {} images from snapshots",
-            self.acknowledged,
-            self.unknown,
-            self.entries,
-            self.offices,
-            self.crashes,
-            self.cuts,
-            self.snapshots
-        )?;
-        if self.elections > 0 {
-            write!(
-                f,
-                ", {} records acknowledged, {} unknown, {} leader epochs",
-                self.records, self.lost_sight_of, self.elections
-            )?;
-        }
-        Ok(())
-    }
+kuorum_checks::tally! {
+    acknowledged: "proposals acknowledged",
+    unknown: "proposals with unknown outcome",
+    entries: "log entries",
+    offices: "controller activations",
+    crashes: "crashes",
+    cuts: "links cut or held",
+    snapshots: "images from snapshots",
+    records: "records acknowledged",
+    lost_sight_of: "records with unknown outcome",
+    elections: "leader epochs",
 }
 
 /// Everything that is known of a run.

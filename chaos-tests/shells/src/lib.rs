@@ -6,14 +6,10 @@
 //! order in which tasks of one process take turns is not all in its hand, so this is seeded
 //! fuzzing, not a replay to the last bit.
 
-mod broker;
-mod client;
-mod controller;
 mod disk;
 mod history;
 mod ledger;
 mod network;
-mod outsider;
 mod plan;
 mod replicas;
 mod world;

@@ -2,11 +2,9 @@
 //! see a failure again.
 
 use std::process::ExitCode;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread;
 
 use clap::Parser;
+use kuorum_checks::seeds;
 use kuorum_shell_tests::{Kind, Options, Outcome, Tally, run};
 use tracing_subscriber::EnvFilter;
 
@@ -95,40 +93,19 @@ fn tell(outcome: &Outcome) {
 
 #[allow(clippy::print_stdout)]
 fn search(arguments: &Arguments) -> ExitCode {
-    let threads = arguments
-        .threads
-        .or_else(|| thread::available_parallelism().ok().map(usize::from))
-        .unwrap_or(1);
-    let end = arguments.from + arguments.seeds;
-    let next = AtomicU64::new(arguments.from);
-    let kinds = arguments.kinds();
-    let total = Mutex::new((vec![Tally::default(); kinds.len()], Vec::new()));
-    thread::scope(|scope| {
-        for _ in 0..threads {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= end {
-                        return;
-                    }
-                    for (place, kind) in kinds.iter().enumerate() {
-                        let outcome = run(seed, options(*kind));
-                        if let Ok(mut total) = total.lock() {
-                            total.0[place].add(&outcome.tally);
-                            if outcome.violation.is_some() {
-                                total.1.push(outcome);
-                            }
-                        }
-                    }
-                }
-            });
+    let seeds = arguments.from..arguments.from + arguments.seeds;
+    let mut failed = Vec::new();
+    for kind in arguments.kinds() {
+        let mut total = Tally::default();
+        for outcome in seeds::run_all(seeds.clone(), arguments.threads, |seed| {
+            run(seed, options(kind))
+        }) {
+            total += outcome.tally;
+            if outcome.violation.is_some() {
+                failed.push(outcome);
+            }
         }
-    });
-    let Ok((tallies, failed)) = total.into_inner() else {
-        return ExitCode::FAILURE;
-    };
-    for (kind, tally) in kinds.iter().zip(&tallies) {
-        println!("{kind:?}, seeds {}..{end}: {tally}", arguments.from);
+        println!("{kind:?}, seeds {seeds:?}: {total}");
     }
     for outcome in &failed {
         tell(outcome);

@@ -3,12 +3,18 @@
 //! Law: nothing waits without end. Whatever should happen and does not within its time is a
 //! violation of liveness.
 
+mod broker;
+mod client;
+mod controller;
+mod outsider;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt;
+use kuorum_checks::seeds::panic_message;
 use kuorum_controller::quorum::ControllerId;
 use kuorum_metadata::MetadataImage;
 use kuorum_transport::{Clock, Ended};
@@ -17,7 +23,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use turmoil::Sim;
 
-use crate::controller::{self, Running};
+use self::controller::Running;
 use crate::disk::{Disk, Lie};
 use crate::history::{History, Tally};
 use crate::ledger::Ledger;
@@ -25,8 +31,7 @@ use crate::plan::{
     BROKERS, CLIENTS, CONTROLLERS, Fault, Kind, Machine, Plan, broker_host, client_host,
     controller_host,
 };
-use crate::replicas::Brokers;
-use crate::{broker, client, outsider, replicas};
+use crate::replicas::{self, Brokers};
 
 /// The world goes on in steps of this length.
 const TICK: Duration = Duration::from_millis(2);
@@ -331,11 +336,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     }));
     let violation = match ended {
         Ok(result) => result.err(),
-        Err(panic) => {
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or(panic.downcast_ref::<&str>().copied());
-            Some(format!("panic: {}", text.unwrap_or("without words")))
-        }
+        Err(panic) => Some(format!("panic: {}", panic_message(panic.as_ref()))),
     };
     Outcome {
         violation,

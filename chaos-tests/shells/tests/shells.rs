@@ -11,7 +11,7 @@ fn total(kind: Kind, seeds: u64) -> Tally {
     for seed in 1..=seeds {
         let options = Options { kind, lie: None };
         let outcome = run(seed, options);
-        total.add(&outcome.tally);
+        total += outcome.tally;
         if let Some(violation) = outcome.violation {
             panic!(
                 "{violation}\n{}\n{}\nrun it again with: make sim-shells SEED={seed}",

@@ -15,7 +15,6 @@ mod questions;
 mod transactions;
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,12 +22,13 @@ use kuorum_coordinator::transaction::Producer;
 
 use super::queue::Queue;
 use super::random::Random;
-use super::{Options, panic_message};
+use super::runner::{self, Options, Outcome};
 use crate::checkers::Violation;
 use coordinators::Coordinators;
 use kuorum_checks::checkers::{self, Run};
 use kuorum_checks::history::{Entry, Event as Noted, Membership};
 use kuorum_checks::member::{Ask, Member, Subscription, Told};
+use kuorum_checks::seeds::Digest;
 use transactions::{Processed, Transactions};
 
 const GROUP: &str = "readers";
@@ -108,74 +108,22 @@ struct Asked {
     sent: f64,
 }
 
-/// What a run did.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
-    pub read: u64,
-    pub commits: u64,
-    pub generations: u64,
-    pub failovers: u64,
-    pub given_up: u64,
-    pub faults: u64,
-}
-
-impl Tally {
-    /// Adds another run's numbers.
-    pub fn add(&mut self, other: &Self) {
-        self.read += other.read;
-        self.commits += other.commits;
-        self.generations += other.generations;
-        self.failovers += other.failovers;
-        self.given_up += other.given_up;
-        self.faults += other.faults;
-    }
-}
-
-impl fmt::Display for Tally {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} records read, {} commits, {} assignments, {} coordinators, {} members given up, {} faults",
-            self.read, self.commits, self.generations, self.failovers, self.given_up, self.faults
-        )
-    }
-}
-
-/// The end of a run.
-#[derive(Clone, Debug)]
-pub struct Outcome {
-    pub seed: u64,
-    pub tally: Tally,
-    /// A hash of all that happened, and of how much chance was used.
-    pub digest: u64,
-    pub violation: Option<Violation>,
-    /// Every event but what was read, with `Options::trace`.
-    pub trace: Vec<String>,
+kuorum_checks::tally! {
+    read: "records read",
+    commits: "commits",
+    generations: "assignments",
+    failovers: "coordinators",
+    given_up: "members expelled",
+    faults: "faults",
 }
 
 /// Runs one seed from beginning to end.
 #[must_use]
-pub fn run(seed: u64, options: Options) -> Outcome {
-    let play = || World::new(seed, options.trace).play();
-    let play = || std::panic::catch_unwind(play);
-    #[cfg(feature = "mutations")]
-    let played = kuorum_replication::mutation::without(options.without, play);
-    #[cfg(not(feature = "mutations"))]
-    let played = play();
-    played.unwrap_or_else(|panic| Outcome {
-        seed,
-        tally: Tally::default(),
-        digest: 0,
-        violation: Some(Violation {
-            checker: "no-panic",
-            what: panic_message(panic.as_ref()),
-        }),
-        trace: Vec::new(),
-    })
+pub fn run(seed: u64, options: Options) -> Outcome<Tally> {
+    runner::run(seed, options, || World::new(seed, options.trace).play())
 }
 
 struct World {
-    seed: u64,
     queue: Queue<Event>,
     random: Random,
     clients: Vec<Client>,
@@ -203,7 +151,6 @@ impl World {
             queue.plan(Duration::ZERO, Event::Transactions);
         }
         let mut world = Self {
-            seed,
             queue,
             random,
             clients: Vec::new(),
@@ -285,7 +232,7 @@ impl World {
         self.queue.elapsed() < HURT
     }
 
-    fn play(mut self) -> Outcome {
+    fn play(mut self) -> Outcome<Tally> {
         while let Some(event) = self.queue.next(HEALED) {
             self.happens(event);
         }
@@ -311,25 +258,20 @@ impl World {
         violation = wrong.or(twice).or(violation);
         self.tally.failovers = self.coordinators.failovers();
         Outcome {
-            seed: self.seed,
             tally: self.tally,
             digest: self.digest(),
             violation,
             trace: self.trace.unwrap_or_default(),
+            ..Outcome::default()
         }
     }
 
     fn digest(&self) -> u64 {
-        let mut text = String::new();
-        let mut hash = 0xcbf2_9ce4_8422_2325_u64 ^ self.random.state();
+        let mut digest = Digest::new(self.random.state());
         for entry in &self.entries {
-            text.clear();
-            write!(text, "{entry:?}").expect("writing to memory does not fail");
-            for byte in text.bytes() {
-                hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-            }
+            digest.mix_text(&format!("{entry:?}"));
         }
-        hash
+        digest.value()
     }
 
     /// After a minute in peace all members have partitions, and all is read and committed.

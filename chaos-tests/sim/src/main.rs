@@ -1,16 +1,19 @@
 //! `make sim`: runs seeds of the simulation until one shows a violation, and says how to see it
 //! again.
+#![allow(clippy::print_stdout, reason = "the report is this program's output")]
 
+use std::fmt::Display;
+use std::ops::AddAssign;
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, mpsc};
+use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 use clap::Parser;
+use kuorum_checks::seeds::{self, Digest};
 use kuorum_sim::checkers::Violation;
 use kuorum_sim::groups::{self, orders};
-use kuorum_sim::{Options, Tally, run, transactions};
+use kuorum_sim::{Options, Outcome, replication, transactions};
 
 /// A seed takes a fraction of a second. One that does not end by then never will.
 const HANGS: Duration = Duration::from_secs(120);
@@ -60,77 +63,44 @@ impl Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    match arguments.seed {
-        Some(seed) => replay(seed, arguments.options()),
+    let passed = match arguments.seed {
+        Some(seed) => {
+            let options = Options {
+                trace: true,
+                ..arguments.options()
+            };
+            replay("replication", &replication::run(seed, options))
+                && replay("consumer groups", &groups::run(seed, options))
+                && replay("transactions", &transactions::run(seed, options))
+        }
         None => search(&arguments),
+    };
+    if passed {
+        println!("nothing found");
     }
+    ExitCode::from(u8::from(!passed))
 }
 
-#[allow(clippy::print_stdout)]
-fn replay(seed: u64, options: Options) -> ExitCode {
-    let outcome = run(
-        seed,
-        Options {
-            trace: true,
-            ..options
-        },
-    );
+/// Prints one run with its trace, and returns whether it passed.
+fn replay<T: Display>(world: &str, outcome: &Outcome<T>) -> bool {
     for line in &outcome.trace {
         println!("{line}");
     }
-    println!("seed {seed}: {}", outcome.plan);
+    println!("{world}, seed {}: {}", outcome.seed, outcome.plan);
     println!("{}", outcome.tally);
-    println!("trace hash {:016x}", outcome.digest);
+    println!("trace hash {:016x}\n", outcome.digest);
     if let Some(violation) = &outcome.violation {
-        tell(seed, violation);
-        return ExitCode::FAILURE;
+        report(outcome.seed, violation);
     }
-    println!("\nconsumer groups:");
-    let outcome = groups::run(
-        seed,
-        Options {
-            trace: true,
-            ..options
-        },
-    );
-    for line in &outcome.trace {
-        println!("{line}");
-    }
-    println!("{}", outcome.tally);
-    println!("trace hash {:016x}", outcome.digest);
-    if let Some(violation) = &outcome.violation {
-        tell(seed, violation);
-        return ExitCode::FAILURE;
-    }
-    println!("\ntransactions:");
-    let outcome = transactions::run(
-        seed,
-        Options {
-            trace: true,
-            ..options
-        },
-    );
-    for line in &outcome.trace {
-        println!("{line}");
-    }
-    println!("{}", outcome.tally);
-    println!("trace hash {:016x}", outcome.digest);
-    if let Some(violation) = &outcome.violation {
-        tell(seed, violation);
-        return ExitCode::FAILURE;
-    }
-    println!("seed {seed}: nothing found");
-    ExitCode::SUCCESS
+    outcome.violation.is_none()
 }
 
-#[allow(clippy::print_stdout)]
-fn tell(seed: u64, violation: &Violation) {
+fn report(seed: u64, violation: &Violation) {
     println!("seed {seed}: {violation}");
     println!("replay with: make sim SEED={seed}");
 }
 
 /// Ends the process if a seed does not end, and says which.
-#[allow(clippy::print_stdout)]
 fn watched<R>(seed: u64, work: impl FnOnce() -> R) -> R {
     let (done, ended) = mpsc::channel::<()>();
     thread::spawn(move || {
@@ -145,91 +115,48 @@ fn watched<R>(seed: u64, work: impl FnOnce() -> R) -> R {
     result
 }
 
-#[allow(clippy::print_stdout)]
-fn search(arguments: &Arguments) -> ExitCode {
-    let threads = arguments
-        .threads
-        .or_else(|| thread::available_parallelism().ok().map(usize::from))
-        .unwrap_or(1);
-    let end = arguments.from + arguments.seeds;
-    let next = AtomicU64::new(arguments.from);
-    let total = Mutex::new((
-        Tally::default(),
-        groups::Tally::default(),
-        transactions::Tally::default(),
-        0_u64,
-    ));
-    let failed: Mutex<Vec<(u64, Violation)>> = Mutex::new(Vec::new());
-    let explored = thread::scope(|scope| {
+/// Runs all seeds of all worlds, and returns whether they passed.
+fn search(arguments: &Arguments) -> bool {
+    let (failed, explored) = thread::scope(|scope| {
         let explored = scope.spawn(|| orders::explore(arguments.mishaps));
-        for _ in 0..threads {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= end {
-                        return;
-                    }
-                    let (outcome, groups, transactions) = watched(seed, || {
-                        let outcome = run(seed, arguments.options());
-                        let groups = groups::run(seed, arguments.options());
-                        (
-                            outcome,
-                            groups,
-                            transactions::run(seed, arguments.options()),
-                        )
-                    });
-                    if let Ok(mut total) = total.lock() {
-                        total.0.add(&outcome.tally);
-                        total.1.add(&groups.tally);
-                        total.2.add(&transactions.tally);
-                        // Whichever ends first: the sum is the same.
-                        let own = outcome.digest ^ groups.digest.rotate_left(1);
-                        let own = own ^ transactions.digest.rotate_left(2);
-                        let own = own ^ seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-                        total.3 = total.3.wrapping_add(own);
-                    }
-                    if let Some(violation) = outcome
-                        .violation
-                        .or(groups.violation)
-                        .or(transactions.violation)
-                        && let Ok(mut failed) = failed.lock()
-                    {
-                        failed.push((seed, violation));
-                    }
-                }
-            });
-        }
-        explored.join()
+        let failed = search_world("replication", replication::run, arguments)
+            + search_world("consumer groups", groups::run, arguments)
+            + search_world("transactions", transactions::run, arguments);
+        (failed, explored.join())
     });
-    let explored = match explored {
-        Ok(Ok(explored)) => {
-            println!("every order of events of a small group: {explored}");
-            true
+    let explored = explored.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    match &explored {
+        Ok(explored) => println!("every order of events of a small group: {explored}"),
+        Err(violation) => println!("orders of events of a small group: {violation}"),
+    }
+    if failed > 0 {
+        println!("{failed} runs of {} seeds failed", arguments.seeds);
+    }
+    failed == 0 && explored.is_ok()
+}
+
+/// Runs all seeds of one world, and returns how many failed.
+fn search_world<T>(world: &str, run: fn(u64, Options) -> Outcome<T>, arguments: &Arguments) -> usize
+where
+    T: AddAssign + Default + Display + Send,
+{
+    let seeds = arguments.from..arguments.from + arguments.seeds;
+    let options = arguments.options();
+    let outcomes = seeds::run_all(seeds.clone(), arguments.threads, |seed| {
+        watched(seed, || run(seed, options))
+    });
+    let (mut total, mut digest, mut failed) = (T::default(), Digest::new(0), 0);
+    for outcome in outcomes {
+        total += outcome.tally;
+        digest.mix(outcome.digest);
+        if let Some(violation) = &outcome.violation {
+            report(outcome.seed, violation);
+            failed += 1;
         }
-        Ok(Err(violation)) => {
-            println!("orders of events of a small group: {violation}");
-            false
-        }
-        Err(panic) => std::panic::resume_unwind(panic),
-    };
-    if let Ok(total) = total.lock() {
-        println!("seeds {}..{end}: {}", arguments.from, total.0);
-        println!("consumer groups: {}", total.1);
-        println!("transactions: {}", total.2);
-        println!("combined trace hash {:016x}", total.3);
     }
-    let Ok(failed) = failed.lock() else {
-        return ExitCode::FAILURE;
-    };
-    for (seed, violation) in failed.iter() {
-        tell(*seed, violation);
-    }
-    if !failed.is_empty() {
-        println!("{} of {} seeds failed", failed.len(), arguments.seeds);
-    }
-    if !failed.is_empty() || !explored {
-        return ExitCode::FAILURE;
-    }
-    println!("nothing found");
-    ExitCode::SUCCESS
+    println!(
+        "{world}, seeds {seeds:?}: {total}; trace hash {:016x}",
+        digest.value()
+    );
+    failed
 }

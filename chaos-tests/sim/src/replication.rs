@@ -1,4 +1,18 @@
-//! The world of one run: everything in it, what may happen next, and the four acts.
+//! The replication world: brokers' partitions and the controllers' decisions under faults.
+//!
+//! A run has four phases. The cluster starts, suffers faults under load, heals and must converge,
+//! and is then probed and compared record by record.
+
+mod broker;
+mod clients;
+mod controller;
+mod faults;
+mod network;
+mod plan;
+mod probes;
+mod records;
+pub mod stories;
+mod view;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -14,25 +28,61 @@ use kuorum_metadata::{LogState, MetadataImage, PartitionImage};
 use kuorum_protocol::{BrokerId, LeaderEpoch, Now, Offset, PartitionIndex, TopicId};
 use kuorum_replication::{Durability, Ticket};
 
-use super::broker::Node;
-use super::clients::Clients;
-use super::controller::Controller;
-use super::network::{Envelope, Message, Network, Peer};
-use super::plan::{Plan, TELEMETRY};
+use self::broker::Node;
+use self::clients::Clients;
+use self::controller::Controller;
+use self::network::{Envelope, Message, Network, Peer};
+use self::plan::TELEMETRY;
+pub use self::plan::{Plan, Topic};
+use self::view::state_of;
 use super::queue::Queue;
-use super::{Options, Outcome, Tally};
+use super::runner::{self, Options, Outcome};
 use crate::checkers::{
     Checkers, Event, Ledger, NOT_SEEN, PartitionNumber, ReplicaState, converged,
 };
+use kuorum_checks::seeds::Digest;
 
 /// How long the cluster may take to come up, or to come together after everything is mended.
 const PATIENCE: Duration = Duration::from_secs(40);
 /// How many of the last events a trace keeps.
 const TRACE_LENGTH: usize = 400;
 
+kuorum_checks::tally! {
+    events: "events",
+    messages: "messages",
+    acked: "acknowledged",
+    read: "read",
+    elections: "elections",
+    isr_changes: "ISR changes",
+    truncations: "truncations",
+    faults: "faults",
+    restarts: "restarts",
+    leaves: "controlled shutdowns",
+    unclean_elections: "unclean elections",
+    given_up: "visible records lost to them",
+    told: "consumers told of truncation",
+    deposed: "batches of deposed controllers",
+    moves: "reassignments completed",
+    taken_back: "reassignments cancelled",
+    set_aside: "truncations salvaged",
+}
+
+/// Runs one seed to its end or to its first violation.
+#[must_use]
+pub fn run(seed: u64, options: Options) -> Outcome<Tally> {
+    let trace = Trace::default();
+    let play = || World::new(Plan::from_seed(seed), options, Trace::clone(&trace)).play();
+    let outcome = runner::run(seed, options, play);
+    Outcome {
+        plan: Plan::from_seed(seed).to_string(),
+        trace: trace.take().into(),
+        ..outcome
+    }
+}
+
 /// What may happen.
 #[derive(Debug)]
-pub(super) enum Happening {
+enum Happening {
     Deliver(Envelope),
     /// A process looks for something to fetch.
     FetchPoll {
@@ -116,38 +166,38 @@ pub(super) enum Happening {
 
 /// One run.
 #[derive(Debug)]
-pub(super) struct World {
-    pub(super) plan: Plan,
-    pub(super) queue: Queue<Happening>,
-    pub(super) random: Random,
-    pub(super) network: Network,
-    pub(super) controller: Controller,
-    pub(super) nodes: BTreeMap<BrokerId, Node>,
-    pub(super) clients: Clients,
+struct World {
+    plan: Plan,
+    queue: Queue<Happening>,
+    random: Random,
+    network: Network,
+    controller: Controller,
+    nodes: BTreeMap<BrokerId, Node>,
+    clients: Clients,
     /// The partitions of all topics, by number; empty until they are created.
-    pub(super) partitions: Vec<(TopicId, PartitionIndex)>,
-    pub(super) ledgers: Vec<Ledger>,
+    partitions: Vec<(TopicId, PartitionIndex)>,
+    ledgers: Vec<Ledger>,
     /// Where each partition has been cut off at its beginning, on request.
-    pub(super) deleted: Vec<Offset>,
-    pub(super) checkers: Checkers,
-    pub(super) tally: Tally,
+    deleted: Vec<Offset>,
+    checkers: Checkers,
+    tally: Tally,
     /// Whether faults still happen.
-    pub(super) rough: bool,
+    rough: bool,
     /// What is decided now, somebody has asked for by hand.
-    pub(super) by_hand: bool,
+    by_hand: bool,
     /// Every end of a log that was cut off.
-    pub(super) cut_off: Vec<(PartitionNumber, BrokerId, Truncation)>,
-    digest: u64,
+    cut_off: Vec<(PartitionNumber, BrokerId, Truncation)>,
+    digest: Digest,
     options: Options,
     trace: Trace,
 }
 
 /// The last events, kept outside of the world so that they outlive a panic in it.
-pub(super) type Trace = Rc<RefCell<VecDeque<String>>>;
+type Trace = Rc<RefCell<VecDeque<String>>>;
 
 impl World {
     /// The world of a plan, before the first event.
-    pub(super) fn new(plan: Plan, options: Options, trace: Trace) -> Self {
+    fn new(plan: Plan, options: Options, trace: Trace) -> Self {
         let queue = Queue::new();
         let controller = Controller::new(&plan, queue.now());
         let mut random = Random::new(plan.seed);
@@ -168,7 +218,7 @@ impl World {
             rough: false,
             by_hand: false,
             cut_off: Vec::new(),
-            digest: 0xcbf2_9ce4_8422_2325,
+            digest: Digest::new(0),
             options,
             trace,
             random,
@@ -177,7 +227,7 @@ impl World {
     }
 
     /// Plays all four acts, or up to the first violation.
-    pub(super) fn play(mut self) -> Outcome {
+    fn play(mut self) -> Outcome<Tally> {
         let acts = [Self::come_up, Self::be_hurt, Self::heal, Self::be_probed];
         for act in acts {
             if self.checkers.found().is_none() {
@@ -186,17 +236,15 @@ impl World {
         }
         self.tally.deposed = self.controller.skipped;
         Outcome {
-            seed: self.plan.seed,
-            plan: self.plan.to_string(),
             tally: self.tally,
-            digest: self.digest,
+            digest: self.digest.value(),
             violation: self.checkers.found().cloned(),
-            trace: Vec::new(),
+            ..Outcome::default()
         }
     }
 
     /// Act one: brokers register, the topic is created, replication begins.
-    pub(super) fn come_up(&mut self) {
+    fn come_up(&mut self) {
         let brokers: Vec<BrokerId> = self.nodes.keys().copied().collect();
         for broker in brokers {
             self.start_process(broker);
@@ -262,7 +310,7 @@ impl World {
     }
 
     /// Stops the producers and waits until all of them are answered and all replicas are alike.
-    pub(super) fn await_convergence(&mut self, otherwise: &str) {
+    fn await_convergence(&mut self, otherwise: &str) {
         self.clients.stop_producing();
         let mut last = String::new();
         let mut next_look = Duration::ZERO;
@@ -288,22 +336,18 @@ impl World {
         }
     }
 
-    pub(super) fn not_healed(&mut self, what: String) {
+    fn not_healed(&mut self, what: String) {
         self.checkers.event(&Event::NotHealed { what });
     }
 
     /// Lets things happen for `span`.
-    pub(super) fn run_for(&mut self, span: Duration) {
+    fn run_for(&mut self, span: Duration) {
         self.run_until(span, |_| false);
     }
 
     /// Lets things happen until `done`, for `span` at most, or until a violation. Whether `done`
     /// was reached.
-    pub(super) fn run_until(
-        &mut self,
-        span: Duration,
-        mut done: impl FnMut(&mut Self) -> bool,
-    ) -> bool {
+    fn run_until(&mut self, span: Duration, mut done: impl FnMut(&mut Self) -> bool) -> bool {
         let until = self.queue.elapsed() + span;
         loop {
             if self.checkers.found().is_some() {
@@ -414,10 +458,7 @@ impl World {
     }
 
     /// Lets the controllers decide something, and looks at what they decided.
-    pub(super) fn decided<R>(
-        &mut self,
-        decide: impl FnOnce(&mut Controller, &mut Random) -> R,
-    ) -> R {
+    fn decided<R>(&mut self, decide: impl FnOnce(&mut Controller, &mut Random) -> R) -> R {
         let before = self.controller.image().clone();
         let end = self.controller.end();
         let result = decide(&mut self.controller, &mut self.random);
@@ -618,7 +659,7 @@ impl World {
     }
 
     /// Shows the checkers how things stand.
-    pub(super) fn look(&mut self) {
+    fn look(&mut self) {
         if self.partitions.is_empty() {
             return;
         }
@@ -635,7 +676,7 @@ impl World {
     }
 
     /// Sends a message.
-    pub(super) fn send(&mut self, from: Peer, to: Peer, to_run: Option<u64>, message: Message) {
+    fn send(&mut self, from: Peer, to: Peer, to_run: Option<u64>, message: Message) {
         let envelope = Envelope {
             from,
             to,
@@ -791,27 +832,27 @@ impl World {
         });
     }
 
-    pub(super) fn now(&self) -> Now {
+    fn now(&self) -> Now {
         self.queue.now()
     }
 
-    pub(super) fn plan_in(&mut self, delay: Duration, happening: Happening) {
+    fn plan_in(&mut self, delay: Duration, happening: Happening) {
         self.queue.plan(delay, happening);
     }
 
-    pub(super) fn node(&mut self, broker: BrokerId) -> &mut Node {
+    fn node(&mut self, broker: BrokerId) -> &mut Node {
         self.nodes
             .get_mut(&broker)
             .expect("every broker that is named is one of the plan's")
     }
 
     /// A random span between two, in microseconds.
-    pub(super) fn between(&mut self, from: u64, to: u64) -> Duration {
+    fn between(&mut self, from: u64, to: u64) -> Duration {
         Duration::from_micros(from + self.random.below((to - from) as usize) as u64)
     }
 
     /// Notes what happens, for the trace and for the digest of the run.
-    pub(super) fn note(&mut self, what: impl FnOnce() -> String) {
+    fn note(&mut self, what: impl FnOnce() -> String) {
         if !self.options.trace {
             return;
         }
@@ -824,9 +865,9 @@ impl World {
     }
 
     /// Mixes something that happened into the digest of the run.
-    pub(super) fn digest(&mut self, parts: &[u64]) {
+    fn digest(&mut self, parts: &[u64]) {
         for part in parts {
-            self.digest = (self.digest ^ part).wrapping_mul(0x0100_0000_01b3);
+            self.digest.mix(*part);
         }
     }
 
@@ -845,15 +886,12 @@ impl World {
     }
 
     /// The epoch and end of everything visible, for probes.
-    pub(super) fn visible(
-        &self,
-        partition: PartitionNumber,
-    ) -> (Vec<(LeaderEpoch, Offset)>, Offset) {
+    fn visible(&self, partition: PartitionNumber) -> (Vec<(LeaderEpoch, Offset)>, Offset) {
         let ledger = &self.ledgers[partition];
         (ledger.epochs().to_vec(), ledger.end())
     }
 
-    pub(super) fn state(&mut self, with_records: bool) -> crate::checkers::State<'_> {
+    fn state(&mut self, with_records: bool) -> crate::checkers::State<'_> {
         state_of(
             &self.plan,
             &self.controller,
@@ -866,7 +904,7 @@ impl World {
     }
 
     /// The last look, at every record.
-    pub(super) fn look_at_rest(&mut self) {
+    fn look_at_rest(&mut self) {
         let state = state_of(
             &self.plan,
             &self.controller,
@@ -879,8 +917,6 @@ impl World {
         self.checkers.rest(&state);
     }
 }
-
-use super::view::state_of;
 
 fn peer_number(peer: Peer) -> u64 {
     match peer {

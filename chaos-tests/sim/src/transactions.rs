@@ -13,7 +13,6 @@ mod partitions;
 mod producer;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,9 +21,10 @@ use kuorum_protocol::error_code::ErrorCode;
 
 use super::queue::Queue;
 use super::random::Random;
-use super::{Options, panic_message};
+use super::runner::{self, Options, Outcome};
 use crate::checkers::Violation;
 use coordinator::{Coordinators, Heard};
+use kuorum_checks::seeds::Digest;
 use partitions::{Partition, Written};
 use producer::{Client, Want};
 
@@ -99,66 +99,17 @@ struct Asker {
     markers: usize,
 }
 
-/// What a run did.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
-    pub committed: u64,
-    pub aborted: u64,
-    pub fenced: u64,
-    pub elections: u64,
-}
-
-impl Tally {
-    /// Adds another run's numbers.
-    pub fn add(&mut self, other: &Self) {
-        self.committed += other.committed;
-        self.aborted += other.aborted;
-        self.fenced += other.fenced;
-        self.elections += other.elections;
-    }
-}
-
-impl fmt::Display for Tally {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} transactions committed and {} aborted, {} producers fenced, {} coordinators",
-            self.committed, self.aborted, self.fenced, self.elections
-        )
-    }
-}
-
-/// The end of a run.
-#[derive(Clone, Debug)]
-pub struct Outcome {
-    pub seed: u64,
-    pub tally: Tally,
-    /// A hash of what all partitions hold, and of how much chance was used.
-    pub digest: u64,
-    pub violation: Option<Violation>,
-    /// Every event, with `Options::trace`.
-    pub trace: Vec<String>,
+kuorum_checks::tally! {
+    committed: "transactions committed",
+    aborted: "aborted",
+    fenced: "producers fenced",
+    elections: "coordinators",
 }
 
 /// Runs one seed from beginning to end.
 #[must_use]
-pub fn run(seed: u64, options: Options) -> Outcome {
-    let play = || World::new(seed, options.trace).play();
-    let play = || std::panic::catch_unwind(play);
-    #[cfg(feature = "mutations")]
-    let played = kuorum_replication::mutation::without(options.without, play);
-    #[cfg(not(feature = "mutations"))]
-    let played = play();
-    played.unwrap_or_else(|panic| Outcome {
-        seed,
-        tally: Tally::default(),
-        digest: 0,
-        violation: Some(Violation {
-            checker: "no-panic",
-            what: panic_message(panic.as_ref()),
-        }),
-        trace: Vec::new(),
-    })
+pub fn run(seed: u64, options: Options) -> Outcome<Tally> {
+    runner::run(seed, options, || World::new(seed, options.trace).play())
 }
 
 /// A producer's question that has no answer yet.
@@ -168,7 +119,6 @@ struct Asked {
 }
 
 struct World {
-    seed: u64,
     queue: Queue<Event>,
     random: Random,
     clients: Vec<Client>,
@@ -198,7 +148,6 @@ impl World {
         let coordinators = Coordinators::new(&mut queue, &mut random);
         queue.plan(Duration::from_secs(2), Event::Breaks);
         let mut world = Self {
-            seed,
             queue,
             random,
             clients: Vec::new(),
@@ -252,7 +201,7 @@ impl World {
         self.random.below(100) == 0 && self.is_hurt()
     }
 
-    fn play(mut self) -> Outcome {
+    fn play(mut self) -> Outcome<Tally> {
         while let Some(event) = self.queue.next(HEALED) {
             if let Some(trace) = &mut self.trace
                 && !matches!(event, Event::Coordinator(coordinator::Event::Tick))
@@ -264,20 +213,18 @@ impl World {
         }
         self.tally.elections = self.coordinators.elections();
         Outcome {
-            seed: self.seed,
             tally: self.tally,
             digest: self.digest(),
             violation: self.judge(),
             trace: self.trace.unwrap_or_default(),
+            ..Outcome::default()
         }
     }
 
     fn digest(&self) -> u64 {
-        let all = format!("{:?} {:?}", self.partitions, self.told);
-        let hash = 0xcbf2_9ce4_8422_2325_u64 ^ self.random.state();
-        all.bytes().fold(hash, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-        })
+        let mut digest = Digest::new(self.random.state());
+        digest.mix_text(&format!("{:?} {:?}", self.partitions, self.told));
+        digest.value()
     }
 
     fn judge(&self) -> Option<Violation> {

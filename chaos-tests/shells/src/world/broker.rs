@@ -18,11 +18,11 @@ use kuorum_transport::{Clock, Ended, Supervisor};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::controller::CLUSTER;
+use super::Cluster;
+use super::controller::CLUSTER;
 use crate::disk::Disk;
 use crate::network::{PORT, Roads};
 use crate::plan::{CONTROLLERS, Machine, broker_host, controller_host};
-use crate::world::Cluster;
 
 /// Where clients connect.
 pub(crate) const CLIENT_PORT: u16 = 9092;

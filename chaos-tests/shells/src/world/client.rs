@@ -17,12 +17,12 @@ use kuorum_protocol::messages::init_producer_id::InitProducerIdRequest;
 use kuorum_protocol::{ProducerId, TopicId};
 use kuorum_transport::{Clock, Instant};
 
-use crate::broker::CLIENT_PORT;
+use super::Cluster;
+use super::broker::CLIENT_PORT;
 use crate::history::Told;
 use crate::ledger::{Fate, Place, value};
 use crate::network::Roads;
 use crate::plan::{BROKERS, TOPICS, broker_host, client_host};
-use crate::world::Cluster;
 
 /// How long what an administrator asks for may take.
 const ASKED: Duration = Duration::from_secs(5);

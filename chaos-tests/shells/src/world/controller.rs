@@ -19,9 +19,9 @@ use kuorum_transport::{Clock, Ended, Supervisor, http};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::Cluster;
 use crate::network::{PORT, Roads, Socket};
 use crate::plan::{CONTROLLERS, Machine, controller_host};
-use crate::world::Cluster;
 
 /// Names the cluster in every request.
 pub(crate) const CLUSTER: &str = "under-turmoil";

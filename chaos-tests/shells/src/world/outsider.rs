@@ -28,11 +28,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
-use crate::controller::CLUSTER;
+use super::Cluster;
+use super::controller::CLUSTER;
 use crate::history::Told;
 use crate::network::{PORT, Roads};
 use crate::plan::{CONTROLLERS, broker_host, controller_host};
-use crate::world::Cluster;
 
 /// How long one request may take.
 const DEADLINE: Duration = Duration::from_secs(2);

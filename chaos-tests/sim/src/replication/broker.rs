@@ -20,8 +20,8 @@ use kuorum_metadata::{MetadataDelta, MetadataImage};
 use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, ErrorCode, IncarnationId};
 use kuorum_storage::{LogDirs, SimDir};
 
-use super::random::Random;
 use crate::checkers::{PartitionNumber, ReplicaState};
+use crate::random::Random;
 use hosted::Hands;
 pub(super) use hosted::{Hosted, Replica};
 

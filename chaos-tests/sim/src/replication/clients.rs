@@ -9,7 +9,7 @@ use kuorum_replication::acks::Acks;
 use super::network::{Message, Peer, Read};
 use super::plan::Plan;
 use super::records::{self, Idempotence};
-use super::world::{Happening, World};
+use super::{Happening, World};
 use crate::checkers::{Event, PartitionNumber};
 
 /// All clients, by number.

@@ -28,7 +28,7 @@ use kuorum_protocol::{
 use kuorum_replication::{Durability, IsrReply};
 
 use super::plan::Plan;
-use super::random::Random;
+use crate::random::Random;
 
 const UNCLEAN: &str = "unclean.leader.election.enable";
 const QUORUM: QuorumId = QuorumId(uuid::Uuid::from_u128(1));

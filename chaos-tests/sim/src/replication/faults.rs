@@ -9,7 +9,7 @@ use kuorum_replication::Durability;
 
 use super::network::Peer;
 use super::plan::TELEMETRY;
-use super::world::{Happening, World};
+use super::{Happening, World};
 use crate::checkers::{Event, PartitionNumber};
 
 impl World {

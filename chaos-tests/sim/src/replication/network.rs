@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::random::Random;
+use crate::random::Random;
 use bytes::Bytes;
 use kuorum_broker::partition::Fetched;
 use kuorum_metadata::rpc::{AssignDirectoriesRequest, HeartbeatRequest, RegisterRequest};

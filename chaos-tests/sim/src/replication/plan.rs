@@ -5,7 +5,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::random::Random;
+use crate::random::Random;
 use kuorum_replication::Durability;
 
 /// What one run is like.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch};
 
 use super::network::Peer;
-use super::world::{Happening, World};
+use super::{Happening, World};
 use crate::checkers::{Event, PartitionNumber};
 
 impl World {

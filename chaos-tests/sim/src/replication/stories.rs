@@ -7,10 +7,11 @@ use kuorum_broker::partition::Truncation;
 use kuorum_metadata::image::PartitionImage;
 use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 
+use super::Tally;
 use super::network::Peer;
 use super::plan::Plan;
-use super::world::{Trace, World};
-use super::{Options, Tally};
+use super::{Trace, World};
+use crate::Options;
 use crate::checkers::{Logged, PartitionNumber};
 
 /// Longer than any story.

@@ -6,11 +6,11 @@ use kuorum_broker::replica_set::Key;
 use kuorum_protocol::{BrokerId, Offset, PartitionIndex, TopicId};
 use kuorum_replication::Durability;
 
+use super::World;
 use super::broker::{Node, Replica};
 use super::controller::Controller;
 use super::plan::Plan;
 use super::records;
-use super::world::World;
 use crate::checkers::{Leading, Ledger, PartitionNumber, PartitionState, ReplicaState, State};
 
 /// Everything, with the records of every replica if asked for.

@@ -7,7 +7,8 @@ use kuorum_checks::MUTATIONS_OF_REAL_PROCESSES;
 use kuorum_replication::{Mutation, mutation};
 use kuorum_sim::checkers::{self, Checkers};
 use kuorum_sim::groups::{self, orders};
-use kuorum_sim::{Options, run, transactions};
+use kuorum_sim::replication::run;
+use kuorum_sim::{Options, transactions};
 
 /// A rule, how many seeds it may take, and the properties that may be the first to notice.
 type Row = (Mutation, u64, &'static [&'static str]);

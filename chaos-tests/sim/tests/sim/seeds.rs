@@ -2,7 +2,8 @@
 //! as many as one likes.
 
 use kuorum_sim::groups::{self, orders};
-use kuorum_sim::{Options, Tally, run, transactions};
+use kuorum_sim::replication::{Tally, run};
+use kuorum_sim::{Options, transactions};
 
 /// Seeds enough to meet every kind of fault, and few enough for every build.
 const SEEDS: std::ops::RangeInclusive<u64> = 33..=58;
@@ -12,7 +13,7 @@ fn nothing_is_found() {
     let mut total = Tally::default();
     for seed in SEEDS {
         let outcome = run(seed, Options::default());
-        total.add(&outcome.tally);
+        total += outcome.tally;
         if let Some(violation) = outcome.violation {
             panic!(
                 "{violation}\n{}\nreplay with: make sim SEED={seed}",
@@ -61,7 +62,7 @@ fn nothing_is_found_in_consumer_groups() {
     let mut total = groups::Tally::default();
     for seed in SEEDS {
         let outcome = groups::run(seed, Options::default());
-        total.add(&outcome.tally);
+        total += outcome.tally;
         if let Some(violation) = outcome.violation {
             panic!("{violation}\nreplay with: make sim SEED={seed}");
         }
@@ -80,7 +81,7 @@ fn nothing_is_found_in_transactions() {
     let mut total = transactions::Tally::default();
     for seed in SEEDS {
         let outcome = transactions::run(seed, Options::default());
-        total.add(&outcome.tally);
+        total += outcome.tally;
         if let Some(violation) = outcome.violation {
             panic!("{violation}\nreplay with: make sim SEED={seed}");
         }

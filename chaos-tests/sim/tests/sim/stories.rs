@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use kuorum_protocol::{BrokerId, Offset};
 use kuorum_replication::Durability;
-use kuorum_sim::stories::Story;
-use kuorum_sim::{Plan, Topic};
+use kuorum_sim::replication::stories::Story;
+use kuorum_sim::replication::{Plan, Topic};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);

@@ -6,8 +6,8 @@ use kuorum_replication::follower::FetchFailure;
 use kuorum_replication::{FollowerStep, Ticket};
 
 use crate::checkers::PartitionNumber;
-use crate::network::{Message, Peer};
-use crate::world::{Happening, World};
+use crate::replication::network::{Message, Peer};
+use crate::replication::{Happening, World};
 
 impl World {
     pub(super) fn fetched(
@@ -51,7 +51,7 @@ impl World {
     }
 
     /// Asks the leader what the follower wants to know, unless a question is under way.
-    pub(crate) fn fetch_now(&mut self, broker: BrokerId, number: PartitionNumber) {
+    pub(in crate::replication) fn fetch_now(&mut self, broker: BrokerId, number: PartitionNumber) {
         let now = self.now();
         let Some(hosted) = self.hosted(broker, number) else {
             return;
@@ -123,7 +123,7 @@ impl World {
         );
     }
 
-    pub(crate) fn fetch_timed_out(
+    pub(in crate::replication) fn fetch_timed_out(
         &mut self,
         broker: BrokerId,
         number: PartitionNumber,

@@ -17,15 +17,15 @@ use crate::checkers::PartitionNumber;
 
 /// A replica that a process holds.
 #[derive(Debug)]
-pub(crate) struct Hosted {
-    pub(crate) number: PartitionNumber,
+pub(in crate::replication) struct Hosted {
+    pub(in crate::replication) number: PartitionNumber,
     replica: Mutex<Replica>,
 }
 
 /// The same, to work with.
 #[derive(Debug)]
-pub(crate) struct Replica {
-    pub(crate) partition: Partition<SimDir, Token>,
+pub(in crate::replication) struct Replica {
+    pub(in crate::replication) partition: Partition<SimDir, Token>,
     pub(super) flush: Option<FlushJob<SimDir>>,
     pub(super) fetching: Option<u64>,
     pub(super) altering: Option<u64>,
@@ -45,7 +45,7 @@ pub(super) struct Done {
 }
 
 impl Hosted {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Replica> {
+    pub(in crate::replication) fn lock(&self) -> MutexGuard<'_, Replica> {
         alone(&self.replica)
     }
 

@@ -3,8 +3,8 @@
 use kuorum_protocol::{BrokerId, LeaderEpoch, Offset};
 
 use crate::checkers::{Event, Logged, NOT_SEEN, PartitionNumber};
-use crate::records;
-use crate::world::World;
+use crate::replication::World;
+use crate::replication::records;
 
 impl World {
     /// Tells the checkers when a replica begins to lead and when its high watermark moves.

@@ -8,11 +8,11 @@ use kuorum_metadata::rpc::{HeartbeatRequest, RegisterRequest};
 use kuorum_protocol::BrokerId;
 
 use super::{Process, SHUTDOWN_PATIENCE, UNHEARD_MOST};
-use crate::network::{Message, Peer};
-use crate::world::{Happening, World};
+use crate::replication::network::{Message, Peer};
+use crate::replication::{Happening, World};
 
 impl World {
-    pub(crate) fn register(&mut self, broker: BrokerId, run: u64) {
+    pub(in crate::replication) fn register(&mut self, broker: BrokerId, run: u64) {
         let node = &self.nodes[&broker];
         let directory = node.directory;
         let Some(process) = node.process.as_ref() else {
@@ -65,7 +65,7 @@ impl World {
         );
     }
 
-    pub(crate) fn heartbeat(&mut self, broker: BrokerId, run: u64) {
+    pub(in crate::replication) fn heartbeat(&mut self, broker: BrokerId, run: u64) {
         let elapsed = self.queue.elapsed();
         let Some(process) = &mut self.node(broker).process else {
             return;

@@ -10,12 +10,12 @@ use kuorum_replication::mutation::{self, Mutation};
 
 use super::hosted::Hands;
 use super::{Node, Process};
-use crate::network::{Message, Peer};
-use crate::world::{Happening, World};
+use crate::replication::network::{Message, Peer};
+use crate::replication::{Happening, World};
 
 impl World {
     /// The metadata log reaches the process, some of it or all.
-    pub(crate) fn feed(&mut self, broker: BrokerId, run: u64) {
+    pub(in crate::replication) fn feed(&mut self, broker: BrokerId, run: u64) {
         let again = self.between(3_000, 20_000);
         self.plan_in(again, Happening::Feed { broker, run });
         let elapsed = self.queue.elapsed();
@@ -89,7 +89,7 @@ impl World {
 
     /// Every broker gets metadata in which its topics never existed, and must keep its records.
     /// The cluster does not work afterwards, so this comes last.
-    pub(crate) fn probe_lost_metadata(&mut self) {
+    pub(in crate::replication) fn probe_lost_metadata(&mut self) {
         let brokers: Vec<BrokerId> = self.nodes.keys().copied().collect();
         for broker in brokers {
             let deleted = self.with_replicas(broker, |process, hands| {

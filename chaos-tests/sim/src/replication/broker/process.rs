@@ -12,18 +12,18 @@ use kuorum_storage::{Dir, LogDirs};
 
 use super::{CLUSTER, Leaving, Process};
 use crate::checkers::Event;
-use crate::network::Peer;
-use crate::world::{Happening, World};
+use crate::replication::network::Peer;
+use crate::replication::{Happening, World};
 
 impl World {
     /// Writes the checkpoint files.
-    pub(crate) fn checkpoint(&mut self, broker: BrokerId) {
+    pub(in crate::replication) fn checkpoint(&mut self, broker: BrokerId) {
         self.with_replicas(broker, |process, hands| process.replicas.checkpoint(hands));
     }
 
     /// Starts a process on `broker`'s machine: it opens what lies on the disk and introduces
     /// itself.
-    pub(crate) fn start_process(&mut self, broker: BrokerId) {
+    pub(in crate::replication) fn start_process(&mut self, broker: BrokerId) {
         let incarnation = IncarnationId(self.random.uuid());
         let defaults = Defaults {
             replica_lag_time_max: self.plan.replica_lag_time_max,
@@ -126,14 +126,19 @@ impl World {
     }
 
     /// Ends a process. With the power cut, what is not flushed goes with it.
-    pub(crate) fn end_process(&mut self, broker: BrokerId, power_cut: bool, restart: Duration) {
+    pub(in crate::replication) fn end_process(
+        &mut self,
+        broker: BrokerId,
+        power_cut: bool,
+        restart: Duration,
+    ) {
         let durability = self.plan.durability;
         let node = self.node(broker);
         if !node.is_up() {
             return;
         }
         let run = node.run;
-        let remains = crate::view::remains(node, power_cut);
+        let remains = crate::replication::view::remains(node, power_cut);
         let process = node.process.take();
         let from_memory = power_cut && durability == Durability::PageCache;
         if from_memory {
@@ -172,7 +177,7 @@ impl World {
 
     /// SIGTERM: the process asks for leave and goes on until it is given, or until its patience is
     /// at an end.
-    pub(crate) fn ask_to_leave(&mut self, broker: BrokerId, restart: Duration) {
+    pub(in crate::replication) fn ask_to_leave(&mut self, broker: BrokerId, restart: Duration) {
         let since = self.queue.elapsed();
         let Some(process) = &mut self.node(broker).process else {
             return;
@@ -195,7 +200,7 @@ impl World {
         let hands = self.hands(broker);
         let node = self.node(broker);
         let run = node.run;
-        let remains = crate::view::remains(node, false);
+        let remains = crate::replication::view::remains(node, false);
         node.remains.extend(remains);
         let Some(process) = node.process.take() else {
             return;
@@ -232,7 +237,7 @@ impl World {
         });
     }
 
-    pub(crate) fn disk_died(&mut self, broker: BrokerId) {
+    pub(in crate::replication) fn disk_died(&mut self, broker: BrokerId) {
         self.note(|| format!("broker {broker}: its only disk failed"));
         self.node(broker).disk_failed = true;
         let restart = self.between(300_000, 1_500_000);
@@ -240,7 +245,7 @@ impl World {
     }
 
     /// The data of all replicas of a machine are gone; the directory is still the same.
-    pub(crate) fn wipe(&mut self, broker: BrokerId) {
+    pub(in crate::replication) fn wipe(&mut self, broker: BrokerId) {
         let restart = self.between(5_000, 800_000);
         // The worst moment: what it had is on its way to the leader.
         for partition in self.nodes[&broker].hosted() {
@@ -253,7 +258,11 @@ impl World {
     }
 
     /// The same of a machine that is down; `epoch` is what its last process was registered under.
-    pub(crate) fn lose_data(&mut self, broker: BrokerId, epoch: Option<BrokerEpoch>) {
+    pub(in crate::replication) fn lose_data(
+        &mut self,
+        broker: BrokerId,
+        epoch: Option<BrokerEpoch>,
+    ) {
         let topics: Vec<_> = self.plan.topic_of_partitions().collect();
         let node = self.node(broker);
         for (number, (topic, index)) in topics.into_iter().enumerate() {
@@ -272,7 +281,7 @@ impl World {
     }
 
     /// Nothing holds this machine back any more.
-    pub(crate) fn mend_node(&mut self, broker: BrokerId) {
+    pub(in crate::replication) fn mend_node(&mut self, broker: BrokerId) {
         let node = self.node(broker);
         node.paused_until = Duration::ZERO;
         node.feed_stopped_until = Duration::ZERO;

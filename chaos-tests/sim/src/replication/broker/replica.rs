@@ -12,11 +12,11 @@ use kuorum_storage::salvage::Aside;
 use super::hosted::{Done, Hands};
 use super::{Hosted, Token};
 use crate::checkers::{Event, PartitionNumber, SetAside};
-use crate::network::{Message, Peer};
-use crate::world::{Happening, World};
+use crate::replication::network::{Message, Peer};
+use crate::replication::{Happening, World};
 
 impl World {
-    pub(crate) fn flush_done(&mut self, broker: BrokerId, number: PartitionNumber) {
+    pub(in crate::replication) fn flush_done(&mut self, broker: BrokerId, number: PartitionNumber) {
         let Some(job) = self
             .hosted(broker, number)
             .and_then(|hosted| hosted.lock().flush.take())
@@ -29,7 +29,7 @@ impl World {
         });
     }
 
-    pub(crate) fn alter_timed_out(
+    pub(in crate::replication) fn alter_timed_out(
         &mut self,
         broker: BrokerId,
         number: PartitionNumber,
@@ -49,7 +49,11 @@ impl World {
         }
     }
 
-    pub(crate) fn hosted(&self, broker: BrokerId, number: PartitionNumber) -> Option<Arc<Hosted>> {
+    pub(in crate::replication) fn hosted(
+        &self,
+        broker: BrokerId,
+        number: PartitionNumber,
+    ) -> Option<Arc<Hosted>> {
         self.nodes[&broker].replica(self.partitions[number])
     }
 
@@ -72,7 +76,7 @@ impl World {
 
     /// Runs `act` on a replica and carries out what it asks for. `None` if the process holds no
     /// such replica.
-    pub(crate) fn with_partition<R>(
+    pub(in crate::replication) fn with_partition<R>(
         &mut self,
         broker: BrokerId,
         number: PartitionNumber,

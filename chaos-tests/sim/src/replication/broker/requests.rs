@@ -11,11 +11,16 @@ use kuorum_replication::follower::FetchFailure;
 
 use super::Parked;
 use crate::checkers::{Event, PartitionNumber};
-use crate::network::{Message, Peer, Read};
-use crate::world::World;
+use crate::replication::World;
+use crate::replication::network::{Message, Peer, Read};
 
 impl World {
-    pub(crate) fn broker_hears(&mut self, broker: BrokerId, from: Peer, message: Message) {
+    pub(in crate::replication) fn broker_hears(
+        &mut self,
+        broker: BrokerId,
+        from: Peer,
+        message: Message,
+    ) {
         match message {
             Message::RegisterAnswer { broker_epoch } => {
                 if let Some(process) = &mut self.node(broker).process
