@@ -2,7 +2,7 @@
 # The table of `make bench`: criterion for the hot paths, then a real cluster, each figure beside what this machine can do at most.
 # Last come consumer groups, transactions and the client, with limits: to miss one is an error. BENCH_PEER names a program that starts another cluster to compare with.
 # PEER=kafka makes that Apache Kafka, and adds the table of peer/comparison.py with our arguments.
-# The driver is librdkafka's own example `rdkafka_performance`, built from Debian's librdkafka-dev (installed if this runs as root).
+# The driver is peer/load.c, built with Debian's librdkafka-dev (installed if this runs as root).
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 case ${PEER:-} in
@@ -14,14 +14,13 @@ target=${CARGO_TARGET_DIR:-target}
 work=${BENCH_DIR:-.bench}
 mkdir -p "$work"
 
-example=/usr/share/doc/librdkafka-dev/examples/rdkafka_performance.c
-if [ ! -f $example ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
+has_librdkafka() { gcc -E -x c - <<<'#include <librdkafka/rdkafka.h>' >/dev/null 2>&1; }
+if ! has_librdkafka && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
     apt-get update -qq && apt-get install -y -qq librdkafka-dev >/dev/null
 fi
-if [ -f $example ]; then
-    sed 's|"../src/rd.h"|"rd.h"|' $example >"$work/rdkafka_performance.c"
-    gcc -O2 -o "$work/rdkafka_performance" -I chaos-tests/bench -I /usr/include/librdkafka "$work/rdkafka_performance.c" -lrdkafka -lz
-    export RDKAFKA_PERFORMANCE="$PWD/$work/rdkafka_performance"
+if has_librdkafka; then
+    gcc -O2 -o "$work/cluster-load" chaos-tests/bench/peer/load.c -lrdkafka -lpthread -lm
+    export BENCH_LOAD=$work/cluster-load
 else
     echo "bench: librdkafka-dev is not installed: the rows that need its producer are left out" >&2
 fi

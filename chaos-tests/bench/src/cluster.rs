@@ -1,6 +1,5 @@
-//! The end-to-end half of `make bench`: a real cluster of three nodes, each figure beside what this
-//! machine can do at most, measured in the same run. Usage: `bench cluster DIRECTORY`; RDKAFKA_PERFORMANCE
-//! names librdkafka's producer, without which its rows are left out.
+//! End-to-end throughput and latency of three nodes, each beside this machine's limit from the same
+//! run. `BENCH_LOAD` names the compiled `peer/load.c`; without it, the rows that need it are omitted.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,6 +17,8 @@ const PORT_BASE: u16 = 28_092;
 const KIB: usize = 1024;
 /// The topic whose records no acknowledgement waits for on a disk.
 const CACHED: &str = "bench-cache";
+/// The topic with one partition. The others have twelve.
+const SINGLE: &str = "bench-one";
 
 #[tokio::main]
 pub async fn run(folder: &Path) -> Result<()> {
@@ -48,11 +49,11 @@ pub async fn run(folder: &Path) -> Result<()> {
     cluster.up("")?;
     let admin = Admin::new(cluster.admin()?)?;
     let bootstrap = cluster.bootstrap()?;
-    if let Ok(producer) = std::env::var("RDKAFKA_PERFORMANCE") {
+    if let Ok(program) = std::env::var("BENCH_LOAD") {
         for (name, partitions, durability) in [
             (CACHED, 12, "page.cache"),
             ("bench-flushed", 12, "flushed"),
-            ("bench-one", 1, "flushed"),
+            (SINGLE, 1, "flushed"),
         ] {
             admin
                 .create_topic(
@@ -66,7 +67,7 @@ pub async fn run(folder: &Path) -> Result<()> {
                 .await?;
         }
         let load = Load {
-            producer,
+            program,
             bootstrap,
         };
         for (topic, limit, what, size, count) in [
@@ -92,7 +93,7 @@ pub async fn run(folder: &Path) -> Result<()> {
                 1_000_000,
             ),
             (
-                "bench-one",
+                SINGLE,
                 "flushed-append",
                 "flushed, 1 partition",
                 100,
@@ -116,7 +117,7 @@ pub async fn run(folder: &Path) -> Result<()> {
         }
         let floor = ["fdatasync", "round-trip"];
         let before = machine.limit(&floor)?;
-        let median = load.latency("bench-one", folder)?;
+        let median = load.latency(SINGLE)?;
         let least = (before + machine.limit(&floor)?) / 2.0;
         row(
             "acks=all, flushed, 50 records/s: median",
@@ -374,9 +375,9 @@ fn memory(cluster: &LocalCluster) -> Result<String> {
     Ok(format!("{:.1} MB", largest as f64 * 1024.0 / 1e6))
 }
 
-/// librdkafka's own producer.
+/// The librdkafka load of `peer/load.c`.
 struct Load {
-    producer: String,
+    program: String,
     bootstrap: String,
 }
 
@@ -386,54 +387,39 @@ struct Throughput {
 }
 
 impl Load {
-    fn command(&self, topic: &str, size: usize, count: u64) -> Command {
-        let mut command = Command::new(&self.producer);
-        command.args(["-P", "-t", topic, "-b", &self.bootstrap, "-a", "-1", "-q"]);
-        command.args(["-s", &size.to_string(), "-c", &count.to_string()]);
-        command.args([
-            "-X",
-            "linger.ms=5",
-            "-X",
-            "queue.buffering.max.messages=500000",
-        ]);
-        command
+    /// Runs the program and returns the `figure` of its result, which is its last line.
+    fn measure(&self, verb: &str, topic: &str, options: &str, figure: &str) -> Result<f64> {
+        let partitions = if topic == SINGLE { "1" } else { "12" };
+        let output = Command::new(&self.program)
+            .args([verb, &self.bootstrap, topic, partitions])
+            .args(["-X", "acks=all", "-X", "queue.buffering.max.messages=500000"])
+            .args(options.split(' '))
+            .output()?;
+        if !output.status.success() {
+            bail!("{}", String::from_utf8_lossy(&output.stderr));
+        }
+        let printed = String::from_utf8(output.stdout)?;
+        let result: serde_json::Value = serde_json::from_str(printed.lines().last().unwrap_or_default())?;
+        if result["failed"] != 0 {
+            bail!("writes to {topic} failed: {result}");
+        }
+        result[figure].as_f64().with_context(|| format!("no {figure} in {result}"))
     }
 
     /// Writes `count` records of `size` bytes and waits for every acknowledgement.
     fn run(&self, topic: &str, size: usize, count: u64) -> Result<Throughput> {
-        let start = Instant::now();
-        let output = self.command(topic, size, count).output()?;
-        let elapsed = start.elapsed().as_secs_f64();
-        if !output.status.success() {
-            bail!(
-                "rdkafka_performance: {}",
-                String::from_utf8_lossy(&output.stderr)
-            );
-        }
+        // The time limit only has to be long enough for the count to end the burst.
+        let options = format!("-s {size} -n {count} -d 86400 -X linger.ms=5");
+        let seconds = self.measure("burst", topic, &options, "seconds")?;
         Ok(Throughput {
-            records: count as f64 / elapsed,
-            megabytes: (count * size as u64) as f64 / elapsed / (1 << 20) as f64,
+            records: count as f64 / seconds,
+            megabytes: (count * size as u64) as f64 / seconds / (1 << 20) as f64,
         })
     }
 
-    /// The median time from handing a record over to its acknowledgement at 50 records a second, in
-    /// milliseconds.
-    fn latency(&self, topic: &str, folder: &Path) -> Result<f64> {
-        let file = folder.join("latency.txt");
-        let mut command = self.command(topic, 100, 500);
-        command
-            .args(["-X", "linger.ms=0", "-r", "50", "-l", "-A"])
-            .arg(&file);
-        command.output()?;
-        let text = std::fs::read_to_string(&file)?;
-        let mut micros: Vec<f64> = text
-            .lines()
-            .filter_map(|line| line.split_whitespace().last()?.parse().ok())
-            .collect();
-        micros.sort_by(f64::total_cmp);
-        let median = micros
-            .get(micros.len() / 2)
-            .context("no latencies were written")?;
-        Ok(median / 1e3)
+    /// The median latency at 50 records a second, in milliseconds.
+    fn latency(&self, topic: &str) -> Result<f64> {
+        let options = "-s 100 -r 50 -d 10 -g 1000 -X linger.ms=0";
+        self.measure("stream", topic, options, "p50_ms")
     }
 }
