@@ -26,6 +26,10 @@ pub struct Admin {
 /// Starts building an HTTP client for a local cluster: no proxy and no system certificates.
 pub fn http_client() -> reqwest::ClientBuilder {
     // reqwest panics without a provider. An error here means that one is installed already.
+    #[allow(
+        deprecated,
+        reason = "ring is the only provider that this project builds"
+    )]
     let _ = rustls::crypto::ring::default_provider().install_default();
     reqwest::Client::builder().no_proxy().tls_certs_only([])
 }

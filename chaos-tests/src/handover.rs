@@ -10,9 +10,9 @@ use kuorum_admin_api::{Broker, BrokerState};
 
 use crate::admin::Admin;
 use crate::cluster::{LocalCluster, Process};
+use crate::workload::{self, Stream};
 use kuorum_checks::history::{Event, History, Outcome};
 use kuorum_checks::summary::Summary;
-use crate::workload::{self, Stream};
 
 const TOPIC: &str = "handed-over";
 
@@ -142,7 +142,12 @@ impl Handover {
 
         let (mut failed, mut slowest_before, mut slowest) = (0, Duration::ZERO, Duration::ZERO);
         for write in &writes {
-            let Event::Wrote { id, outcome: Outcome::Acked, .. } = write.event else {
+            let Event::Wrote {
+                id,
+                outcome: Outcome::Acked,
+                ..
+            } = write.event
+            else {
                 failed += 1;
                 continue;
             };
@@ -309,7 +314,9 @@ impl Policy {
         admin.wait_until_whole(CLEAN, self.settle).await?;
         admin.wait_until_whole(UNCLEAN, self.settle).await?;
         let clean = workload::verify(&bootstrap, CLEAN, 1, writes).await?;
-        let returned = workload::verify(&bootstrap, UNCLEAN, 1, Vec::new()).await?.read;
+        let returned = workload::verify(&bootstrap, UNCLEAN, 1, Vec::new())
+            .await?
+            .read;
         if returned > 0 {
             bail!("{UNCLEAN}: {returned} records came back that were cut");
         }

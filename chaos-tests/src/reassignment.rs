@@ -11,9 +11,9 @@ use kuorum_admin_api::{PartitionAssignment, ReassignmentRequest};
 
 use crate::admin::Admin;
 use crate::cluster::{LocalCluster, Process};
+use crate::workload::{self, Stream, Writing};
 use kuorum_checks::history::History;
 use kuorum_checks::summary::Summary;
-use crate::workload::{self, Stream, Writing};
 
 const TOPIC: &str = "moving";
 const PARTITIONS: i32 = 12;

@@ -10,9 +10,9 @@ use kuorum_admin_api::Event;
 
 use crate::admin::Admin;
 use crate::cluster::{LocalCluster, Process};
+use crate::workload::{self, Stream};
 use kuorum_checks::history::History;
 use kuorum_checks::summary::{Summary, longest_pause};
-use crate::workload::{self, Stream};
 
 const TOPIC: &str = "bank-transfers";
 const PARTITIONS: i32 = 3;

@@ -22,8 +22,8 @@ use tokio::task::JoinHandle;
 use crate::admin::Admin;
 use crate::transfers::{Side, number_in, record_of};
 use kuorum_checks::checkers::FINAL;
-use kuorum_checks::summary::Summary;
 use kuorum_checks::history::{Booking, Entry, Event, History, Outcome};
+use kuorum_checks::summary::Summary;
 
 /// Records whose acknowledgement may be outstanding.
 const UNACKNOWLEDGED: usize = 60_000;
@@ -186,7 +186,12 @@ impl Writing {
 #[must_use]
 pub fn write(bootstrap: &str, stream: Stream, history: &History) -> Writing {
     let progress = Progress::default();
-    let task = tokio::spawn(write_all(bootstrap.to_owned(), stream, history.clone(), progress.clone()));
+    let task = tokio::spawn(write_all(
+        bootstrap.to_owned(),
+        stream,
+        history.clone(),
+        progress.clone(),
+    ));
     Writing { progress, task }
 }
 
@@ -241,7 +246,9 @@ async fn write_all(
                     bail!("the collector of acknowledgements is gone");
                 }
             }
-            Err(error) if stream.must_be_accepted => bail!("transfer {id} was not accepted: {error}"),
+            Err(error) if stream.must_be_accepted => {
+                bail!("transfer {id} was not accepted: {error}")
+            }
             Err(error) => history.note(wrote(&stream, id, sent, -1, Err(error))),
         }
     }
@@ -652,7 +659,12 @@ pub async fn read_all(
 ///
 /// # Errors
 /// When a partition cannot be read to its end.
-pub async fn verify(bootstrap: &str, topic: &str, partitions: i32, mut writes: Vec<Entry>) -> Result<Summary> {
+pub async fn verify(
+    bootstrap: &str,
+    topic: &str,
+    partitions: i32,
+    mut writes: Vec<Entry>,
+) -> Result<Summary> {
     // A history of its own, so that an earlier read cannot vouch for a record that is gone now.
     let reads = History::default();
     read_all(bootstrap, FINAL, topic, partitions, &reads).await?;

@@ -66,10 +66,7 @@ pub async fn run(folder: &Path) -> Result<()> {
                 )
                 .await?;
         }
-        let load = Load {
-            program,
-            bootstrap,
-        };
+        let load = Load { program, bootstrap };
         for (topic, limit, what, size, count) in [
             (
                 CACHED,
@@ -392,18 +389,26 @@ impl Load {
         let partitions = if topic == SINGLE { "1" } else { "12" };
         let output = Command::new(&self.program)
             .args([verb, &self.bootstrap, topic, partitions])
-            .args(["-X", "acks=all", "-X", "queue.buffering.max.messages=500000"])
+            .args([
+                "-X",
+                "acks=all",
+                "-X",
+                "queue.buffering.max.messages=500000",
+            ])
             .args(options.split(' '))
             .output()?;
         if !output.status.success() {
             bail!("{}", String::from_utf8_lossy(&output.stderr));
         }
         let printed = String::from_utf8(output.stdout)?;
-        let result: serde_json::Value = serde_json::from_str(printed.lines().last().unwrap_or_default())?;
+        let result: serde_json::Value =
+            serde_json::from_str(printed.lines().last().unwrap_or_default())?;
         if result["failed"] != 0 {
             bail!("writes to {topic} failed: {result}");
         }
-        result[figure].as_f64().with_context(|| format!("no {figure} in {result}"))
+        result[figure]
+            .as_f64()
+            .with_context(|| format!("no {figure} in {result}"))
     }
 
     /// Writes `count` records of `size` bytes and waits for every acknowledgement.

@@ -68,7 +68,7 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     };
     admin.create(&updates).await?;
     admin.create_topic(BESIDE, 1, &[]).await?;
-    write_updates(&bootstrap, &arguments).await?;
+    write_updates(&bootstrap, arguments).await?;
 
     // The disk is to be done with the updates before anything is measured.
     rustix::fs::sync();

@@ -23,7 +23,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use kuorum_protocol::crc::crc32c;
 use rustix::time::{ClockId, clock_gettime};
 

@@ -58,7 +58,11 @@ impl Digest {
 
 /// Runs every seed on `threads` threads (by default one per processor), and returns the results in
 /// the order of the seeds.
-pub fn run_all<R: Send>(seeds: Range<u64>, threads: Option<usize>, run: impl Fn(u64) -> R + Sync) -> Vec<R> {
+pub fn run_all<R: Send>(
+    seeds: Range<u64>,
+    threads: Option<usize>,
+    run: impl Fn(u64) -> R + Sync,
+) -> Vec<R> {
     let threads = threads.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from));
     let next = AtomicU64::new(seeds.start);
     let work = || {
@@ -81,7 +85,9 @@ pub fn run_all<R: Send>(seeds: Range<u64>, threads: Option<usize>, run: impl Fn(
 #[must_use]
 pub fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let formatted = panic.downcast_ref::<String>().map(String::as_str);
-    formatted.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
+    formatted
+        .or(panic.downcast_ref::<&str>().copied())
+        .unwrap_or("no message")
 }
 
 #[cfg(test)]
@@ -92,15 +98,24 @@ mod tests {
 
     #[test]
     fn tallies_add_up_and_print_their_labels() {
-        let mut total = Tally { reads: 1, faults: 2 };
-        total += Tally { reads: 10, faults: 20 };
+        let mut total = Tally {
+            reads: 1,
+            faults: 2,
+        };
+        total += Tally {
+            reads: 10,
+            faults: 20,
+        };
         assert_eq!(total.to_string(), "11 reads, 22 faults injected");
     }
 
     #[test]
     fn every_seed_runs_once_and_results_are_in_order() {
         for threads in [0, 1, 3] {
-            assert_eq!(run_all(5..9, Some(threads), |seed| seed * 2), [10, 12, 14, 16]);
+            assert_eq!(
+                run_all(5..9, Some(threads), |seed| seed * 2),
+                [10, 12, 14, 16]
+            );
         }
     }
 }

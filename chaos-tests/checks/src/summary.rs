@@ -33,13 +33,20 @@ impl Summary {
     }
 
     fn judged_by<'a>(entries: &[Entry], checkers: impl Iterator<Item = &'a Checker>) -> Self {
-        let run = Run { entries, allowed: &[], repeating: &[] };
+        let run = Run {
+            entries,
+            allowed: &[],
+            repeating: &[],
+        };
         let violations = checkers.flat_map(|checker| {
             let found = (checker.check)(&run);
             found.into_iter().map(|what| (checker.name, what))
         });
         Self {
-            acknowledged: run.writes().filter(|write| write.outcome == Outcome::Acked).count(),
+            acknowledged: run
+                .writes()
+                .filter(|write| write.outcome == Outcome::Acked)
+                .count(),
             read: run.polls().filter(|poll| poll.reader == FINAL).count(),
             violations: violations.collect(),
             longest_pause: longest_pause(entries),
@@ -55,18 +62,36 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let found_by = |checker| self.violations.iter().filter(|(name, _)| *name == checker).count();
+        let found_by = |checker| {
+            self.violations
+                .iter()
+                .filter(|(name, _)| *name == checker)
+                .count()
+        };
         for (what, count, meaning) in [
             ("acknowledged", self.acknowledged, ""),
             ("read", self.read, ""),
-            ("lost", found_by("acked-is-read"), "   acknowledged, and not at that offset"),
+            (
+                "lost",
+                found_by("acked-is-read"),
+                "   acknowledged, and not at that offset",
+            ),
             ("out of order", found_by("ids-ascend"), ""),
             ("duplicated", found_by("duplicate"), ""),
-            ("invented", found_by("aborted-read"), "   refused, or never written"),
+            (
+                "invented",
+                found_by("aborted-read"),
+                "   refused, or never written",
+            ),
         ] {
             writeln!(f, "  {what:<14} {count:>9}{meaning}")?;
         }
-        write!(f, "  {:<14} {:>6} ms", "longest pause", self.longest_pause.as_millis())?;
+        write!(
+            f,
+            "  {:<14} {:>6} ms",
+            "longest pause",
+            self.longest_pause.as_millis()
+        )?;
         for (checker, what) in self.violations.iter().take(10) {
             write!(f, "\n  {checker}: {what}")?;
         }
@@ -112,7 +137,10 @@ mod tests {
             offset,
             error: None,
         };
-        Entry { at: id as f64 * 10.0, event }
+        Entry {
+            at: id as f64 * 10.0,
+            event,
+        }
     }
 
     fn acked(id: u64, offset: i64) -> Entry {
@@ -137,9 +165,16 @@ mod tests {
 
     /// Appends a final read that finds these ids from offset 0 on.
     fn with_log(mut entries: Vec<Entry>, log: &[u64]) -> Vec<Entry> {
-        let event = Event::Assigned { reader: FINAL.into(), topic: "t".into() };
+        let event = Event::Assigned {
+            reader: FINAL.into(),
+            topic: "t".into(),
+        };
         entries.push(Entry { at: 0.0, event });
-        entries.extend((0..).zip(log).map(|(offset, id)| polled(FINAL, offset, *id)));
+        entries.extend(
+            (0..)
+                .zip(log)
+                .map(|(offset, id)| polled(FINAL, offset, *id)),
+        );
         entries
     }
 
@@ -148,36 +183,97 @@ mod tests {
         let refused = wrote(1, -1, Outcome::Failed, None);
         let elsewhere = wrote(1, 1, Outcome::Unknown, None);
         // (case, what clients saw, the log in the end, the checkers that object)
-        type Row = (&'static str, Vec<Entry>, &'static [u64], &'static [&'static str]);
+        type Row = (
+            &'static str,
+            Vec<Entry>,
+            &'static [u64],
+            &'static [&'static str],
+        );
         let rows: Vec<Row> = vec![
-            ("correct", vec![acked(1, 0), acked(2, 1), polled("x", 0, 1)], &[1, 2], &[]),
+            (
+                "correct",
+                vec![acked(1, 0), acked(2, 1), polled("x", 0, 1)],
+                &[1, 2],
+                &[],
+            ),
             ("unknown and present", vec![unknown(1)], &[1], &[]),
             ("unknown and absent", vec![unknown(1)], &[], &[]),
             ("lost", vec![acked(1, 0)], &[], &["acked-is-read"]),
-            ("overwritten", vec![acked(1, 0), unknown(2), unknown(3)], &[2, 3], &["acked-is-read", "lost-write"]),
+            (
+                "overwritten",
+                vec![acked(1, 0), unknown(2), unknown(3)],
+                &[2, 3],
+                &["acked-is-read", "lost-write"],
+            ),
             ("moved", vec![acked(1, 5)], &[1], &["acked-is-read"]),
-            ("two at one offset", vec![acked(1, 0), acked(2, 0)], &[1, 2], &["acked-is-read", "send-order"]),
+            (
+                "two at one offset",
+                vec![acked(1, 0), acked(2, 0)],
+                &[1, 2],
+                &["acked-is-read", "send-order"],
+            ),
             ("twice", vec![acked(1, 0)], &[1, 1], &["duplicate"]),
-            ("reordered", vec![acked(1, 1), acked(2, 0)], &[2, 1], &["send-order", "ids-ascend"]),
-            ("unknown and late", vec![unknown(1), acked(2, 0)], &[2, 1], &["ids-ascend"]),
-            ("refused and present", vec![refused], &[1], &["aborted-read"]),
+            (
+                "reordered",
+                vec![acked(1, 1), acked(2, 0)],
+                &[2, 1],
+                &["send-order", "ids-ascend"],
+            ),
+            (
+                "unknown and late",
+                vec![unknown(1), acked(2, 0)],
+                &[2, 1],
+                &["ids-ascend"],
+            ),
+            (
+                "refused and present",
+                vec![refused],
+                &[1],
+                &["aborted-read"],
+            ),
             ("never written", vec![], &[7], &["aborted-read"]),
-            ("in another partition", vec![elsewhere], &[1], &["right-partition"]),
-            ("read and gone", vec![unknown(1), polled("x", 0, 1)], &[], &["read-stays"]),
+            (
+                "in another partition",
+                vec![elsewhere],
+                &[1],
+                &["right-partition"],
+            ),
+            (
+                "read and gone",
+                vec![unknown(1), polled("x", 0, 1)],
+                &[],
+                &["read-stays"],
+            ),
             (
                 "read and replaced",
                 vec![unknown(1), unknown(2), polled("x", 0, 2)],
                 &[1],
                 &["inconsistent-offsets", "offset-immutable", "read-stays"],
             ),
-            ("first record skipped", vec![acked(1, 0), acked(2, 1), polled("x", 1, 2)], &[1, 2], &["reads-from-zero"]),
+            (
+                "first record skipped",
+                vec![acked(1, 0), acked(2, 1), polled("x", 1, 2)],
+                &[1, 2],
+                &["reads-from-zero"],
+            ),
             (
                 "record skipped",
-                vec![acked(1, 0), acked(2, 1), acked(3, 2), polled("x", 0, 1), polled("x", 2, 3)],
+                vec![
+                    acked(1, 0),
+                    acked(2, 1),
+                    acked(3, 2),
+                    polled("x", 0, 1),
+                    polled("x", 2, 3),
+                ],
                 &[1, 2, 3],
                 &["poll-order"],
             ),
-            ("delivered twice", vec![acked(1, 0), polled("x", 0, 1), polled("x", 0, 1)], &[1], &["poll-order"]),
+            (
+                "delivered twice",
+                vec![acked(1, 0), polled("x", 0, 1), polled("x", 0, 1)],
+                &[1],
+                &["poll-order"],
+            ),
         ];
         let mut objected = BTreeSet::new();
         for (case, entries, log, expected) in rows {
@@ -187,7 +283,11 @@ mod tests {
             assert_eq!(summary.holds(), expected.is_empty(), "{case}");
             objected.extend(names);
         }
-        assert_eq!(objected.len(), OF_LOSSLESS_RUNS.len() + 1, "a checker has no case");
+        assert_eq!(
+            objected.len(),
+            OF_LOSSLESS_RUNS.len() + 1,
+            "a checker has no case"
+        );
     }
 
     #[test]
@@ -202,6 +302,9 @@ mod tests {
         let summary = Summary::of_one_producer(&entries);
         assert_eq!((summary.acknowledged, summary.read), (3, 1));
         assert_eq!(summary.longest_pause, Duration::from_millis(70));
-        assert!(summary.to_string().contains("lost                   2"), "{summary}");
+        assert!(
+            summary.to_string().contains("lost                   2"),
+            "{summary}"
+        );
     }
 }

@@ -18,8 +18,8 @@ use kuorum_protocol::messages::find_coordinator::FindCoordinatorRequest;
 use kuorum_transport::Connection;
 use tokio::task::JoinHandle;
 
-use crate::workload::polled;
 use crate::member_wire as wire;
+use crate::workload::polled;
 use kuorum_checks::history::{Event, History, Membership};
 use kuorum_checks::member::{Ask, Member, Subscription, Told};
 

@@ -13,12 +13,12 @@ use kuorum_admin_api::{BrokerState, CreateTopic, Partition};
 use super::faults::Faults;
 use super::network::Network;
 use super::watch::{self, Watching};
-use crate::workload::{self, Following, Stream, Waiting, Writing};
 use crate::admin::Admin;
 use crate::cluster::{LocalCluster, Process};
+use crate::workload::{self, Following, Stream, Waiting, Writing};
 use kuorum_checks::checkers::{self, FINAL, Loss, Run, Verdict};
-use kuorum_checks::summary::longest_pause;
 use kuorum_checks::history::{Entry, Event, History, Outcome};
+use kuorum_checks::summary::longest_pause;
 
 /// How long anything may take that is not itself measured.
 pub const SETTLE: Duration = Duration::from_secs(90);

@@ -17,7 +17,10 @@ fn check(run: &Run<'_>) -> Vec<String> {
     for poll in run.polls().filter(|poll| poll.reader == FINAL) {
         let highest = highest.entry((poll.topic, poll.partition)).or_default();
         if poll.id < *highest {
-            wrong.push(format!("{} follows {highest} in {}-{}", poll.id, poll.topic, poll.partition));
+            wrong.push(format!(
+                "{} follows {highest} in {}-{}",
+                poll.id, poll.topic, poll.partition
+            ));
         }
         *highest = poll.id.max(*highest);
     }

@@ -12,7 +12,10 @@ pub(super) const CHECKER: Checker = Checker {
 
 fn check(run: &Run<'_>) -> Vec<String> {
     let (last, earlier): (Vec<_>, Vec<_>) = run.polls().partition(|poll| poll.reader == FINAL);
-    let kept: HashSet<_> = last.iter().map(|poll| (poll.topic, poll.partition, poll.offset, poll.id)).collect();
+    let kept: HashSet<_> = last
+        .iter()
+        .map(|poll| (poll.topic, poll.partition, poll.offset, poll.id))
+        .collect();
     earlier
         .iter()
         .filter(|poll| !kept.contains(&(poll.topic, poll.partition, poll.offset, poll.id)))

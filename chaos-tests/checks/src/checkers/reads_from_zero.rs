@@ -13,7 +13,14 @@ pub(super) const CHECKER: Checker = Checker {
 fn check(run: &Run<'_>) -> Vec<String> {
     let mut started = HashSet::new();
     run.polls()
-        .filter(|poll| started.insert((poll.reader, poll.topic, poll.partition)) && poll.offset != 0)
-        .map(|poll| format!("{} began {}-{} at offset {}", poll.reader, poll.topic, poll.partition, poll.offset))
+        .filter(|poll| {
+            started.insert((poll.reader, poll.topic, poll.partition)) && poll.offset != 0
+        })
+        .map(|poll| {
+            format!(
+                "{} began {}-{} at offset {}",
+                poll.reader, poll.topic, poll.partition, poll.offset
+            )
+        })
         .collect()
 }

@@ -11,7 +11,10 @@ pub(super) const CHECKER: Checker = Checker {
 };
 
 fn check(run: &Run<'_>) -> Vec<String> {
-    let sent: HashMap<u64, (&str, i32)> = run.writes().map(|write| (write.id, (write.topic, write.partition))).collect();
+    let sent: HashMap<u64, (&str, i32)> = run
+        .writes()
+        .map(|write| (write.id, (write.topic, write.partition)))
+        .collect();
     run.polls()
         .filter_map(|poll| {
             let &(topic, partition) = sent.get(&poll.id)?;

@@ -16,8 +16,8 @@ use crate::admin::http_client;
 use crate::chaos::lab::every_process;
 use crate::chaos::sandbox;
 use crate::chaos::watch::{log_lines, wall_clock};
-use crate::workload::{Stream, Writing};
 use crate::cluster::Process;
+use crate::workload::{Stream, Writing};
 
 const TOPIC: &str = "bank-transfers";
 const PARTITIONS: i32 = 3;

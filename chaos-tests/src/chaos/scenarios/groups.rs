@@ -9,8 +9,8 @@ use anyhow::{Context, Result};
 
 use super::{Lab, Mutation, NOTHING, Scenario};
 use crate::chaos::group::{self, Reader};
-use crate::workload::Stream;
 use crate::cluster::Process;
+use crate::workload::Stream;
 use kuorum_checks::checkers;
 use kuorum_checks::history::{Entry, Event, Membership};
 use kuorum_checks::member::Subscription;

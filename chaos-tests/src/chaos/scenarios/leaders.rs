@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::{HOSTS, Lab, Mutation, NOTHING, QUICK, Scenario};
-use crate::workload::Stream;
 use crate::cluster::Process;
+use crate::workload::Stream;
 
 const TOPIC: &str = "bank-transfers";
 const PARTITIONS: i32 = 3;

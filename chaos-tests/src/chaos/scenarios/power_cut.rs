@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use super::unclean::offset_of;
 use super::{AVAILABLE, CHAOS_BUILD, Lab, Mutation, QUICK, Scenario};
-use crate::workload::{self, Stream};
 use crate::cluster::{LocalCluster, Process};
+use crate::workload::{self, Stream};
 use kuorum_checks::history::Event;
 
 const PATH_A_TOPIC: &str = "telemetry-logs";

@@ -3,8 +3,8 @@
 use anyhow::{Context, Result};
 
 use super::{HOSTS, Lab, Mutation, Scenario};
-use crate::workload::{Stream, Writing};
 use crate::cluster::Process;
+use crate::workload::{Stream, Writing};
 
 const TOPIC: &str = "bank-transfers";
 const RATE: u64 = 1_000;

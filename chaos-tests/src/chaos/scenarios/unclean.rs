@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::{AVAILABLE, CHAOS_BUILD, Lab, Mutation, NOTHING, QUICK, Scenario};
-use crate::workload::Stream;
 use crate::cluster::Process;
+use crate::workload::Stream;
 use kuorum_checks::history::{Event, Outcome};
 
 const CLEAN: &str = "bank-transfers";
