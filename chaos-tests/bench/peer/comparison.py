@@ -9,6 +9,7 @@ import resource
 import time
 from pathlib import Path
 
+import chart
 import load
 import machine
 import program
@@ -131,6 +132,9 @@ def main(options, scratch):
         if rows:
             print(f"\n{setting}. Median (least–most), rounds: {rows[-1]['round']}.")
             report.print_comparison(rows, [cluster.name for cluster in clusters])
+            if picture := chart.draw(rows):
+                options.out.with_suffix(".svg").write_text(picture, encoding="utf-8")
+                say(f"chart: {options.out.with_suffix('.svg')}")
     return []
 
 
