@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_metadata::config_def::{ControllerConfig, ListenAddress};
+use kuorum_transport::http::client::Client;
 use kuorum_transport::{Clock, Ended, Supervisor, http, tcp};
 
 use crate::active::Active;
@@ -18,7 +19,7 @@ use crate::events;
 use crate::fleet::Fleet;
 use crate::identity::{self, Home, IdentityError};
 use crate::probe;
-use crate::quorum::{Quorum, QuorumConfig, Threads, http_client};
+use crate::quorum::{Quorum, QuorumConfig, Threads};
 use crate::replay::Replays;
 use crate::rpc::{self, Rpc};
 use crate::ticker;
@@ -28,6 +29,8 @@ use crate::ticker;
 const RPC_CONNECTIONS: usize = 2_048;
 /// Connections to the admin listener.
 const ADMIN_CONNECTIONS: usize = 512;
+/// Timeout for connecting to another node.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long in-flight requests may run after shutdown begins.
 const DRAIN: Duration = Duration::from_secs(5);
 
@@ -51,8 +54,6 @@ pub enum StartError {
          controllers running; a majority of them is enough (docs/operations.md)"
     )]
     Quorum { path: String, cause: io::Error },
-    #[error("no HTTP client: {0}")]
-    Client(#[from] reqwest::Error),
 }
 
 /// A running controller.
@@ -81,13 +82,13 @@ impl Controller {
             address_of(&admin_listener, &config)?,
         );
         let supervisor = Supervisor::new();
-        let client = http_client()?;
+        let client = Client::new(CONNECT_TIMEOUT);
         let quorum = Quorum::open(
             home.dir.clone(),
             home.identity.clone(),
             quorum_config(&config),
             // Raft gets its own client, because connections run on the threads that opened them.
-            Arc::new(http_client()?),
+            Client::new(CONNECT_TIMEOUT),
             clock.clone(),
             supervisor.clone(),
             Threads::Own,

@@ -15,19 +15,22 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use kuorum_metadata::rpc::internal::{
+    EpochReport, EpochsQuery, PATH_EPOCHS, PATH_PARTITIONS, PartitionReport, PartitionsQuery,
+};
 use kuorum_metadata::{BrokerImage, MetadataImage};
 use kuorum_protocol::{BrokerId, Monotonic, PartitionIndex, Timestamp, TopicId};
 use kuorum_transport::Clock;
+use kuorum_transport::http::client::{Client, RequestBuilder, read_body};
 use parking_lot::Mutex;
-use reqwest::RequestBuilder;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 pub use coordinated::{Coordinated, Told};
 pub use hanging::Hanging;
-pub use salvage::{Held, ProducerReport, SalvageSurvey, history_of};
+pub use salvage::{Held, SalvageSurvey, history_of};
 
 /// Default timeout for a broker request.
 const DEADLINE: Duration = Duration::from_secs(1);
@@ -35,88 +38,6 @@ const DEADLINE: Duration = Duration::from_secs(1);
 const ANSWER_BYTES: usize = 8 * 1024 * 1024;
 /// Maximum number of cached partition reports. The cache is used when a partition has no leader.
 const REMEMBERED: usize = 20_000;
-
-/// What a broker serves at `GET /internal/v1/partitions?topic=`, an array of these.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-pub struct PartitionReport {
-    pub topic: String,
-    pub partition: PartitionIndex,
-    pub leader_epoch: i32,
-    /// The log end offset when the current leader took over.
-    #[serde(default)]
-    pub leader_epoch_start_offset: Option<i64>,
-    #[serde(default)]
-    pub log_start_offset: Option<i64>,
-    #[serde(default)]
-    pub high_watermark: Option<i64>,
-    #[serde(default)]
-    pub last_stable_offset: Option<i64>,
-    #[serde(default)]
-    pub log_end_offset: Option<i64>,
-    /// Bytes of the leader's log.
-    #[serde(default)]
-    pub size_bytes: Option<u64>,
-    /// Bytes of the compactable log that are not compacted yet. `dirty_ratio` is their share of the
-    /// compactable log.
-    #[serde(default)]
-    pub dirty_bytes: Option<u64>,
-    #[serde(default)]
-    pub dirty_ratio: Option<f64>,
-    /// The offset at which the leader's log is corrupt, if known.
-    #[serde(default)]
-    pub damaged_offset: Option<i64>,
-    /// The timestamp of recently written records, if any.
-    #[serde(default)]
-    pub latest_timestamp: Option<Timestamp>,
-    /// Open transactions whose producers have been idle for a minute, ordered by start offset. They
-    /// block `read_committed` consumers.
-    #[serde(default)]
-    pub silent_transactions: Vec<SilentTransaction>,
-    #[serde(default)]
-    pub replicas: Vec<ReplicaReport>,
-}
-
-/// A transaction that is open in a partition, and whose producer is silent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-pub struct SilentTransaction {
-    pub producer_id: i64,
-    pub producer_epoch: i16,
-    /// Its first record here.
-    pub start_offset: i64,
-    /// For how long its producer has written nothing here.
-    pub idle_ms: u64,
-}
-
-/// A follower as its leader sees it.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct ReplicaReport {
-    pub broker: i32,
-    #[serde(default)]
-    pub leo: Option<i64>,
-    /// About how many bytes of the leader's log it lacks.
-    #[serde(default)]
-    pub bytes_behind: Option<u64>,
-    #[serde(default)]
-    pub last_fetch_ms_ago: Option<u64>,
-    #[serde(default)]
-    pub caught_up_ms_ago: Option<u64>,
-}
-
-/// What a partition's leader serves at `GET /internal/v1/epochs?topic=&partition=`.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct EpochReport {
-    pub leader_epoch: i32,
-    pub log_end_offset: i64,
-    /// The epochs that have records in the leader's log, oldest first.
-    pub epochs: Vec<EpochStart>,
-}
-
-/// Where an epoch begins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-pub struct EpochStart {
-    pub epoch: i32,
-    pub start_offset: i64,
-}
 
 /// The reports gathered from partition leaders.
 #[derive(Clone, Debug, Default)]
@@ -150,14 +71,14 @@ enum Answer<T> {
 /// A client for querying brokers. Clones share the report cache.
 #[derive(Clone, Debug)]
 pub struct Fleet {
-    client: reqwest::Client,
+    client: Client,
     clock: Clock,
     remembered: Arc<Mutex<Remembered>>,
 }
 
 impl Fleet {
     /// Creates a client with an empty cache.
-    pub fn new(client: reqwest::Client, clock: Clock) -> Self {
+    pub fn new(client: Client, clock: Clock) -> Self {
         Self {
             client,
             clock,
@@ -249,11 +170,12 @@ impl Fleet {
         topic: &str,
         partition: PartitionIndex,
     ) -> Option<EpochReport> {
-        let http = &leader.http;
-        self.get(format!(
-            "http://{http}/internal/v1/epochs?topic={topic}&partition={partition}"
-        ))
-        .await
+        let query = EpochsQuery {
+            topic: topic.to_owned(),
+            partition,
+        };
+        self.json(self.client.get(&leader.http, PATH_EPOCHS).query(&query))
+            .await
     }
 
     /// Returns the cached report of a partition's most recent leader, if any.
@@ -313,16 +235,15 @@ impl Fleet {
 
     /// Fetches a broker's partition reports for one topic, or for all partitions it leads.
     async fn ask(&self, http: &str, topic: Option<&str>) -> Option<Vec<PartitionReport>> {
-        self.get(match topic {
-            // A topic's name needs no escaping: letters, digits, dot, dash and underscore.
-            Some(topic) => format!("http://{http}/internal/v1/partitions?topic={topic}"),
-            None => format!("http://{http}/internal/v1/partitions"),
-        })
-        .await
+        let query = PartitionsQuery {
+            topic: topic.map(str::to_owned),
+        };
+        self.json(self.client.get(http, PATH_PARTITIONS).query(&query))
+            .await
     }
 
-    async fn get<T: DeserializeOwned>(&self, url: String) -> Option<T> {
-        match self.ask_one(self.client.get(url), DEADLINE).await {
+    async fn json<T: DeserializeOwned>(&self, request: RequestBuilder) -> Option<T> {
+        match self.ask_one(request, DEADLINE).await {
             Answer::Said(bytes) => serde_json::from_slice(&bytes).ok(),
             Answer::NotFound | Answer::Nothing => None,
         }
@@ -332,10 +253,10 @@ impl Fleet {
     async fn ask_these<T: DeserializeOwned>(
         &self,
         brokers: impl Iterator<Item = &Arc<BrokerImage>>,
-        question: impl Fn(&reqwest::Client, &str) -> RequestBuilder,
+        question: impl Fn(&str) -> RequestBuilder,
     ) -> Vec<(BrokerId, Answer<T>)> {
         let questions = brokers.map(|broker| {
-            let question = question(&self.client, &broker.http);
+            let question = question(&broker.http);
             async move {
                 let answer = match self.ask_one(question, DEADLINE).await {
                     Answer::Said(bytes) => {
@@ -353,25 +274,17 @@ impl Fleet {
 
     async fn ask_one(&self, question: RequestBuilder, deadline: Duration) -> Answer<Bytes> {
         let exchange = async {
-            let Ok(mut response) = question.send().await else {
+            let Ok(response) = question.send().await else {
                 return Answer::Nothing;
             };
-            if response.status() == reqwest::StatusCode::NOT_FOUND {
+            if response.status() == StatusCode::NOT_FOUND {
                 return Answer::NotFound;
             }
             if !response.status().is_success() {
                 return Answer::Nothing;
             }
-            let mut body = Vec::new();
-            loop {
-                match response.chunk().await {
-                    Ok(Some(chunk)) if body.len() + chunk.len() <= ANSWER_BYTES => {
-                        body.extend_from_slice(&chunk);
-                    }
-                    Ok(None) => return Answer::Said(body.into()),
-                    Ok(Some(_)) | Err(_) => return Answer::Nothing,
-                }
-            }
+            let body = read_body(response.into_body(), ANSWER_BYTES).await;
+            body.map_or(Answer::Nothing, Answer::Said)
         };
         tokio::select! {
             answer = exchange => answer,

@@ -4,6 +4,8 @@
 //! its first ten seconds, or transfers nothing for a minute. The routers limit body sizes and
 //! request durations.
 
+pub mod client;
+
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;

@@ -18,7 +18,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use kuorum_broker::cluster::carrier;
-use kuorum_controller::quorum::{Carrier, CarryError, Cause};
+use kuorum_transport::http::client::{self, Body, BoxError, Transport};
 use kuorum_transport::tcp::Dialed;
 use kuorum_transport::{Accepting, CallError, Connection, Dialing, Instant, Network};
 use parking_lot::Mutex;
@@ -39,20 +39,13 @@ pub(crate) struct Roads {
     idle: Arc<Mutex<BTreeMap<String, Vec<Requests>>>>,
 }
 
-impl Carrier for Roads {
-    fn carry(
+impl Transport for Roads {
+    fn send(
         &self,
-        request: Request<Vec<u8>>,
-        deadline: Duration,
-    ) -> BoxFuture<'static, Result<Response<Bytes>, CarryError>> {
+        request: Request<Bytes>,
+    ) -> BoxFuture<'static, Result<Response<Body>, client::Error>> {
         let roads = self.clone();
-        async move {
-            match tokio::time::timeout(deadline, roads.exchange(request)).await {
-                Ok(answer) => answer.map_err(CarryError::Unreachable),
-                Err(late) => Err(CarryError::TimedOut(late.into())),
-            }
-        }
-        .boxed()
+        async move { roads.stream(request).await.map_err(client::Error::Request) }.boxed()
     }
 }
 
@@ -62,12 +55,21 @@ impl carrier::Carrier for Roads {
         request: Request<Vec<u8>>,
     ) -> BoxFuture<'static, Result<Response<carrier::Body>, carrier::Cause>> {
         let roads = self.clone();
-        async move { roads.stream(request).await }.boxed()
+        async move {
+            Ok(roads
+                .stream(request.map(Bytes::from))
+                .await?
+                .map(|body| body.map(|chunk| Ok(chunk?)).boxed()))
+        }
+        .boxed()
     }
 }
 
 impl Roads {
-    async fn exchange(&self, request: Request<Vec<u8>>) -> Result<Response<Bytes>, Cause> {
+    pub(crate) async fn exchange(
+        &self,
+        request: Request<Vec<u8>>,
+    ) -> Result<Response<Bytes>, BoxError> {
         let (address, request) = addressed(request)?;
         let mut requests = self.way_to(&address).await?;
         let (head, body) = requests.send_request(request).await?.into_parts();
@@ -78,7 +80,7 @@ impl Roads {
 
     /// An answer whose body comes as it comes. Its connection is kept for the next request once it
     /// has ended.
-    async fn stream(&self, request: Request<Vec<u8>>) -> Result<Response<carrier::Body>, Cause> {
+    async fn stream(&self, request: Request<Bytes>) -> Result<Response<Body>, BoxError> {
         let (address, request) = addressed(request)?;
         let mut requests = self.way_to(&address).await?;
         let (head, body) = requests.send_request(request).await?.into_parts();
@@ -92,7 +94,9 @@ impl Roads {
                             return Some((Ok(bytes), Some((roads, address, requests, body))));
                         }
                     }
-                    Some(Err(error)) => return Some((Err(error.into()), None)),
+                    Some(Err(error)) => {
+                        return Some((Err(client::Error::Body(error.into())), None));
+                    }
                     None => {
                         roads.keep(address, requests);
                         return None;
@@ -108,7 +112,7 @@ impl Roads {
         idle.entry(address).or_default().push(requests);
     }
 
-    async fn way_to(&self, address: &str) -> Result<Requests, Cause> {
+    async fn way_to(&self, address: &str) -> Result<Requests, BoxError> {
         match self.idle_one(address).await {
             Some(requests) => Ok(requests),
             None => speak_http(address).await,
@@ -128,7 +132,7 @@ impl Roads {
     pub(crate) async fn open(
         &self,
         request: Request<Vec<u8>>,
-    ) -> Result<(Response<Incoming>, Requests), Cause> {
+    ) -> Result<(Response<Incoming>, Requests), BoxError> {
         let (address, request) = addressed(request)?;
         let mut requests = speak_http(&address).await?;
         let answer = requests.send_request(request).await?;
@@ -164,7 +168,9 @@ impl Network for Roads {
 }
 
 /// What goes into HTTP/1.1's first line and Host, and whom to call.
-fn addressed(request: Request<Vec<u8>>) -> Result<(String, Request<Full<Bytes>>), Cause> {
+fn addressed(
+    request: Request<impl Into<Bytes>>,
+) -> Result<(String, Request<Full<Bytes>>), BoxError> {
     let (mut head, body) = request.into_parts();
     let address = head
         .uri
@@ -179,13 +185,10 @@ fn addressed(request: Request<Vec<u8>>) -> Result<(String, Request<Full<Bytes>>)
     head.uri = Uri::from(path);
     head.headers
         .insert(header::HOST, HeaderValue::try_from(address.as_str())?);
-    Ok((
-        address,
-        Request::from_parts(head, Full::new(Bytes::from(body))),
-    ))
+    Ok((address, Request::from_parts(head, Full::new(body.into()))))
 }
 
-async fn speak_http(address: &str) -> Result<Requests, Cause> {
+async fn speak_http(address: &str) -> Result<Requests, BoxError> {
     let stream = connect(address).await?;
     let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
     // Ends with the sender, or with the other side.

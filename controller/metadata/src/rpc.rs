@@ -3,6 +3,8 @@
 //! Invariant: every request carries the headers below, and a mismatch is rejected before the body
 //! is read.
 
+pub mod internal;
+
 use std::collections::BTreeMap;
 
 use kuorum_protocol::error_code::ErrorCode;
@@ -65,17 +67,6 @@ pub const PATH_COMMAND: &str = "/rpc/v1/command";
 pub const PATH_QUORUM: &str = "/rpc/v1/quorum";
 /// GET `?from=OFFSET` → an unbounded stream of `FeedLine` lines. Any controller serves it.
 pub const PATH_FEED: &str = "/rpc/v1/feed";
-
-/// GET on a broker's `http.listener` → an array of `StrayLog`.
-pub const PATH_STRAYS: &str = "/internal/v1/strays";
-
-/// A log with records that a broker no longer uses, and keeps until an operator removes it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StrayLog {
-    pub path: String,
-    /// `None` if the log does not say which topic it belongs to.
-    pub topic_id: Option<TopicId>,
-}
 
 /// The body of every response: `{"ok": …}` or `{"err": …}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use kuorum_admin_api::{MAX_PAGE_SIZE, Page, PageQuery};
+use kuorum_metadata::rpc::internal::ListQuery;
 
 use super::Admin;
 use super::page::{after, page};
@@ -23,11 +24,11 @@ pub(super) async fn list<T: Coordinated>(
     admin: &Admin,
     asked: &PageQuery,
     name: &str,
-    filter: &str,
+    filter: ListQuery,
     wanted: Option<impl Fn(&T) -> bool>,
 ) -> Result<Listed<T>, Refused> {
     // Validate the token and page size before querying brokers.
-    let mut last = after(asked, name)?.unwrap_or_default();
+    let after = after(asked, name)?.unwrap_or_default();
     let size = asked.page_size.unwrap_or(MAX_PAGE_SIZE);
     // Fetch one extra item to detect whether there is a next page.
     let at_once = match wanted {
@@ -36,17 +37,19 @@ pub(super) async fn list<T: Coordinated>(
     };
     let image = admin.quorum.image();
     let (mut found, mut unreachable, mut missing) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    let mut query = ListQuery {
+        after,
+        limit: Some(at_once),
+        ..filter
+    };
     loop {
-        let told = admin
-            .fleet
-            .coordinated::<T>(&image, &last, at_once, filter)
-            .await;
+        let told = admin.fleet.coordinated::<T>(&image, &query).await;
         unreachable.extend(told.unreachable);
         missing.extend(told.missing);
         let is_all = told.items.len() < at_once;
         // Items beyond `at_once` may have gaps, because each broker stops at that limit.
         for (name, item) in told.items.into_iter().take(at_once) {
-            last = name;
+            query.after = name;
             if wanted.as_ref().is_none_or(|wanted| wanted(&item)) {
                 found.push(item);
             }

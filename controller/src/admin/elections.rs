@@ -8,6 +8,7 @@ use kuorum_admin_api::{ElectionOutcome, ElectionReport, ElectionRequest, Electio
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::control::command::{ElectLeaders, ElectionType as Kind};
 use kuorum_metadata::control::{Command, CommandReply};
+use kuorum_metadata::rpc::internal::PartitionReport;
 use kuorum_protocol::PartitionIndex;
 use kuorum_protocol::error_code::ErrorCode;
 
@@ -15,7 +16,7 @@ use super::asked::Json;
 use super::extract::Body;
 use super::problem::{Own, Refused};
 use super::{Admin, mismatched};
-use crate::fleet::{Known, PartitionReport};
+use crate::fleet::Known;
 
 /// How long to wait for uncleanly elected leaders to report their epoch start offsets.
 const LOSS_DEADLINE: Duration = Duration::from_secs(2);
@@ -240,6 +241,7 @@ mod tests {
             high_watermark,
             last_stable_offset: None,
             log_end_offset: end,
+            flushed_end_offset: None,
             size_bytes: None,
             dirty_bytes: None,
             dirty_ratio: None,

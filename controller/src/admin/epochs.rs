@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use axum::extract::State;
 use kuorum_admin_api::{Epoch, EpochPage, Page, PageQuery};
 use kuorum_metadata::events::EventKind;
+use kuorum_metadata::rpc::internal::EpochReport;
 use kuorum_metadata::{Event, PartitionImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
@@ -18,7 +19,6 @@ use super::extract::{Path, Query};
 use super::page::{number_key, page};
 use super::problem::Refused;
 use super::topics::unknown;
-use crate::fleet::EpochReport;
 
 /// A partition's leader epochs, oldest first.
 #[utoipa::path(get, operation_id = "listLeaderEpochs", tag = "epochs", path = "/api/v1/topics/{topic}/partitions/{partition}/epochs",
@@ -150,11 +150,11 @@ fn epochs<'a>(
 mod tests {
     use kuorum_metadata::EventId;
     use kuorum_metadata::record::LeaderRecoveryState;
+    use kuorum_metadata::rpc::internal::EpochStart;
     use kuorum_protocol::{LeaderEpoch, PartitionEpoch, Timestamp};
     use uuid::Uuid;
 
     use super::*;
-    use crate::fleet::EpochStart;
 
     fn topic(number: u128) -> TopicId {
         TopicId(Uuid::from_u128(number))

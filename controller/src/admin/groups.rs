@@ -9,6 +9,7 @@ use kuorum_admin_api::{
     moment,
 };
 use kuorum_metadata::rpc::RpcError;
+use kuorum_metadata::rpc::internal::ListQuery;
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::asked::Json;
@@ -49,7 +50,8 @@ pub(super) async fn list(
         names.matches(&group.name) && state.is_none_or(|state| state == group.state)
     });
     let list = filtered("groups", filter);
-    let listed = coordinated::list(&admin, &query.page(), &list, "", wanted).await?;
+    let listed =
+        coordinated::list(&admin, &query.page(), &list, ListQuery::default(), wanted).await?;
     Ok(Json(GroupPage {
         items: listed.page.items,
         next_page_token: listed.page.next_page_token,

@@ -15,6 +15,7 @@ use kuorum_metadata::config_def::Durability;
 use kuorum_metadata::control::election::{effective_min_isr, heir_by_hand};
 use kuorum_metadata::control::features::{FEATURES, Feature};
 use kuorum_metadata::image::METADATA_VERSION;
+use kuorum_metadata::rpc::internal::ListQuery;
 use kuorum_metadata::{MetadataImage, PartitionImage};
 use kuorum_protocol::{BrokerId, DirectoryId, PartitionIndex, Timestamp, TopicId};
 
@@ -233,11 +234,12 @@ fn odd_times(
 async fn stuck_groups(admin: &Admin, image: &MetadataImage) -> Told<Group> {
     match admin.active.may_decide() {
         true => {
-            let only = "stuck=true";
-            admin
-                .fleet
-                .coordinated(image, "", MAX_PAGE_SIZE, only)
-                .await
+            let query = ListQuery {
+                limit: Some(MAX_PAGE_SIZE),
+                stuck: true,
+                ..ListQuery::default()
+            };
+            admin.fleet.coordinated(image, &query).await
         }
         false => Told::default(),
     }

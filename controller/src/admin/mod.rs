@@ -44,6 +44,7 @@ use kuorum_metadata::config_def::ControllerConfig;
 use kuorum_metadata::control::{Command, CommandReply};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_transport::Clock;
+use kuorum_transport::http::client::Client;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use utoipa::OpenApi;
@@ -67,7 +68,7 @@ pub struct Admin {
     pub quorum: Quorum,
     pub fleet: Fleet,
     pub replays: Replays,
-    pub client: reqwest::Client,
+    pub client: Client,
     pub clock: Clock,
     pub config: Arc<ControllerConfig>,
     /// A permit for each stream of events that may be open.

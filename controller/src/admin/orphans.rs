@@ -6,7 +6,7 @@
 use kuorum_admin_api::{HealthNote, HealthReason};
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::ownership::FOREIGN_QUORUM_ADVICE;
-use kuorum_metadata::rpc::StrayLog;
+use kuorum_metadata::rpc::internal::StrayLog;
 use kuorum_protocol::BrokerId;
 
 use super::Admin;

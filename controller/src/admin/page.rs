@@ -105,12 +105,14 @@ fn read_token(token: &str, list: &str) -> Result<String, Refused> {
         .and_then(|text| text.split_once('\0'))
         .filter(|(name, _)| *name == list)
         .map(|(_, last)| last.to_owned())
-        .ok_or_else(|| {
-            Refused::new(
-                Own::InvalidPageToken,
-                "page_token is not one that this list gave out",
-            )
-        })
+        .ok_or_else(invalid_token)
+}
+
+pub(super) fn invalid_token() -> Refused {
+    Refused::new(
+        Own::InvalidPageToken,
+        "page_token is not one that this list gave out",
+    )
 }
 
 #[cfg(test)]

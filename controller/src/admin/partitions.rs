@@ -6,6 +6,7 @@ use kuorum_admin_api::{
     Page, PageQuery, Partition, PartitionDetail, PartitionPage, Replica, ReplicaState,
 };
 use kuorum_metadata::control::election::heir_by_hand;
+use kuorum_metadata::rpc::internal::PartitionReport;
 use kuorum_metadata::{MetadataImage, PartitionImage, TopicImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex};
@@ -16,7 +17,7 @@ use super::extract::{Nothing, Path, Query};
 use super::page::{number_key, page};
 use super::problem::Refused;
 use super::topics::unknown;
-use crate::fleet::{PartitionReport, Survey};
+use crate::fleet::Survey;
 
 /// Lists a topic's partitions, one page at a time, with live state from their leaders.
 #[utoipa::path(get, operation_id = "listPartitions", tag = "partitions", path = "/api/v1/topics/{topic}/partitions", params(("topic" = String, Path), PageQuery), responses(

@@ -13,9 +13,10 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, Method, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use futures_util::Stream;
+use futures_util::{Stream, TryStreamExt};
 use kuorum_admin_api::{HEADER_HOPS, HEADER_METADATA_OFFSET, HEADER_REQUEST_ID};
 use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, HEADER_FROM, HEADER_TO, HEADER_VERSION, VERSION};
+use kuorum_transport::http::client;
 use tokio::time::timeout;
 
 use super::asked::Asked;
@@ -140,10 +141,9 @@ async fn pass_on(
         .path_and_query()
         .map_or("/", |target| target.as_str());
     let identity = admin.quorum.identity();
-    let url = format!("http://{address}{RELAY}{target}");
     let mut passed_on = admin
         .client
-        .request(head.method.clone(), url)
+        .request(head.method.clone(), address, &format!("{RELAY}{target}"))
         .header(HEADER_CLUSTER_ID, &identity.cluster_id)
         .header(HEADER_FROM, controller_name(identity.controller_id))
         .header(HEADER_TO, controller_name(leader))
@@ -201,19 +201,19 @@ async fn answer_here(admin: &Admin, request: Request, next: Next) -> Response {
     response
 }
 
-fn pass_back(answer: reqwest::Response) -> Response {
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = answer.status();
-    *response.headers_mut() = end_to_end(answer.headers());
-    *response.body_mut() = Body::from_stream(content(answer));
+fn pass_back(upstream: Response<client::Body>) -> Response {
+    let (head, body) = upstream.into_parts();
+    let mut response = Response::new(Body::from_stream(content(body)));
+    *response.status_mut() = head.status;
+    *response.headers_mut() = end_to_end(&head.headers);
     response
 }
 
 /// Streams a response body of any length, with a timeout per chunk.
-fn content(mut answer: reqwest::Response) -> impl Stream<Item = io::Result<Bytes>> {
+fn content(mut body: client::Body) -> impl Stream<Item = io::Result<Bytes>> {
     async_stream::stream! {
         loop {
-            match timeout(DEADLINE, answer.chunk()).await {
+            match timeout(DEADLINE, body.try_next()).await {
                 Ok(Ok(Some(chunk))) => yield Ok(chunk),
                 Ok(Ok(None)) => return,
                 Ok(Err(error)) => {

@@ -10,13 +10,14 @@ use kuorum_admin_api::{
     HangingTransactions, MAX_PAGE_SIZE, NameQuery, Page, PageQuery, PartitionProducer, Transaction,
     TransactionDetail, TransactionPage, TransactionQuery,
 };
+use kuorum_metadata::rpc::internal::{ListQuery, ProducersQuery};
 use kuorum_metadata::{MetadataImage, TopicImage};
 use kuorum_protocol::PartitionIndex;
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::asked::Json;
 use super::extract::{Nothing, Path, Query};
-use super::page::{after, filtered, token};
+use super::page::{after, filtered, invalid_token, token};
 use super::problem::{Own, Refused};
 use super::topics::unknown;
 use super::{Admin, coordinated};
@@ -64,11 +65,11 @@ pub(super) async fn list(
         "transactions",
         (filter != (&None, None, None)).then_some(filter),
     );
-    let of_brokers = match query.open_for_ms {
-        Some(ms) => format!("open_for_ms={ms}"),
-        None => String::new(),
+    let of_brokers = ListQuery {
+        open_for_ms: query.open_for_ms.map(u64::cast_signed),
+        ..ListQuery::default()
     };
-    let listed = coordinated::list(&admin, &query.page(), &list, &of_brokers, wanted).await?;
+    let listed = coordinated::list(&admin, &query.page(), &list, of_brokers, wanted).await?;
     Ok(Json(TransactionPage {
         items: listed.page.items,
         next_page_token: listed.page.next_page_token,
@@ -166,13 +167,18 @@ pub(super) async fn producers(
     Query(query): Query<PageQuery>,
 ) -> Result<Json<Page<PartitionProducer>>, Refused> {
     let list = format!("topics/{name}/partitions/{index}/producers");
-    let after = after(&query, &list)?.unwrap_or_else(|| "-1".to_owned());
+    let after = after(&query, &list)?.map_or(Ok(-1), |id| id.parse());
     let size = query.page_size.unwrap_or(MAX_PAGE_SIZE);
     let image = admin.quorum.image();
     let topic = topic_with(&image, &name, index)?;
-    let place = (topic.id, index);
-    let wanted = format!("after={after}&limit={}", size + 1);
-    let mut items = admin.fleet.producers(&image, place, &wanted).await?;
+    let query = ProducersQuery {
+        topic_id: topic.id,
+        partition: index,
+        after: Some(after.map_err(|_| invalid_token())?),
+        limit: Some(size + 1),
+        start_offset: None,
+    };
+    let mut items = admin.fleet.producers(&image, &query).await?;
     let is_more = items.len() > size;
     items.truncate(size);
     let last = items.last().filter(|_| is_more);

@@ -7,13 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kuorum_metadata::rpc::internal::{CoordinatorPage, ListQuery};
 use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, Reply, RpcError};
 use kuorum_metadata::{BrokerImage, MetadataImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::group_partition::partition_of;
 use kuorum_protocol::{BrokerId, PartitionIndex};
+use kuorum_transport::http::client::RequestBuilder;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
 use super::{Answer, DEADLINE, Fleet};
 
@@ -28,7 +30,9 @@ pub trait Coordinated: DeserializeOwned {
     /// The topic.
     const TOPIC: &str;
     /// The broker endpoint that lists these entities.
-    const PATH: &str;
+    const LIST_PATH: &str;
+    /// The broker endpoint that describes one of them.
+    const DESCRIBE_PATH: &str;
     /// The name of the entity type in error messages.
     const KIND: &str;
     /// The error code for an unknown name.
@@ -65,21 +69,11 @@ impl<T> Default for Told<T> {
     }
 }
 
-/// One coordinator's response.
-#[derive(Clone, Debug, Deserialize)]
-pub(super) struct OfBroker<T> {
-    pub items: Vec<T>,
-    /// The internal topic partitions that the response covers.
-    pub partitions: Vec<PartitionIndex>,
-    #[serde(default)]
-    pub unreachable_brokers: Vec<BrokerId>,
-}
-
 impl<T: Coordinated> Told<T> {
     /// Merges the brokers' responses. `None` marks a broker that did not respond.
     fn of(
         mut missing: BTreeSet<PartitionIndex>,
-        answers: Vec<(BrokerId, Option<OfBroker<T>>)>,
+        answers: Vec<(BrokerId, Option<CoordinatorPage<T>>)>,
     ) -> Self {
         let (mut items, mut unreachable) = (BTreeMap::<String, T>::new(), BTreeSet::new());
         for (broker, answer) in answers {
@@ -108,23 +102,14 @@ impl<T: Coordinated> Told<T> {
 }
 
 impl Fleet {
-    /// Fetches up to `limit` entities after the name `after` from every coordinator. `filter` is a
-    /// query string such as `stuck=true`.
+    /// Fetches one page of entities from every coordinator.
     pub async fn coordinated<T: Coordinated>(
         &self,
         image: &MetadataImage,
-        after: &str,
-        limit: usize,
-        filter: &str,
+        query: &ListQuery,
     ) -> Told<T> {
-        // Hex-encode the name, since it may contain any character.
-        let after: String = after.bytes().map(|byte| format!("{byte:02x}")).collect();
-        let path = format!("{}?after={after}&limit={limit}&{filter}", T::PATH);
-        let answers = self
-            .ask_coordinators(image, T::TOPIC, |client, http| {
-                client.get(format!("http://{http}{path}"))
-            })
-            .await;
+        let request = |http: &str| self.client.get(http, T::LIST_PATH).query(query);
+        let answers = self.ask_coordinators(image, T::TOPIC, request).await;
         Told::of(partitions_of(image, T::TOPIC), answers)
     }
 
@@ -134,8 +119,8 @@ impl Fleet {
         &self,
         image: &MetadataImage,
         topic: &str,
-        question: impl Fn(&reqwest::Client, &str) -> reqwest::RequestBuilder,
-    ) -> Vec<(BrokerId, Option<OfBroker<T>>)> {
+        question: impl Fn(&str) -> RequestBuilder,
+    ) -> Vec<(BrokerId, Option<CoordinatorPage<T>>)> {
         let partitions = image.topic(topic).into_iter();
         let partitions = partitions.flat_map(|topic| topic.partitions.values());
         let leaders: BTreeSet<BrokerId> = partitions.filter_map(|it| it.leader).collect();
@@ -161,7 +146,13 @@ impl Fleet {
     ) -> Result<(BrokerId, A), RpcError> {
         let coordinator = coordinator_of::<T>(image, name)?;
         let described = self
-            .ask_coordinator::<T, A>(coordinator, "describe", question, "", DESCRIBE_DEADLINE)
+            .ask_coordinator(
+                coordinator,
+                T::DESCRIBE_PATH,
+                question,
+                "",
+                DESCRIBE_DEADLINE,
+            )
             .await;
         let answer = described.unwrap_or_else(|| {
             let sentence = format!(
@@ -183,12 +174,12 @@ impl Fleet {
         image: &MetadataImage,
         cluster_id: &str,
         name: &str,
-        what: &str,
+        path: &str,
         question: &impl Serialize,
     ) -> Result<A, RpcError> {
         let coordinator = coordinator_of::<T>(image, name)?;
         let changed = self
-            .ask_coordinator::<T, A>(coordinator, what, question, cluster_id, CHANGE_DEADLINE)
+            .ask_coordinator(coordinator, path, question, cluster_id, CHANGE_DEADLINE)
             .await;
         changed.unwrap_or_else(|| {
             let sentence = format!(
@@ -200,16 +191,15 @@ impl Fleet {
         })
     }
 
-    async fn ask_coordinator<T: Coordinated, A: DeserializeOwned>(
+    async fn ask_coordinator<A: DeserializeOwned>(
         &self,
         coordinator: &BrokerImage,
-        what: &str,
+        path: &str,
         question: &impl Serialize,
         cluster_id: &str,
         deadline: Duration,
     ) -> Option<Result<A, RpcError>> {
-        let url = format!("http://{}{}/{what}", coordinator.http, T::PATH);
-        let question = self.client.post(url).json(question);
+        let question = self.client.post(&coordinator.http, path).json(question);
         let question = question.header(HEADER_CLUSTER_ID, cluster_id);
         self.reply(question, deadline.max(DEADLINE)).await
     }
@@ -217,7 +207,7 @@ impl Fleet {
     /// Sends a request and parses the reply. Returns `None` if the broker does not respond.
     pub(super) async fn reply<A: DeserializeOwned>(
         &self,
-        question: reqwest::RequestBuilder,
+        question: RequestBuilder,
         deadline: Duration,
     ) -> Option<Result<A, RpcError>> {
         let Answer::Said(bytes) = self.ask_one(question, deadline).await else {
@@ -272,7 +262,7 @@ mod tests {
     /// `name generation` of each group, the partitions, and who did not answer the coordinator.
     type Said<'a> = Option<(&'a [(&'a str, i32)], &'a [i32], &'a [i32])>;
 
-    fn coordinated(said: Said<'_>) -> Option<OfBroker<Group>> {
+    fn coordinated(said: Said<'_>) -> Option<CoordinatorPage<Group>> {
         let (groups, partitions, silent) = said?;
         let items = groups.iter().map(|(name, generation)| {
             serde_json::json!({

@@ -4,6 +4,9 @@ use kuorum_admin_api::{Group, GroupDetail, OffsetReset, ResetOffsets};
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::image::configs::CONSUMER_OFFSETS;
 use kuorum_metadata::rpc::RpcError;
+use kuorum_metadata::rpc::internal::{
+    GroupRequest, PATH_DELETE_GROUP, PATH_DESCRIBE_GROUP, PATH_GROUPS, PATH_RESET_GROUP,
+};
 use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 use serde::Serialize;
@@ -13,7 +16,8 @@ use super::coordinated::Coordinated;
 
 impl Coordinated for Group {
     const TOPIC: &str = CONSUMER_OFFSETS;
-    const PATH: &str = "/internal/v1/groups";
+    const LIST_PATH: &str = PATH_GROUPS;
+    const DESCRIBE_PATH: &str = PATH_DESCRIBE_GROUP;
     const KIND: &str = "group";
     const NOT_FOUND: ErrorCode = ErrorCode::GroupIdNotFound;
 
@@ -31,11 +35,6 @@ impl Coordinated for Group {
 }
 
 #[derive(Serialize)]
-struct Named<'a> {
-    group: &'a str,
-}
-
-#[derive(Serialize)]
 struct Reset<'a> {
     group: &'a str,
     #[serde(flatten)]
@@ -49,9 +48,11 @@ impl Fleet {
     /// GROUP_ID_NOT_FOUND, or an error such as COORDINATOR_NOT_AVAILABLE if the coordinator cannot
     /// respond.
     pub async fn group(&self, image: &MetadataImage, group: &str) -> Result<GroupDetail, RpcError> {
-        let named = Named { group };
+        let request = GroupRequest {
+            group: group.to_owned(),
+        };
         let (coordinator, mut detail): (_, GroupDetail) =
-            self.described::<Group, _>(image, group, &named).await?;
+            self.described::<Group, _>(image, group, &request).await?;
         detail.group.set_coordinator(coordinator);
         Ok(detail)
     }
@@ -68,7 +69,7 @@ impl Fleet {
         reset: &ResetOffsets,
     ) -> Result<Vec<OffsetReset>, RpcError> {
         let reset = Reset { group, reset };
-        self.changed::<Group, _>(image, cluster_id, group, "reset", &reset)
+        self.changed::<Group, _>(image, cluster_id, group, PATH_RESET_GROUP, &reset)
             .await
     }
 
@@ -82,8 +83,10 @@ impl Fleet {
         cluster_id: &str,
         group: &str,
     ) -> Result<(), RpcError> {
-        let named = Named { group };
-        self.changed::<Group, _>(image, cluster_id, group, "delete", &named)
+        let request = GroupRequest {
+            group: group.to_owned(),
+        };
+        self.changed::<Group, _>(image, cluster_id, group, PATH_DELETE_GROUP, &request)
             .await
     }
 }

@@ -11,10 +11,12 @@ use std::time::Duration;
 use kuorum_admin_api::HangingTransaction;
 use kuorum_metadata::image::configs::TRANSACTION_STATE;
 use kuorum_metadata::rpc::RpcError;
+use kuorum_metadata::rpc::internal::{
+    PATH_LOOKUP_PRODUCERS, ProducerLookup, ProducerTransaction, ProducersQuery,
+};
 use kuorum_metadata::{MetadataImage, TopicImage};
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
-use serde::{Deserialize, Serialize};
+use kuorum_protocol::{BrokerId, PartitionIndex, ProducerId, TopicId};
 
 use super::Fleet;
 use super::coordinated::partitions_of;
@@ -32,54 +34,32 @@ pub struct Hanging {
     pub missing: BTreeSet<PartitionIndex>,
 }
 
-/// A query to the coordinators for the transactional id of a producer.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct Question {
-    producer_id: i64,
-    topic: String,
-    partition: PartitionIndex,
-}
-
-/// The coordinator's state for a producer's transactional id.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-struct Holder {
-    id: String,
-    state: String,
-    timeout_ms: u64,
-    /// For how long its transaction has been open, if it is.
-    open_ms: Option<u64>,
-    /// Whether the coordinator's transaction includes the queried partition.
-    holds: bool,
-}
-
 /// The coordinators' responses, in query order.
 struct Holders {
-    of: Vec<Option<Holder>>,
+    of: Vec<Option<ProducerTransaction>>,
     unreachable: BTreeSet<BrokerId>,
     missing: BTreeSet<PartitionIndex>,
 }
 
-impl Holder {
-    /// Returns how far the transaction is past its timeout, if that exceeds the grace period.
-    fn overdue(&self) -> Option<Duration> {
-        let late = self.open_ms?.checked_sub(self.timeout_ms)?;
-        let late = Duration::from_millis(late);
-        (self.state == "Ongoing" && late > GRACE).then_some(late)
-    }
+/// Returns how far a transaction is past its timeout, if that exceeds the grace period.
+fn overdue(transaction: &ProducerTransaction) -> Option<Duration> {
+    let late = transaction.open_ms?.saturating_sub(transaction.timeout_ms);
+    let late = Duration::from_millis(late.try_into().ok()?);
+    (transaction.state == "Ongoing" && late > GRACE).then_some(late)
 }
 
 /// Returns why the transaction hangs and the command that ends it, or `None` if its coordinator
 /// will complete it.
-fn judged(holder: Option<&Holder>, place: &str) -> Option<(String, String)> {
+fn judged(holder: Option<&ProducerTransaction>, place: &str) -> Option<(String, String)> {
     let here = || format!("kuorum transactions abort {place}");
     match holder {
         None => Some(("no coordinator knows its producer".to_owned(), here())),
-        Some(holder) if !holder.holds => {
+        Some(holder) if !holder.includes_partition => {
             let (id, state) = (&holder.id, &holder.state);
             let cause = format!("its coordinator does not count on it: {id:?} is {state}");
             Some((cause, here()))
         }
-        Some(holder) => holder.overdue().map(|late| {
+        Some(holder) => overdue(holder).map(|late| {
             let cause = format!("its timeout was over {} minutes ago", late.as_secs() / 60);
             let cure = format!("kuorum transactions abort {}", quoted(&holder.id));
             (cause, cure)
@@ -112,8 +92,8 @@ impl Fleet {
         if open.is_empty() {
             return Hanging::default();
         }
-        let questions = open.iter().map(|(topic, index, open)| Question {
-            producer_id: open.producer_id,
+        let questions = open.iter().map(|(topic, index, open)| ProducerLookup {
+            producer_id: ProducerId(open.producer_id),
             topic: topic.name.clone(),
             partition: *index,
         });
@@ -135,7 +115,7 @@ impl Fleet {
                     producer_id: open.producer_id,
                     producer_epoch: open.producer_epoch,
                     start_offset: start,
-                    idle_ms: open.idle_ms.cast_signed(),
+                    idle_ms: open.idle_ms,
                     transactional_id: holder.map(|holder| holder.id),
                     cause,
                     cure,
@@ -179,12 +159,14 @@ impl Fleet {
     }
 
     /// Looks up the transactional ids of these producers on every coordinator.
-    async fn holders(&self, image: &MetadataImage, questions: Vec<Question>) -> Holders {
+    async fn holders(&self, image: &MetadataImage, questions: Vec<ProducerLookup>) -> Holders {
+        let request = |http: &str| {
+            self.client
+                .post(http, PATH_LOOKUP_PRODUCERS)
+                .json(&questions)
+        };
         let answers = self
-            .ask_coordinators::<Option<Holder>>(image, TRANSACTION_STATE, |client, http| {
-                let url = format!("http://{http}/internal/v1/transactions/holders");
-                client.post(url).json(&questions)
-            })
+            .ask_coordinators::<Option<ProducerTransaction>>(image, TRANSACTION_STATE, request)
             .await;
         let mut holders = Holders {
             of: vec![None; questions.len()],
@@ -201,7 +183,7 @@ impl Fleet {
             }
             for (known, said) in holders.of.iter_mut().zip(answer.items) {
                 // While coordination moves, two coordinators may report the same producer.
-                if said.as_ref().is_some_and(|said| said.holds) || known.is_none() {
+                if said.as_ref().is_some_and(|said| said.includes_partition) || known.is_none() {
                     *known = said;
                 }
             }
@@ -225,22 +207,27 @@ impl Fleet {
     ) -> Result<(), RpcError> {
         let name = &topic.name;
         let place = (topic.id, partition);
-        let wanted = format!("start_offset={start_offset}");
-        let producers = self.producers(image, place, &wanted).await?;
+        let query = ProducersQuery {
+            topic_id: topic.id,
+            partition,
+            start_offset: Some(start_offset),
+            ..ProducersQuery::default()
+        };
+        let producers = self.producers(image, &query).await?;
         let producer = producers.first().ok_or_else(|| {
             let sentence = format!(
                 "no open transaction begins at offset {start_offset} of {name}-{partition}"
             );
             RpcError::new(ErrorCode::ResourceNotFound, sentence)
         })?;
-        let question = Question {
-            producer_id: producer.producer_id,
+        let question = ProducerLookup {
+            producer_id: ProducerId(producer.producer_id),
             topic: name.clone(),
             partition,
         };
         let holders = self.holders(image, vec![question]).await;
         match holders.of.into_iter().flatten().next() {
-            Some(holder) if holder.holds => Err(RpcError::new(
+            Some(holder) if holder.includes_partition => Err(RpcError::new(
                 ErrorCode::InvalidTxnState,
                 format!(
                     "nothing was changed: this is part of the transaction of {:?}, which ends everywhere or nowhere. `kuorum transactions \
@@ -267,14 +254,14 @@ mod tests {
 
     #[test]
     fn a_transaction_hangs_if_its_coordinator_will_not_end_it() {
-        const MINUTE: u64 = 60_000;
-        let holder = |id: &str, state: &str, open: Option<u64>, holds| {
-            Some(Holder {
+        const MINUTE: i64 = 60_000;
+        let holder = |id: &str, state: &str, open: Option<i64>, includes_partition| {
+            Some(ProducerTransaction {
                 id: id.to_owned(),
                 state: state.to_owned(),
                 timeout_ms: MINUTE,
                 open_ms: open,
-                holds,
+                includes_partition,
             })
         };
         let here = "abort --topic t --partition 0 --start-offset 7";

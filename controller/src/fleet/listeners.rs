@@ -4,20 +4,10 @@ use std::collections::BTreeSet;
 
 use kuorum_admin_api::HealthReason;
 use kuorum_metadata::MetadataImage;
+use kuorum_metadata::rpc::internal::{ListenerReport, PATH_LISTENERS};
 use kuorum_protocol::BrokerId;
-use serde::Deserialize;
 
 use super::{Answer, Fleet};
-
-/// What a broker serves at `GET /internal/v1/listeners`, an array of these.
-#[derive(Debug, Deserialize)]
-struct ListenerReport {
-    name: String,
-    connections: u64,
-    limit: u64,
-    /// What raises the limit.
-    advice: String,
-}
 
 impl Fleet {
     /// Reports the listeners at their connection limit, listing at most `sample` of them.
@@ -27,9 +17,7 @@ impl Fleet {
         sample: usize,
     ) -> Option<HealthReason> {
         let brokers = image.brokers().filter(|broker| !broker.fenced);
-        let request = |client: &reqwest::Client, http: &str| {
-            client.get(format!("http://{http}/internal/v1/listeners"))
-        };
+        let request = |http: &str| self.client.get(http, PATH_LISTENERS);
         reason(&self.ask_these(brokers, request).await, sample)
     }
 }

@@ -12,16 +12,20 @@ use kuorum_admin_api::{SalvageItem, SalvageRecord};
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::record::SalvageHistory;
 use kuorum_metadata::rpc::HEADER_CLUSTER_ID;
+use kuorum_metadata::rpc::internal::{
+    BatchQuery, PATH_PRODUCER, PATH_SALVAGE, PATH_SALVAGE_BATCH, PATH_SALVAGE_ITEM,
+    PATH_SALVAGE_RECORDS, PATH_SALVAGE_SEGMENT, ProducerQuery, ProducerReport, RecordPage,
+    RecordsQuery, SalvageList, SalvageQuery, SegmentQuery, with_id,
+};
 use kuorum_protocol::{BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId};
-use serde::Deserialize;
+use kuorum_transport::http::client::RequestBuilder;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{Answer, Fleet};
 
 /// Timeout for reading a page of an item's content, longer than that of other requests.
 const CONTENT_DEADLINE: Duration = Duration::from_secs(10);
-/// Where brokers serve items.
-const PATH: &str = "/internal/v1/salvage";
 
 /// A salvaged item, described by its longest copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,28 +47,6 @@ pub struct SalvageSurvey {
     pub items: BTreeMap<String, Vec<Held>>,
     /// The brokers that did not respond.
     pub unreachable: BTreeSet<BrokerId>,
-}
-
-/// What a partition's leader knows of an idempotent producer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-pub struct ProducerReport {
-    /// `None` if the leader does not know the producer.
-    pub last_sequence: Option<i32>,
-    pub last_offset: Option<i64>,
-    pub high_watermark: i64,
-}
-
-/// A page of records.
-#[derive(Clone, Debug, Deserialize)]
-pub struct RecordPage {
-    pub items: Vec<SalvageRecord>,
-    /// The index of the next record.
-    pub next: Option<u64>,
-}
-
-#[derive(Debug, Deserialize)]
-struct ItemList {
-    items: Vec<SalvageItem>,
 }
 
 /// Which records an item holds.
@@ -135,27 +117,29 @@ impl SalvageSurvey {
 impl Fleet {
     /// Fetches up to `limit` items after the id `after` from every broker.
     pub async fn salvage(&self, image: &MetadataImage, after: &str, limit: usize) -> SalvageSurvey {
-        let path = format!("{PATH}?after={after}&limit={limit}");
-        self.copies(image, &path, |list: ItemList| list.items).await
+        let query = SalvageQuery {
+            after: after.to_owned(),
+            limit: Some(limit),
+        };
+        let request = |http: &str| self.client.get(http, PATH_SALVAGE).query(&query);
+        self.copies(image, request, |list: SalvageList<_>| list.items)
+            .await
     }
 
     /// Fetches the item with this stored id from every broker. The id must not need URL escaping.
     pub async fn salvaged(&self, image: &MetadataImage, id: &str) -> SalvageSurvey {
-        let path = format!("{PATH}/{id}");
-        self.copies(image, &path, |item| vec![item]).await
+        let path = with_id(PATH_SALVAGE_ITEM, id);
+        let request = |http: &str| self.client.get(http, &path);
+        self.copies(image, request, |item| vec![item]).await
     }
 
     async fn copies<T: DeserializeOwned>(
         &self,
         image: &MetadataImage,
-        path: &str,
+        request: impl Fn(&str) -> RequestBuilder,
         items: impl Fn(T) -> Vec<SalvageItem>,
     ) -> SalvageSurvey {
-        let answers = self
-            .ask_these(image.brokers(), |client, http| {
-                client.get(format!("http://{http}{path}"))
-            })
-            .await;
+        let answers = self.ask_these(image.brokers(), request).await;
         let (mut copies, mut unreachable) = (Vec::new(), BTreeSet::new());
         for (broker, answer) in answers {
             match answer {
@@ -177,17 +161,16 @@ impl Fleet {
         cluster_id: &str,
         held: &Held,
     ) -> (BTreeSet<BrokerId>, BTreeSet<BrokerId>) {
-        let id = &held.stored_as;
+        let path = with_id(PATH_SALVAGE_ITEM, &held.stored_as);
         let holders = image
             .brokers()
             .filter(|broker| held.item.brokers.contains(&broker.id.0));
-        let answers = self
-            .ask_these::<Option<()>>(holders, |client, http| {
-                client
-                    .delete(format!("http://{http}{PATH}/{id}"))
-                    .header(HEADER_CLUSTER_ID, cluster_id)
-            })
-            .await;
+        let request = |http: &str| {
+            self.client
+                .delete(http, &path)
+                .header(HEADER_CLUSTER_ID, cluster_id)
+        };
+        let answers = self.ask_these::<Option<()>>(holders, request).await;
         let (mut deleted, mut unreachable) = (BTreeSet::new(), BTreeSet::new());
         for (broker, answer) in answers {
             match answer {
@@ -206,9 +189,14 @@ impl Fleet {
         held: &Held,
         from: u64,
         limit: usize,
-    ) -> Option<RecordPage> {
-        let question = format!("records?from={from}&limit={limit}");
-        let bytes = self.content(image, held, &question).await?;
+    ) -> Option<RecordPage<SalvageRecord>> {
+        let query = RecordsQuery {
+            from,
+            limit: Some(limit),
+        };
+        let bytes = self
+            .content(image, held, PATH_SALVAGE_RECORDS, &query)
+            .await?;
         serde_json::from_slice(&bytes).ok()
     }
 
@@ -220,8 +208,12 @@ impl Fleet {
         from: u64,
         max_bytes: usize,
     ) -> Option<Bytes> {
-        let question = format!("segment?from={from}&max_bytes={max_bytes}");
-        self.content(image, held, &question).await
+        let query = SegmentQuery {
+            from,
+            max_bytes: Some(max_bytes),
+        };
+        self.content(image, held, PATH_SALVAGE_SEGMENT, &query)
+            .await
     }
 
     /// Records of an item as a batch of `producer`, from one of its holders; empty at the end.
@@ -233,8 +225,12 @@ impl Fleet {
         max_bytes: usize,
         producer: ProducerId,
     ) -> Option<Bytes> {
-        let question = format!("batch?from={from}&max_bytes={max_bytes}&producer_id={producer}");
-        self.content(image, held, &question).await
+        let query = BatchQuery {
+            from,
+            max_bytes,
+            producer_id: producer,
+        };
+        self.content(image, held, PATH_SALVAGE_BATCH, &query).await
     }
 
     /// What the leader of a partition knows of a producer; `None` if it cannot be asked or does not
@@ -248,18 +244,25 @@ impl Fleet {
         partition: PartitionIndex,
     ) -> Option<ProducerReport> {
         let http = &image.broker(leader)?.http;
-        self.get(format!(
-            "http://{http}/internal/v1/producers/{producer}?topic_id={topic_id}&partition={partition}"
-        ))
-        .await
+        let path = with_id(PATH_PRODUCER, &producer.to_string());
+        let query = ProducerQuery {
+            topic_id,
+            partition,
+        };
+        self.json(self.client.get(http, &path).query(&query)).await
     }
 
     /// Fetches item content from the first holder that responds.
-    async fn content(&self, image: &MetadataImage, held: &Held, question: &str) -> Option<Bytes> {
-        let id = &held.stored_as;
+    async fn content(
+        &self,
+        image: &MetadataImage,
+        held: &Held,
+        path: &str,
+        query: &impl Serialize,
+    ) -> Option<Bytes> {
+        let path = with_id(path, &held.stored_as);
         for broker in held.holders.iter().filter_map(|id| image.broker(*id)) {
-            let url = format!("http://{}{PATH}/{id}/{question}", broker.http);
-            let question = self.client.get(url);
+            let question = self.client.get(&broker.http, &path).query(query);
             if let Answer::Said(bytes) = self.ask_one(question, CONTENT_DEADLINE).await {
                 return Some(bytes);
             }

@@ -1,7 +1,7 @@
 //! Asks the brokers for their stray logs.
 
 use kuorum_metadata::MetadataImage;
-use kuorum_metadata::rpc::{PATH_STRAYS, StrayLog};
+use kuorum_metadata::rpc::internal::{PATH_STRAYS, StrayLog};
 use kuorum_protocol::BrokerId;
 
 use super::{Answer, Fleet};
@@ -10,9 +10,7 @@ impl Fleet {
     /// The stray logs of the unfenced brokers that answer.
     pub async fn strays(&self, image: &MetadataImage) -> Vec<(BrokerId, StrayLog)> {
         let brokers = image.brokers().filter(|broker| !broker.fenced);
-        let request = |client: &reqwest::Client, http: &str| {
-            client.get(format!("http://{http}{PATH_STRAYS}"))
-        };
+        let request = |http: &str| self.client.get(http, PATH_STRAYS);
         let mut found = Vec::new();
         for (broker, answer) in self.ask_these::<Vec<StrayLog>>(brokers, request).await {
             if let Answer::Said(strays) = answer {

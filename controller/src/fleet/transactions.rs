@@ -2,19 +2,22 @@
 
 use kuorum_admin_api::{PartitionProducer, Transaction, TransactionDetail};
 use kuorum_metadata::image::configs::TRANSACTION_STATE;
+use kuorum_metadata::rpc::internal::{
+    AbortHangingRequest, PATH_ABORT_HANGING, PATH_ABORT_TRANSACTION, PATH_DESCRIBE_TRANSACTION,
+    PATH_PRODUCERS, PATH_TRANSACTIONS, ProducersQuery, TransactionRequest,
+};
 use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, RpcError};
 use kuorum_metadata::{BrokerImage, MetadataImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
-use serde::Serialize;
-use serde_json::json;
 
 use super::coordinated::{CHANGE_DEADLINE, Coordinated};
 use super::{DEADLINE, Fleet};
 
 impl Coordinated for Transaction {
     const TOPIC: &str = TRANSACTION_STATE;
-    const PATH: &str = "/internal/v1/transactions";
+    const LIST_PATH: &str = PATH_TRANSACTIONS;
+    const DESCRIBE_PATH: &str = PATH_DESCRIBE_TRANSACTION;
     const KIND: &str = "transactional id";
     const NOT_FOUND: ErrorCode = ErrorCode::TransactionalIdNotFound;
 
@@ -31,11 +34,6 @@ impl Coordinated for Transaction {
     }
 }
 
-#[derive(Serialize)]
-struct Named<'a> {
-    id: &'a str,
-}
-
 impl Fleet {
     /// Describes a transactional id through its coordinator.
     ///
@@ -47,8 +45,9 @@ impl Fleet {
         image: &MetadataImage,
         id: &str,
     ) -> Result<TransactionDetail, RpcError> {
+        let request = TransactionRequest { id: id.to_owned() };
         let (coordinator, mut detail): (_, TransactionDetail) = self
-            .described::<Transaction, _>(image, id, &Named { id })
+            .described::<Transaction, _>(image, id, &request)
             .await?;
         detail.transaction.set_coordinator(coordinator);
         Ok(detail)
@@ -64,26 +63,22 @@ impl Fleet {
         cluster_id: &str,
         id: &str,
     ) -> Result<(), RpcError> {
-        self.changed::<Transaction, _>(image, cluster_id, id, "abort", &Named { id })
+        let request = TransactionRequest { id: id.to_owned() };
+        self.changed::<Transaction, _>(image, cluster_id, id, PATH_ABORT_TRANSACTION, &request)
             .await
     }
 
-    /// Asks the leader of a partition for the producers that it knows, by id: `after=7&limit=9`, or
-    /// `start_offset=42` for the one whose open transaction begins there.
+    /// Lists producers that a partition's leader knows, sorted by id.
     ///
     /// # Errors
     /// NOT_LEADER_OR_FOLLOWER; LEADER_NOT_AVAILABLE if there is none, or it does not answer.
     pub async fn producers(
         &self,
         image: &MetadataImage,
-        (topic_id, partition): (TopicId, PartitionIndex),
-        wanted: &str,
+        query: &ProducersQuery,
     ) -> Result<Vec<PartitionProducer>, RpcError> {
-        let leader = leader_of(image, topic_id, partition)?;
-        let question = self.client.get(format!(
-            "http://{}/internal/v1/producers?topic_id={topic_id}&partition={partition}&{wanted}",
-            leader.http
-        ));
+        let leader = leader_of(image, query.topic_id, query.partition)?;
+        let question = self.client.get(&leader.http, PATH_PRODUCERS).query(query);
         let answer = self.reply(question, DEADLINE).await;
         answer.unwrap_or_else(|| Err(silent(leader, ErrorCode::LeaderNotAvailable, "")))
     }
@@ -101,11 +96,15 @@ impl Fleet {
         start_offset: i64,
     ) -> Result<(), RpcError> {
         let leader = leader_of(image, topic_id, partition)?;
-        let url = format!("http://{}/internal/v1/producers/abort", leader.http);
-        let question = self.client.post(url).header(HEADER_CLUSTER_ID, cluster_id);
-        let question = question.json(&json!({
-            "topic_id": topic_id, "partition": partition, "start_offset": start_offset
-        }));
+        let question = self
+            .client
+            .post(&leader.http, PATH_ABORT_HANGING)
+            .header(HEADER_CLUSTER_ID, cluster_id)
+            .json(&AbortHangingRequest {
+                topic_id,
+                partition,
+                start_offset,
+            });
         let answer = self.reply(question, CHANGE_DEADLINE).await;
         answer.unwrap_or_else(|| {
             let so = ": it may have been carried out, so look before you ask again";

@@ -24,6 +24,7 @@ use kuorum_metadata::control::features;
 use kuorum_metadata::{MetadataImage, RecordBatch};
 use kuorum_protocol::{DirectoryId, Monotonic};
 use kuorum_storage::Dir;
+use kuorum_transport::http::client::Client;
 use kuorum_transport::{Clock, Supervisor};
 use openraft::ServerState;
 use openraft::error::{ClientWriteError, InitializeError, InstallSnapshotError, RaftError};
@@ -37,9 +38,9 @@ use tokio::sync::{oneshot, watch};
 
 pub use log_store::{LogStore, has_state};
 pub use network::{
-    Carrier, CarryError, Cause, HEADER_FROM_DIRECTORY, HEADER_TO_DIRECTORY, Identity, Introduction,
-    Network, PATH_APPEND, PATH_IDENTITY, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, PreVoteRequest,
-    PreVoteResponse, controller_name, http_client,
+    HEADER_FROM_DIRECTORY, HEADER_TO_DIRECTORY, Identity, Introduction, Network, PATH_APPEND,
+    PATH_IDENTITY, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, PreVoteRequest, PreVoteResponse,
+    controller_name,
 };
 pub use state_machine::{AppliedEntry, Next, Published, SnapshotFacts, StateMachine};
 pub use types::{ControllerId, Outcome, TypeConfig, Voter};
@@ -251,8 +252,8 @@ impl<D: Dir> LogFacts for LogStore<D> {
 }
 
 impl Quorum {
-    /// Opens the member whose vote, log and snapshots are in `dir`, and starts it. Its requests go
-    /// out by `carrier`.
+    /// Opens the member whose vote, log and snapshots are in `dir`, and starts it. It reaches the
+    /// other members through `client`.
     ///
     /// # Errors
     /// If a file cannot be read, is damaged, or is of a newer format.
@@ -260,7 +261,7 @@ impl Quorum {
         dir: D,
         identity: Identity,
         config: QuorumConfig,
-        carrier: Arc<dyn Carrier>,
+        client: Client,
         clock: Clock,
         supervisor: Supervisor,
         threads: Threads,
@@ -274,7 +275,7 @@ impl Quorum {
             machine.covered(),
         )?;
         let published = machine.published();
-        let network = Network::new(carrier, identity.clone(), config.heartbeat_interval / 2);
+        let network = Network::new(client, identity.clone(), config.heartbeat_interval / 2);
         let runtime = match threads {
             Threads::Own => Some(
                 tokio::runtime::Builder::new_multi_thread()

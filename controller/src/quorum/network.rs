@@ -4,16 +4,13 @@
 //! peer rejects a mismatch, so that a wiped voter cannot vote twice.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
+use axum::http::StatusCode;
 use bytes::Bytes;
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, HEADER_FROM, HEADER_TO, HEADER_VERSION, VERSION};
 use kuorum_protocol::DirectoryId;
+use kuorum_transport::http::client::{self, Client, RequestBuilder, read_body};
 use openraft::error::{
     InstallSnapshotError, NetworkError, PayloadTooLarge, RPCError, RaftError, RemoteError, Timeout,
     Unreachable,
@@ -25,6 +22,7 @@ use openraft::raft::{
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
 
 use super::types::{ControllerId, LogId, TypeConfig, Voter};
 
@@ -89,77 +87,54 @@ pub fn controller_name(id: ControllerId) -> String {
     format!("controller-{id}")
 }
 
-/// The quorum's only interface to the network. Simulations provide their own implementation.
-pub trait Carrier: Debug + Send + Sync + 'static {
-    /// Sends a request to the host and port of its URI and reads the whole answer, whatever its
-    /// status, within the deadline.
-    fn carry(
-        &self,
-        request: Request<Vec<u8>>,
-        deadline: Duration,
-    ) -> BoxFuture<'static, Result<Response<Bytes>, CarryError>>;
-}
-
-/// Why a request got no response.
+/// Why a request to another controller failed.
 #[derive(Debug, thiserror::Error)]
-pub enum CarryError {
-    /// The deadline passed.
-    #[error("no answer in time: {0}")]
-    TimedOut(#[source] Cause),
+pub enum SendError {
+    /// No response arrived before the deadline.
+    #[error("the request timed out")]
+    TimedOut,
     /// The peer could not be reached.
     #[error(transparent)]
-    Unreachable(Cause),
+    Unreachable(client::Error),
     /// The response was incomplete or malformed.
-    #[error(transparent)]
-    Broken(Cause),
+    #[error("{0}")]
+    BadResponse(String),
 }
 
-/// The underlying transport error.
-pub type Cause = Box<dyn std::error::Error + Send + Sync>;
-
-impl Carrier for reqwest::Client {
-    fn carry(
-        &self,
-        request: Request<Vec<u8>>,
-        deadline: Duration,
-    ) -> BoxFuture<'static, Result<Response<Bytes>, CarryError>> {
-        let client = self.clone();
-        async move {
-            let mut request = reqwest::Request::try_from(request)
-                .map_err(|error| CarryError::Unreachable(error.into()))?;
-            *request.timeout_mut() = Some(deadline);
-            let response = client.execute(request).await.map_err(|error| {
-                if error.is_timeout() {
-                    CarryError::TimedOut(error.into())
-                } else {
-                    CarryError::Unreachable(error.into())
-                }
-            })?;
-            let mut answer = Response::new(Bytes::new());
-            *answer.status_mut() = response.status();
-            *answer.body_mut() = response
-                .bytes()
-                .await
-                .map_err(|error| CarryError::Broken(error.into()))?;
-            Ok(answer)
-        }
-        .boxed()
+/// Sends a request and reads the whole response, whatever its status, within `timeout`.
+async fn exchange(
+    request: RequestBuilder,
+    timeout: Duration,
+) -> Result<(StatusCode, Bytes), SendError> {
+    let deadline = Instant::now() + timeout;
+    let response = match timeout_at(deadline, request.send()).await {
+        Ok(Ok(response)) => response,
+        Ok(Err(error)) if !error.is_timeout() => return Err(SendError::Unreachable(error)),
+        Ok(Err(_)) | Err(_) => return Err(SendError::TimedOut),
+    };
+    let status = response.status();
+    match timeout_at(deadline, read_body(response.into_body(), usize::MAX)).await {
+        Ok(Ok(body)) => Ok((status, body)),
+        Ok(Err(error)) => Err(SendError::BadResponse(error.to_string())),
+        Err(_) => Err(SendError::BadResponse(
+            "reading the response timed out".to_owned(),
+        )),
     }
 }
 
 /// Makes the connections to the other controllers.
 #[derive(Clone, Debug)]
 pub struct Network {
-    carrier: Arc<dyn Carrier>,
+    client: Client,
     identity: Identity,
     backoff: Duration,
 }
 
 impl Network {
     /// Creates the transport. `backoff` is the delay before retrying an unreachable controller.
-    pub fn new(carrier: Arc<dyn Carrier>, identity: Identity, backoff: Duration) -> Self {
+    pub fn new(client: Client, identity: Identity, backoff: Duration) -> Self {
         Self {
-            carrier,
+            client,
             identity,
             backoff,
         }
@@ -169,16 +144,15 @@ impl Network {
     ///
     /// # Errors
     /// If there is no valid response.
-    pub async fn introduce(&self, address: &str) -> Result<Introduction, CarryError> {
-        let request = Request::get(format!("http://{address}{PATH_IDENTITY}"))
-            .body(Vec::new())
-            .map_err(|error| CarryError::Unreachable(error.into()))?;
-        let answer = self.carrier.carry(request, INTRODUCTION).await?;
-        if answer.status() != StatusCode::OK {
-            let refusal = format!("it answered {}", answer.status());
-            return Err(CarryError::Broken(refusal.into()));
+    pub async fn introduce(&self, address: &str) -> Result<Introduction, SendError> {
+        let (status, body) =
+            exchange(self.client.get(address, PATH_IDENTITY), INTRODUCTION).await?;
+        if status != StatusCode::OK {
+            return Err(SendError::BadResponse(format!(
+                "it responded with {status}"
+            )));
         }
-        serde_json::from_slice(answer.body()).map_err(|error| CarryError::Broken(error.into()))
+        serde_json::from_slice(&body).map_err(|error| SendError::BadResponse(error.to_string()))
     }
 
     /// Sends a pre-vote request. No response counts as a rejection.
@@ -194,31 +168,15 @@ impl Network {
             target,
             node: node.clone(),
         };
-        let Ok(request) = peer.request(PATH_PRE_VOTE, request) else {
-            return false;
-        };
-        let Ok(answer) = self.carrier.carry(request, deadline).await else {
+        let Ok((status, body)) = exchange(peer.request(PATH_PRE_VOTE, request), deadline).await
+        else {
             return false;
         };
         // Older controllers do not support pre-vote. Count them as granting, since they also start
         // elections without one.
-        answer.status() == StatusCode::NOT_FOUND
-            || serde_json::from_slice(answer.body())
-                .is_ok_and(|answer: PreVoteResponse| answer.granted)
+        status == StatusCode::NOT_FOUND
+            || serde_json::from_slice(&body).is_ok_and(|answer: PreVoteResponse| answer.granted)
     }
-}
-
-/// The HTTP client all of a controller's requests to other controllers go through.
-///
-/// # Errors
-/// If the system has no randomness or the like.
-pub fn http_client() -> Result<reqwest::Client, reqwest::Error> {
-    reqwest::Client::builder()
-        .no_proxy()
-        .connect_timeout(Duration::from_millis(200))
-        .tcp_nodelay(true)
-        .pool_idle_timeout(Duration::from_secs(30))
-        .build()
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -244,24 +202,18 @@ pub struct Peer {
 type RpcResult<T, E> = Result<T, RPCError<ControllerId, Voter, RaftError<ControllerId, E>>>;
 
 impl Peer {
-    fn request(&self, path: &str, body: &impl Serialize) -> Result<Request<Vec<u8>>, Cause> {
+    fn request(&self, path: &str, body: &impl Serialize) -> RequestBuilder {
         let identity = &self.network.identity;
-        let mut headers = HeaderMap::new();
-        let mut set = |name: &'static str, value: String| -> Result<(), Cause> {
-            headers.insert(name, HeaderValue::try_from(value)?);
-            Ok(())
-        };
-        set(HEADER_CLUSTER_ID, identity.cluster_id.clone())?;
-        set(HEADER_FROM, controller_name(identity.controller_id))?;
-        set(HEADER_TO, controller_name(self.target))?;
-        set(HEADER_VERSION, VERSION.to_owned())?;
-        set(HEADER_FROM_DIRECTORY, identity.directory_id.to_string())?;
-        set(HEADER_TO_DIRECTORY, self.node.directory_id.to_string())?;
-        set(header::CONTENT_TYPE.as_str(), "application/json".to_owned())?;
-        let mut request = Request::post(format!("http://{}{path}", self.node.address))
-            .body(serde_json::to_vec(body)?)?;
-        *request.headers_mut() = headers;
-        Ok(request)
+        self.network
+            .client
+            .post(&self.node.address, path)
+            .header(HEADER_CLUSTER_ID, &identity.cluster_id)
+            .header(HEADER_FROM, controller_name(identity.controller_id))
+            .header(HEADER_TO, controller_name(self.target))
+            .header(HEADER_VERSION, VERSION)
+            .header(HEADER_FROM_DIRECTORY, identity.directory_id.to_string())
+            .header(HEADER_TO_DIRECTORY, self.node.directory_id.to_string())
+            .json(body)
     }
 
     async fn send<Q, A, E>(
@@ -277,31 +229,26 @@ impl Peer {
         E: std::error::Error + DeserializeOwned,
     {
         let identity = &self.network.identity;
-        let failed = |error: CarryError| match error {
-            CarryError::TimedOut(_) => RPCError::Timeout(Timeout {
+        let failed = |error: SendError| match error {
+            SendError::TimedOut => RPCError::Timeout(Timeout {
                 action,
                 id: identity.controller_id,
                 target: self.target,
                 timeout: deadline,
             }),
-            CarryError::Unreachable(_) => RPCError::Unreachable(Unreachable::new(&error)),
-            CarryError::Broken(_) => RPCError::Network(NetworkError::new(&error)),
+            SendError::Unreachable(_) => RPCError::Unreachable(Unreachable::new(&error)),
+            SendError::BadResponse(_) => RPCError::Network(NetworkError::new(&error)),
         };
-        let request = self
-            .request(path, request)
-            .map_err(|error| failed(CarryError::Unreachable(error)))?;
-        let carried = self.network.carrier.carry(request, deadline);
-        let response = carried.await.map_err(failed)?;
-        if !response.status().is_success() {
+        let response = exchange(self.request(path, request), deadline).await;
+        let (status, body) = response.map_err(failed)?;
+        if !status.is_success() {
             let refusal = std::io::Error::other(format!(
-                "controller {} at {} answered {}",
-                self.target,
-                self.node.address,
-                response.status()
+                "controller {} at {} responded with {status}",
+                self.target, self.node.address
             ));
             return Err(RPCError::Unreachable(Unreachable::new(&refusal)));
         }
-        let answer: Result<A, RaftError<ControllerId, E>> = serde_json::from_slice(response.body())
+        let answer: Result<A, RaftError<ControllerId, E>> = serde_json::from_slice(&body)
             .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         answer.map_err(|error| RPCError::RemoteError(RemoteError::new(self.target, error)))
     }

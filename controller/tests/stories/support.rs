@@ -78,6 +78,12 @@ impl Cluster {
             identity::format(&data, CLUSTER, id).unwrap();
             configs.insert(id, ControllerConfig::load(&raw).unwrap());
         }
+        // reqwest needs a provider even without TLS. Another test may have installed it already.
+        #[expect(
+            deprecated,
+            reason = "ring is the only provider that this project builds"
+        )]
+        let _ = rustls::crypto::ring::default_provider().install_default();
         let client = reqwest::Client::builder().no_proxy().build().unwrap();
         let mut cluster = Self {
             configs,

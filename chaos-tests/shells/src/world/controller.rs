@@ -15,6 +15,7 @@ use kuorum_controller::ticker;
 use kuorum_metadata::control::heartbeats::Timings;
 use kuorum_protocol::DirectoryId;
 use kuorum_storage::Dir;
+use kuorum_transport::http::client::Client;
 use kuorum_transport::{Clock, Ended, Supervisor, http};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -73,7 +74,7 @@ async fn start(
         disk,
         identity,
         cluster.plan.quorum.clone(),
-        Arc::new(Roads::default()),
+        Client::with_transport(Roads::default()),
         clock.clone(),
         supervisor.clone(),
         Threads::Borrowed {

@@ -10,7 +10,6 @@ use std::time::Duration;
 use axum::http::Request;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use kuorum_controller::quorum::Carrier;
 use kuorum_metadata::control::command::{CommandReply, CreateTopicResult, CreateTopics, NewTopic};
 use kuorum_metadata::control::{Command, features};
 use kuorum_metadata::record::Listener;
@@ -118,9 +117,10 @@ impl Outsider {
         let next = to % CONTROLLERS.len() as u64 + 1;
         let body = serde_json::to_vec(question).expect("a request is plain data");
         let request = self.request("POST", to, path, body);
-        let reply: Option<Reply<A>> = match self.roads.carry(request, DEADLINE).await {
-            Ok(answer) => serde_json::from_slice(answer.body()).ok(),
-            Err(_) => None,
+        let response = tokio::time::timeout(DEADLINE, self.roads.exchange(request)).await;
+        let reply: Option<Reply<A>> = match response {
+            Ok(Ok(answer)) => serde_json::from_slice(answer.body()).ok(),
+            Ok(Err(_)) | Err(_) => None,
         };
         match reply {
             Some(Reply::Ok(answer)) => Ok(answer),

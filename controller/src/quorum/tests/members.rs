@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use axum::http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt, stream};
 use kuorum_metadata::MetadataRecord;
 use kuorum_metadata::control::heartbeats::Timings;
 use kuorum_protocol::DirectoryId;
 use kuorum_storage::SimDir;
+use kuorum_transport::http::client::{self, Body, Client, Transport};
 use kuorum_transport::{Clock, Supervisor};
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
@@ -22,8 +23,8 @@ use uuid::Uuid;
 use super::fresh;
 use crate::active::Active;
 use crate::quorum::{
-    Carrier, CarryError, ControllerId, Identity, PATH_APPEND, PATH_IDENTITY, PATH_PRE_VOTE,
-    PATH_SNAPSHOT, PATH_VOTE, Quorum, QuorumConfig, Threads, TypeConfig,
+    ControllerId, Identity, PATH_APPEND, PATH_IDENTITY, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE,
+    Quorum, QuorumConfig, Threads, TypeConfig,
 };
 
 /// How long a request is on its way.
@@ -75,12 +76,11 @@ struct Wire {
     network: Network,
 }
 
-impl Carrier for Wire {
-    fn carry(
+impl Transport for Wire {
+    fn send(
         &self,
-        request: Request<Vec<u8>>,
-        deadline: Duration,
-    ) -> BoxFuture<'static, Result<Response<Bytes>, CarryError>> {
+        request: Request<Bytes>,
+    ) -> BoxFuture<'static, Result<Response<Body>, client::Error>> {
         let host = request.uri().host().unwrap_or_default();
         let to: ControllerId = host.trim_start_matches("controller-").parse().unwrap();
         let (from, network) = (self.from, self.network.clone());
@@ -103,14 +103,12 @@ impl Carrier for Wire {
                     inner.old.contains(&to),
                 )
             };
-            match member {
-                _ if is_old && path == PATH_PRE_VOTE => Ok(not_found()),
-                Some(member) if passes => Ok(answer(&member, path, request.body()).await),
-                _ => {
-                    tokio::time::sleep(deadline).await;
-                    Err(CarryError::TimedOut("nothing passes".into()))
-                }
-            }
+            let response = match member {
+                _ if is_old && path == PATH_PRE_VOTE => not_found(),
+                Some(member) if passes => answer(&member, path, request.body()).await,
+                _ => std::future::pending().await,
+            };
+            Ok(response.map(|body| stream::iter([Ok(body)]).boxed()))
         }
         .boxed()
     }
@@ -240,7 +238,7 @@ async fn open(
         disk,
         identity,
         config.clone(),
-        Arc::new(wire),
+        Client::with_transport(wire),
         clock.clone(),
         supervisor,
         threads,

@@ -1,0 +1,355 @@
+//! Paths and types of `/internal/v1`, which brokers serve on `http.listener` to the controllers and
+//! to each other.
+//!
+//! Nodes of different releases use these routes together, so paths and JSON names never change, and
+//! a new field needs a default. Groups, transactions, producers and salvaged items are returned in
+//! the JSON of the admin API.
+
+use kuorum_protocol::{BrokerId, PartitionIndex, ProducerId, Timestamp, TopicId};
+use serde::{Deserialize, Serialize};
+
+/// GET [`PartitionsQuery`] → an array of [`PartitionReport`].
+pub const PATH_PARTITIONS: &str = "/internal/v1/partitions";
+/// GET [`EpochsQuery`] → [`EpochReport`], or 404 unless the broker leads the partition.
+pub const PATH_EPOCHS: &str = "/internal/v1/epochs";
+/// GET → an array of [`ListenerReport`].
+pub const PATH_LISTENERS: &str = "/internal/v1/listeners";
+/// GET → an array of [`StrayLog`].
+pub const PATH_STRAYS: &str = "/internal/v1/strays";
+/// POST, from group coordinators: looks up offsets and unread records in partitions.
+pub const PATH_OFFSETS: &str = "/internal/v1/places";
+
+/// GET [`ListQuery`] → a [`CoordinatorPage`] of groups.
+pub const PATH_GROUPS: &str = "/internal/v1/groups";
+/// POST [`GroupRequest`] → a `Reply` with the group's details.
+pub const PATH_DESCRIBE_GROUP: &str = "/internal/v1/groups/describe";
+/// POST, the admin API's reset request with the field `group` → a `Reply` with the new offsets.
+pub const PATH_RESET_GROUP: &str = "/internal/v1/groups/reset";
+/// POST [`GroupRequest`] → an empty `Reply`.
+pub const PATH_DELETE_GROUP: &str = "/internal/v1/groups/delete";
+
+/// GET [`ListQuery`] → a [`CoordinatorPage`] of transactions.
+pub const PATH_TRANSACTIONS: &str = "/internal/v1/transactions";
+/// POST [`TransactionRequest`] → a `Reply` with the transaction's details.
+pub const PATH_DESCRIBE_TRANSACTION: &str = "/internal/v1/transactions/describe";
+/// POST [`TransactionRequest`] → an empty `Reply`.
+pub const PATH_ABORT_TRANSACTION: &str = "/internal/v1/transactions/abort";
+/// POST, an array of [`ProducerLookup`] → a [`CoordinatorPage`] with an optional
+/// [`ProducerTransaction`] for each, in order.
+pub const PATH_LOOKUP_PRODUCERS: &str = "/internal/v1/transactions/holders";
+
+/// GET [`ProducersQuery`] → a `Reply` with an array of producers.
+pub const PATH_PRODUCERS: &str = "/internal/v1/producers";
+/// GET [`ProducerQuery`] → [`ProducerReport`].
+pub const PATH_PRODUCER: &str = "/internal/v1/producers/{id}";
+/// POST [`AbortHangingRequest`] → an empty `Reply`.
+pub const PATH_ABORT_HANGING: &str = "/internal/v1/producers/abort";
+
+/// GET [`SalvageQuery`] → a [`SalvageList`].
+pub const PATH_SALVAGE: &str = "/internal/v1/salvage";
+/// GET or DELETE one salvaged item.
+pub const PATH_SALVAGE_ITEM: &str = "/internal/v1/salvage/{id}";
+/// GET [`RecordsQuery`] → a [`RecordPage`].
+pub const PATH_SALVAGE_RECORDS: &str = "/internal/v1/salvage/{id}/records";
+/// GET [`SegmentQuery`] → the item's raw bytes.
+pub const PATH_SALVAGE_SEGMENT: &str = "/internal/v1/salvage/{id}/segment";
+/// GET [`BatchQuery`] → a record batch, or an empty body past the last record.
+pub const PATH_SALVAGE_BATCH: &str = "/internal/v1/salvage/{id}/batch";
+
+/// Fills in the `{id}` of a path. The id must not need URL escaping.
+pub fn with_id(path: &str, id: &str) -> String {
+    path.replace("{id}", id)
+}
+
+/// Selects one topic, or all.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionsQuery {
+    pub topic: Option<String>,
+}
+
+/// A partition as its leader sees it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PartitionReport {
+    pub topic: String,
+    pub partition: PartitionIndex,
+    pub leader_epoch: i32,
+    /// The log end offset when the current leader took over.
+    #[serde(default)]
+    pub leader_epoch_start_offset: Option<i64>,
+    #[serde(default)]
+    pub log_start_offset: Option<i64>,
+    #[serde(default)]
+    pub high_watermark: Option<i64>,
+    #[serde(default)]
+    pub last_stable_offset: Option<i64>,
+    #[serde(default)]
+    pub log_end_offset: Option<i64>,
+    #[serde(default)]
+    pub flushed_end_offset: Option<i64>,
+    /// The size of the leader's log.
+    #[serde(default)]
+    pub size_bytes: Option<u64>,
+    /// For a compacted topic, the cleanable bytes not yet compacted. `dirty_ratio` is their share
+    /// of all cleanable bytes.
+    #[serde(default)]
+    pub dirty_bytes: Option<u64>,
+    #[serde(default)]
+    pub dirty_ratio: Option<f64>,
+    /// The first offset at which a read found corruption.
+    #[serde(default)]
+    pub damaged_offset: Option<i64>,
+    /// The timestamp of the most recent records, if any.
+    #[serde(default)]
+    pub latest_timestamp: Option<Timestamp>,
+    /// Open transactions whose producers have been idle for a minute, ordered by start offset. They
+    /// block `read_committed` consumers.
+    #[serde(default)]
+    pub silent_transactions: Vec<SilentTransaction>,
+    #[serde(default)]
+    pub replicas: Vec<ReplicaReport>,
+}
+
+/// A transaction that is open in a partition while its producer is idle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SilentTransaction {
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    /// The offset of its first record in this partition.
+    pub start_offset: i64,
+    /// The time since its producer last wrote to this partition.
+    pub idle_ms: i64,
+}
+
+/// A replica as its leader sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaReport {
+    pub broker: i32,
+    #[serde(default)]
+    pub leo: Option<i64>,
+    /// The approximate lag behind the leader, in bytes.
+    #[serde(default)]
+    pub bytes_behind: Option<u64>,
+    #[serde(default)]
+    pub last_fetch_ms_ago: Option<u64>,
+    #[serde(default)]
+    pub caught_up_ms_ago: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EpochsQuery {
+    pub topic: String,
+    pub partition: PartitionIndex,
+}
+
+/// The start offsets of a partition's leader epochs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EpochReport {
+    pub leader_epoch: i32,
+    pub log_end_offset: i64,
+    /// The epochs that have records in the leader's log, oldest first.
+    pub epochs: Vec<EpochStart>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EpochStart {
+    pub epoch: i32,
+    pub start_offset: i64,
+}
+
+/// A listener's open connections and their limit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListenerReport {
+    pub name: String,
+    pub connections: u64,
+    pub limit: u64,
+    /// Advice on how to raise the limit.
+    pub advice: String,
+}
+
+/// A log with records that a broker no longer uses, and keeps until an operator removes it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StrayLog {
+    pub path: String,
+    /// `None` if the log does not say which topic it belongs to.
+    pub topic_id: Option<TopicId>,
+}
+
+/// Selects a page of groups or transactional ids, sorted by name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListQuery {
+    /// List the names after this one.
+    #[serde(default, with = "hex")]
+    pub after: String,
+    pub limit: Option<usize>,
+    /// List only stuck groups.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stuck: bool,
+    /// List only transactions that have been open for at least this long.
+    pub open_for_ms: Option<i64>,
+}
+
+/// One coordinator's part of a list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CoordinatorPage<T> {
+    pub items: Vec<T>,
+    /// The partitions of the internal topic that the response covers.
+    pub partitions: Vec<PartitionIndex>,
+    /// The partition leaders that did not respond to the coordinator.
+    #[serde(default)]
+    pub unreachable_brokers: Vec<BrokerId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupRequest {
+    pub group: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransactionRequest {
+    /// The transactional id.
+    pub id: String,
+}
+
+/// A lookup of a producer's transactional id, and of whether its open transaction includes this
+/// partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerLookup {
+    pub producer_id: ProducerId,
+    pub topic: String,
+    pub partition: PartitionIndex,
+}
+
+/// The coordinator's state for a producer's transactional id.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerTransaction {
+    pub id: String,
+    pub state: String,
+    pub timeout_ms: i64,
+    /// How long its transaction has been open, if it is.
+    pub open_ms: Option<i64>,
+    /// Whether its transaction is open and includes the queried partition.
+    #[serde(rename = "holds")]
+    pub includes_partition: bool,
+}
+
+/// Selects a page of a partition's producers, sorted by id.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducersQuery {
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    /// List the producers after this id.
+    pub after: Option<i64>,
+    pub limit: Option<usize>,
+    /// List only the producer whose open transaction starts at this offset.
+    pub start_offset: Option<i64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerQuery {
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+}
+
+/// A partition leader's state for an idempotent producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerReport {
+    /// `None` if the leader does not know the producer.
+    pub last_sequence: Option<i32>,
+    pub last_offset: Option<i64>,
+    pub high_watermark: i64,
+}
+
+/// Aborts the transaction that starts at an offset, in this partition only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AbortHangingRequest {
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    pub start_offset: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SalvageQuery {
+    /// List the items after this id.
+    #[serde(default)]
+    pub after: String,
+    pub limit: Option<usize>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SalvageList<T> {
+    pub items: Vec<T>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordsQuery {
+    /// The index of the first record to return.
+    #[serde(default)]
+    pub from: u64,
+    pub limit: Option<usize>,
+}
+
+/// A page of a salvaged item's records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordPage<T> {
+    pub items: Vec<T>,
+    /// The index of the next record.
+    pub next: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SegmentQuery {
+    /// The position of the first byte to return.
+    #[serde(default)]
+    pub from: u64,
+    pub max_bytes: Option<usize>,
+}
+
+/// Selects records to return as a batch of a producer. Its base sequence is `from`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BatchQuery {
+    /// The index of the first record to return.
+    pub from: u64,
+    pub max_bytes: usize,
+    pub producer_id: ProducerId,
+}
+
+/// Encodes a name as the hexadecimal digits of its bytes, which is what released nodes expect.
+mod hex {
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub fn serialize<S: Serializer>(name: &str, serializer: S) -> Result<S::Ok, S::Error> {
+        let digits: String = name.bytes().map(|byte| format!("{byte:02x}")).collect();
+        serializer.serialize_str(&digits)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+        let digits = String::deserialize(deserializer)?;
+        let byte = |pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
+        let bytes: Option<Vec<u8>> = digits.as_bytes().chunks(2).map(byte).collect();
+        let name = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+        name.ok_or_else(|| D::Error::custom("expected hex-encoded UTF-8"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_list_cursor_is_hex_encoded() {
+        let query = ListQuery {
+            after: "a&é".to_owned(),
+            ..ListQuery::default()
+        };
+        let encoded = serde_json::to_value(&query).unwrap();
+        assert_eq!(encoded["after"], "6126c3a9");
+        assert_eq!(serde_json::from_value::<ListQuery>(encoded).unwrap(), query);
+        for after in ["zz", "ff", "é"] {
+            let decoded = serde_json::from_value::<ListQuery>(json!({ "after": after }));
+            assert!(decoded.is_err(), "{after}");
+        }
+    }
+}
