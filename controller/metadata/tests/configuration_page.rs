@@ -1,64 +1,68 @@
-//! `docs/configuration.md` is the table of keys, and nothing that is not in it.
-//! `KUORUM_UPDATE=1 cargo test -p kuorum-metadata --test configuration_page` writes it anew.
+//! Checks that `docs/configuration.md` matches the tables of settings.
+//! `KUORUM_UPDATE=1 cargo test -p kuorum-metadata --test configuration_page` regenerates it.
 
 use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-use kuorum_metadata::config_def::{ConfigKey, KEYS, KeyDefault, Kind, Scope, group};
+use kuorum_metadata::config_def::{
+    ConfigKey, KeyDefault, Kind, Scope, file_keys, group, topic_keys,
+};
 
 const INTRODUCTION: &str = "\
 # Configuration
 
-Every key there is, made from the tables in `controller/metadata/src/config_def/`; a test compares the two. Names, types and defaults are
-Kafka's where the concept is; keys of our own say so. Brokers and controllers ignore each other's
-keys. An unknown key is refused with a suggestion.
+This page lists every setting. It is generated from `controller/metadata/src/config_def/`. Names, types and defaults are Kafka's, except
+for settings marked \"Kuorum only\". Brokers and controllers ignore each other's settings, and reject unknown ones with a suggestion.
 [deploy/config](../deploy/config) has a commented file for each role.
 
-**Which value holds** for a topic, the strongest first: the topic's own; the cluster's, changed live; what the active controller's file says, which
-it records when it takes office; the default. Brokers and the other controllers take these values from the metadata log: a file of theirs that
-differs is logged with both values.
+A topic uses the first of these values that exists:
 
-A range is written [least, most]. `–` is no value; **required** keys have none.
+1. The topic's own setting.
+2. The cluster's default, set at runtime.
+3. The active controller's file. A node whose file differs logs both values.
+4. The built-in default.
+
+Ranges are written [minimum, maximum]. `–` means unset.
 ";
 
 const SECTIONS: [(Scope, &str, &str); 7] = [
     (
         Scope::Topic,
         "Topics",
-        "Changed live, for one topic, with `kuorum configs` or `kafka-configs`. *Cluster key* is the name of its default for all topics.",
+        "Set per topic at runtime, with `kuorum configs` or `kafka-configs`. The *cluster key* sets the default for all topics.",
     ),
     (
         Scope::Group,
         "Groups",
-        "Changed live, for [one group](consumer-groups.md#settings-of-one-group). Where a broker has the same key after `group.`, that \
-         is the default.",
+        "Set [per group](consumer-groups.md#settings-of-one-group) at runtime. The broker setting of the same name with the prefix \
+         `group.`, if there is one, supplies the default.",
     ),
     (
         Scope::Cluster,
         "The whole cluster",
-        "In the controllers' files, or changed live for all brokers; some for one broker.",
+        "Set in the controllers' files, or at runtime for all brokers. Replication throttles can also be set per broker.",
     ),
     (
         Scope::Process,
         "Every process",
-        "In the file of each controller and broker, read when it starts.",
+        "Set in the file of each controller and broker. A change needs a restart.",
     ),
     (
         Scope::Controller,
         "Controllers",
-        "In the controllers' files, read when they start.",
+        "Set in the controllers' files. A change needs a restart.",
     ),
     (
         Scope::Broker,
         "Brokers",
-        "In the brokers' files, read when they start.",
+        "Set in the brokers' files. A change needs a restart.",
     ),
     (
         Scope::BrokerLive,
         "Brokers, changed live",
-        "In the brokers' files, or changed live for one broker or for all, which wins over the file. Kafka's settings for what Kuorum \
-         does not have are taken, so that its tools and other people's scripts go through.",
+        "Set in the brokers' files, or at runtime for one broker or for all, which overrides the file. Settings of Kafka that have \
+         no effect are accepted so that existing tools and scripts work.",
     ),
 ];
 
@@ -66,12 +70,15 @@ fn page() -> String {
     let mut page = INTRODUCTION.to_owned();
     for (scope, title, what) in SECTIONS {
         let with_synonyms = scope == Scope::Topic;
-        write!(page, "\n## {title}\n{what}\n\n").expect("a string takes everything");
+        write!(page, "\n## {title}\n{what}\n\n").expect("writing to a string cannot fail");
         page.push_str(match with_synonyms {
-            true => "| key | type | default | cluster key | |\n|--|--|--|--|--|\n",
-            false => "| key | type | default | |\n|--|--|--|--|\n",
+            true => "| key | type | default | cluster key | description |\n|--|--|--|--|--|\n",
+            false => "| key | type | default | description |\n|--|--|--|--|\n",
         });
-        let keys = KEYS.iter().chain(group::KEYS).chain(group::INTERNAL_KEYS);
+        let keys = topic_keys()
+            .chain(file_keys())
+            .chain(&*group::KEYS)
+            .chain(&*group::INTERNAL_KEYS);
         for key in keys.filter(|key| key.scope == scope) {
             let cluster_keys = match with_synonyms {
                 true => format!(" {} |", synonyms(key)),
@@ -85,7 +92,7 @@ fn page() -> String {
                 kind(&key.kind),
                 default(key.default)
             )
-            .expect("a string takes everything");
+            .expect("writing to a string cannot fail");
         }
     }
     page
@@ -95,17 +102,17 @@ fn kind(kind: &Kind) -> String {
     let words = |words: &[&str]| words.join(", ");
     match kind {
         Kind::Boolean => "boolean".to_owned(),
-        Kind::Short { min } => format!("16 bits, [{min}, …]"),
-        Kind::Int { min } => format!("32 bits, [{min}, …]"),
+        Kind::Short { min } => format!("short, [{min}, …]"),
+        Kind::Int { min } => format!("int, [{min}, …]"),
         Kind::Level { min, max, or } => match or {
-            Some(or) => format!("32 bits, [{min}, {max}] or {or}"),
-            None => format!("32 bits, [{min}, {max}]"),
+            Some(or) => format!("int, [{min}, {max}] or {or}"),
+            None => format!("int, [{min}, {max}]"),
         },
-        Kind::Long { min: i64::MIN } => "64 bits".to_owned(),
-        Kind::Long { min } => format!("64 bits, [{min}, …]"),
-        Kind::Double { min, max } if max.is_infinite() => format!("number, [{min}, …]"),
-        Kind::Double { min, max } => format!("number, [{min}, {max}]"),
-        Kind::Text => "text".to_owned(),
+        Kind::Long { min: i64::MIN } => "long".to_owned(),
+        Kind::Long { min } => format!("long, [{min}, …]"),
+        Kind::Double { min, max } if max.is_infinite() => format!("double, [{min}, …]"),
+        Kind::Double { min, max } => format!("double, [{min}, {max}]"),
+        Kind::Text => "string".to_owned(),
         Kind::Choice(choices) => format!("one of {}", words(choices)),
         Kind::List => "list".to_owned(),
         Kind::ListOf(choices) => format!("list of {}", words(choices)),
@@ -140,13 +147,13 @@ fn the_page_is_the_table() {
     if std::env::var_os("KUORUM_UPDATE").is_some() {
         #[allow(
             clippy::disallowed_methods,
-            reason = "whoever asks for it wants the page written"
+            reason = "the test regenerates the page on request"
         )]
         fs::write(&path, &page).expect("written");
     }
     let written = fs::read_to_string(&path).unwrap_or_default();
     assert!(
         written == page,
-        "docs/configuration.md is not the table of keys any more; KUORUM_UPDATE=1 cargo test -p kuorum-metadata --test configuration_page"
+        "docs/configuration.md is out of date; run KUORUM_UPDATE=1 cargo test -p kuorum-metadata --test configuration_page"
     );
 }

@@ -6,10 +6,27 @@ use std::collections::BTreeMap;
 
 use kuorum_protocol::text;
 
-use super::ConfigError;
+use super::error::{ConfigError, ConfigErrors};
 
 /// Stands for bytes that are not UTF-8.
 const UNREADABLE: char = char::REPLACEMENT_CHARACTER;
+
+const INVALID_ESCAPE: &str = r"invalid \u escape; write a literal backslash as \\";
+
+/// Reads the text of a `.properties` file, all of whose lines must be well-formed.
+pub fn parse_properties(text: &str) -> Result<RawConfig, ConfigErrors> {
+    let raw = RawConfig::parse(text);
+    match raw.malformed() {
+        [] => Ok(raw),
+        errors => Err(ConfigErrors(errors.to_vec())),
+    }
+}
+
+/// Parses the raw bytes of a `.properties` file. Fails only on an unsupported encoding: malformed
+/// lines are reported when the file is loaded, together with its other problems.
+pub fn read_properties(file: &[u8]) -> Result<RawConfig, ConfigError> {
+    RawConfig::read(file)
+}
 
 /// Unvalidated keys and values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -122,7 +139,7 @@ fn unescape(text: &str) -> Result<String, String> {
                 let digits: String = letters.by_ref().take(4).collect();
                 let code = u32::from_str_radix(&digits, 16).ok();
                 let letter = code.filter(|_| digits.len() == 4).and_then(char::from_u32);
-                plain.push(letter.ok_or_else(|| format!("\\u{digits} is no character"))?);
+                plain.push(letter.ok_or_else(|| INVALID_ESCAPE.to_owned())?);
             }
             Some(other) => plain.push(other),
             None => {}

@@ -1,7 +1,19 @@
-//! Typed topic configuration, built from validated values. Times are in milliseconds, like record
-//! timestamps.
+//! Topic settings. Times are in milliseconds, like record timestamps.
+//!
+//! A row's synonyms are the cluster-wide keys that supply its default. They take the row's type,
+//! default and description unless `cluster.rs` declares them.
 
+use super::key::Kind::{Boolean, Double, Level, ListOf, Replicas};
+use super::key::{ConfigKey, LONG_MAX, Synonym, int, is, long, range};
+use super::table::{FromValue, choice, keys, settings};
 use super::value::items;
+
+const MINUTE: i64 = 60 * 1000;
+const HOUR: i64 = 60 * MINUTE;
+
+const fn times(name: &'static str, factor: i64) -> Synonym {
+    Synonym { name, factor }
+}
 
 /// `cleanup.policy`: delete old segments, compact by key, or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,113 +50,167 @@ pub enum Durability {
     PageCache,
 }
 
+choice!(Durability { "flushed" => Flushed, "page.cache" => PageCache });
+choice!(TimestampType { "CreateTime" => CreateTime, "LogAppendTime" => LogAppendTime });
+choice!(CompressionType {
+    "uncompressed" => Uncompressed, "zstd" => Zstd, "lz4" => Lz4, "snappy" => Snappy, "gzip" => Gzip,
+    "producer" => Producer
+});
+
 impl Durability {
     /// Parses a validated `acks.durability` value.
     pub(crate) fn from_value(value: &str) -> Self {
-        match value.trim() {
-            "page.cache" => Self::PageCache,
-            _ => Self::Flushed,
-        }
+        FromValue::from_value("acks.durability", value.trim()).unwrap_or(Self::Flushed)
     }
 }
 
-/// The effective configuration of one topic.
-#[derive(Clone, Debug, PartialEq)]
-pub struct TopicConfig {
-    pub acks_durability: Durability,
-    pub cleanup_policy: CleanupPolicy,
-    /// -1 selects the codec's default level.
-    pub compression_gzip_level: i32,
-    pub compression_lz4_level: i32,
-    pub compression_zstd_level: i32,
-    pub compression_type: CompressionType,
-    pub delete_retention_ms: i64,
-    pub file_delete_delay_ms: i64,
-    /// `i64::MAX` for never.
-    pub flush_messages: i64,
-    /// `i64::MAX` for never.
-    pub flush_ms: i64,
-    pub index_interval_bytes: i32,
-    pub max_compaction_lag_ms: i64,
-    pub max_message_bytes: i32,
-    pub message_timestamp_after_max_ms: i64,
-    pub message_timestamp_before_max_ms: i64,
-    pub message_timestamp_type: TimestampType,
-    pub min_cleanable_dirty_ratio: f64,
-    pub min_compaction_lag_ms: i64,
-    pub min_insync_replicas: usize,
-    pub preallocate: bool,
-    /// `None` for no limit.
-    pub retention_bytes: Option<i64>,
-    /// `None` for no time limit.
-    pub retention_ms: Option<i64>,
-    pub salvage_enable: bool,
-    /// `None` for no limit.
-    pub salvage_retention_bytes: Option<i64>,
-    /// `None` for no time limit.
-    pub salvage_retention_ms: Option<i64>,
-    pub segment_bytes: i32,
-    pub segment_index_bytes: i32,
-    pub segment_jitter_ms: i64,
-    pub segment_ms: i64,
-    pub unclean_leader_election_enable: bool,
+impl FromValue for CleanupPolicy {
+    fn from_value(_: &str, text: &str) -> Result<Self, String> {
+        Ok(Self {
+            delete: items(text).any(|item| item == "delete"),
+            compact: items(text).any(|item| item == "compact"),
+        })
+    }
+}
+
+settings! {
+    /// The effective configuration of one topic.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct TopicConfig: Topic {
+        /// When a write is acknowledged. `flushed`: once it is on the disk of every in-sync replica.
+        /// `page.cache`: once it is in their memory, where a power failure can lose it. Kuorum only.
+        acks_durability: Durability = "acks.durability", Durability::KIND, "flushed",
+            synonyms(&[is("acks.durability")]);
+        /// How old data is removed. `delete` deletes old segments, `compact` keeps the latest record
+        /// of each key, and `compact,delete` does both.
+        cleanup_policy: CleanupPolicy = "cleanup.policy", ListOf(&["compact", "delete"]), "delete",
+            synonyms(&[is("log.cleanup.policy")]);
+        /// The compression level if `compression.type` is `gzip`; -1 selects the codec's default.
+        compression_gzip_level: i32 = "compression.gzip.level", Level { min: 1, max: 9, or: Some(-1) }, "-1",
+            synonyms(&[is("compression.gzip.level")]);
+        /// The compression level if `compression.type` is `lz4`.
+        compression_lz4_level: i32 = "compression.lz4.level", range(1, 17), "9",
+            synonyms(&[is("compression.lz4.level")]);
+        /// The compression level if `compression.type` is `zstd`.
+        compression_zstd_level: i32 = "compression.zstd.level", range(-131_072, 22), "3",
+            synonyms(&[is("compression.zstd.level")]);
+        /// The codec of stored batches. `producer` keeps the producer's codec; with any other value
+        /// the leader recompresses.
+        compression_type: CompressionType = "compression.type", CompressionType::KIND, "producer",
+            synonyms(&[is("compression.type")]);
+        /// How long compaction keeps a tombstone, so that consumers have time to read it.
+        delete_retention_ms: i64 = "delete.retention.ms", long(0), "86400000",
+            synonyms(&[is("log.cleaner.delete.retention.ms")]);
+        /// No effect: a deleted segment is unlinked at once, and its space is freed within seconds.
+        file_delete_delay_ms: i64 = "file.delete.delay.ms", long(0), "60000",
+            synonyms(&[is("log.segment.delete.delay.ms")]);
+        /// Forces a flush after this many records, in addition to the flushes for acknowledgements.
+        flush_messages: i64 = "flush.messages", long(1), LONG_MAX, synonyms(&[is("log.flush.interval.messages")]);
+        /// Forces a flush after this much time, in addition to the flushes for acknowledgements.
+        flush_ms: i64 = "flush.ms", long(0), LONG_MAX, synonyms(&[is("log.flush.interval.ms")]);
+        /// The number of log bytes between two entries of the offset index.
+        index_interval_bytes: i32 = "index.interval.bytes", int(0), "4096", synonyms(&[is("log.index.interval.bytes")]);
+        /// The longest time a record stays uncompacted, regardless of `min.cleanable.dirty.ratio`.
+        max_compaction_lag_ms: i64 = "max.compaction.lag.ms", long(1), LONG_MAX,
+            synonyms(&[is("log.cleaner.max.compaction.lag.ms")]);
+        /// The maximum size of a record batch.
+        max_message_bytes: i32 = "max.message.bytes", int(0), "1048588", synonyms(&[is("message.max.bytes")]);
+        /// How far a record's timestamp may be ahead of the broker's clock.
+        message_timestamp_after_max_ms: i64 = "message.timestamp.after.max.ms", long(0), "3600000",
+            synonyms(&[is("log.message.timestamp.after.max.ms")]);
+        /// How far a record's timestamp may be behind the broker's clock.
+        message_timestamp_before_max_ms: i64 = "message.timestamp.before.max.ms", long(0), LONG_MAX,
+            synonyms(&[is("log.message.timestamp.before.max.ms")]);
+        /// Whether records keep the producer's timestamp or get the time of the append.
+        message_timestamp_type: TimestampType = "message.timestamp.type", TimestampType::KIND, "CreateTime",
+            synonyms(&[is("log.message.timestamp.type")]);
+        /// The fraction of a log that must be uncompacted before compaction starts.
+        min_cleanable_dirty_ratio: f64 = "min.cleanable.dirty.ratio", Double { min: 0.0, max: 1.0 }, "0.5",
+            synonyms(&[is("log.cleaner.min.cleanable.ratio")]);
+        /// The shortest time a record stays uncompacted.
+        min_compaction_lag_ms: i64 = "min.compaction.lag.ms", long(0), "0",
+            synonyms(&[is("log.cleaner.min.compaction.lag.ms")]);
+        /// How many replicas, including the leader, must have a record before `acks=all` succeeds
+        /// and consumers can read it.
+        min_insync_replicas: usize = "min.insync.replicas", int(1), "1", synonyms(&[is("min.insync.replicas")]);
+        /// No effect: disk space is always preallocated in increments.
+        preallocate: bool = "preallocate", Boolean, "false", synonyms(&[is("log.preallocate")]);
+        /// The size of a partition above which its oldest segments are deleted; -1 for no limit.
+        retention_bytes: Option<i64> = "retention.bytes", long(i64::MIN), "-1", synonyms(&[is("log.retention.bytes")]);
+        /// How long records are kept; -1 for no limit.
+        retention_ms: Option<i64> = "retention.ms", long(-1), "604800000", synonyms(&[
+            is("log.retention.ms"), times("log.retention.minutes", MINUTE), times("log.retention.hours", HOUR),
+        ]);
+        /// Whether a replica saves the records that it truncates after an unclean election, so that
+        /// they can be inspected and replayed. Kuorum only.
+        salvage_enable: bool = "salvage.enable", Boolean, "true", synonyms(&[is("salvage.enable")]);
+        /// The maximum size of salvaged data per partition and broker; -1 for no limit. The oldest
+        /// is deleted first. Kuorum only.
+        salvage_retention_bytes: Option<i64> = "salvage.retention.bytes", long(-1), "-1",
+            synonyms(&[is("salvage.retention.bytes")]);
+        /// How long salvaged data is kept; -1 for no limit. Kuorum only.
+        salvage_retention_ms: Option<i64> = "salvage.retention.ms", long(-1), "604800000",
+            synonyms(&[is("salvage.retention.ms")]);
+        /// The size at which the log rolls to a new segment.
+        segment_bytes: i32 = "segment.bytes", int(14), "1073741824", synonyms(&[is("log.segment.bytes")]);
+        /// The maximum size of an index file.
+        segment_index_bytes: i32 = "segment.index.bytes", int(4), "10485760",
+            synonyms(&[is("log.index.size.max.bytes")]);
+        /// No effect: segments roll by size and age only.
+        segment_jitter_ms: i64 = "segment.jitter.ms", long(0), "0",
+            synonyms(&[is("log.roll.jitter.ms"), times("log.roll.jitter.hours", HOUR)]);
+        /// The age at which the log rolls to a new segment.
+        segment_ms: i64 = "segment.ms", long(1), "604800000",
+            synonyms(&[is("log.roll.ms"), times("log.roll.hours", HOUR)]);
+        /// Whether an out-of-sync replica may become leader when no in-sync replica is left. This
+        /// can lose acknowledged records, so enable it per topic, not for the cluster.
+        unclean_leader_election_enable: bool = "unclean.leader.election.enable", Boolean, "false",
+            synonyms(&[is("unclean.leader.election.enable")]);
+    }
+    computed(values: &Lookup<'_>) {}
+}
+
+const NO_TIERING: &str = "tiered storage is not supported";
+const TIERING: &str = "Only the default is accepted: tiered storage is not supported.";
+
+/// The topic keys that have no field in [`TopicConfig`].
+pub(super) const OTHER_KEYS: &[ConfigKey] = keys! { Topic;
+    "errors.deadletterqueue.group.enable", Boolean, "false", "No effect: share groups are not supported.";
+    "follower.replication.throttled.replicas", Replicas, "",
+        "The replicas that `follower.replication.throttled.rate` applies to.";
+    "leader.replication.throttled.replicas", Replicas, "",
+        "The replicas that `leader.replication.throttled.rate` applies to.";
+    "local.retention.bytes", long(-2), "-2", TIERING, only_default(NO_TIERING),
+        synonyms(&[is("log.local.retention.bytes")]);
+    "local.retention.ms", long(-2), "-2", TIERING, only_default(NO_TIERING), synonyms(&[is("log.local.retention.ms")]);
+    "max.decompressed.message.bytes", int(1), "2147483639",
+        "Only the default is accepted: limiting the decompressed size of a record is not supported.",
+        only_default("limiting the decompressed size of a record is not supported"),
+        synonyms(&[is("max.decompressed.message.bytes")]);
+    "remote.copy.lag.bytes", long(-1), "-1", TIERING, only_default(NO_TIERING),
+        synonyms(&[is("log.remote.copy.lag.bytes")]);
+    "remote.copy.lag.ms", long(-1), "0", TIERING, only_default(NO_TIERING), synonyms(&[is("log.remote.copy.lag.ms")]);
+    "remote.log.copy.disable", Boolean, "false", TIERING, only_default(NO_TIERING);
+    "remote.log.delete.on.disable", Boolean, "false", TIERING, only_default(NO_TIERING);
+    "remote.storage.enable", Boolean, "false", TIERING, only_default(NO_TIERING);
+};
+
+/// Returns the effective value of a topic key.
+pub(super) struct Lookup<'a>(&'a dyn Fn(&'static str) -> String);
+
+impl Lookup<'_> {
+    fn get<T: FromValue>(&self, name: &'static str) -> T {
+        T::from_value(name, self.0(name).trim())
+            .or_else(|_| T::from_value(name, built_in(name)))
+            .expect("a default has the type of its field")
+    }
 }
 
 impl TopicConfig {
     /// Builds the config from a lookup of effective values. An invalid value, which validated input
     /// cannot contain, falls back to the default.
     pub(crate) fn from_values(value: impl Fn(&'static str) -> String) -> Self {
-        let long = |name| whole(name, &value(name));
-        let int = |name| i32::try_from(long(name)).unwrap_or(i32::MAX);
-        let flag = |name| value(name).trim() == "true";
-        let word = |name: &'static str| value(name).trim().to_owned();
-        let policy = value("cleanup.policy");
-        Self {
-            acks_durability: Durability::from_value(&value("acks.durability")),
-            cleanup_policy: CleanupPolicy {
-                delete: items(&policy).any(|item| item == "delete"),
-                compact: items(&policy).any(|item| item == "compact"),
-            },
-            compression_gzip_level: int("compression.gzip.level"),
-            compression_lz4_level: int("compression.lz4.level"),
-            compression_zstd_level: int("compression.zstd.level"),
-            compression_type: match word("compression.type").as_str() {
-                "uncompressed" => CompressionType::Uncompressed,
-                "gzip" => CompressionType::Gzip,
-                "snappy" => CompressionType::Snappy,
-                "lz4" => CompressionType::Lz4,
-                "zstd" => CompressionType::Zstd,
-                _ => CompressionType::Producer,
-            },
-            delete_retention_ms: long("delete.retention.ms"),
-            file_delete_delay_ms: long("file.delete.delay.ms"),
-            flush_messages: long("flush.messages"),
-            flush_ms: long("flush.ms"),
-            index_interval_bytes: int("index.interval.bytes"),
-            max_compaction_lag_ms: long("max.compaction.lag.ms"),
-            max_message_bytes: int("max.message.bytes"),
-            message_timestamp_after_max_ms: long("message.timestamp.after.max.ms"),
-            message_timestamp_before_max_ms: long("message.timestamp.before.max.ms"),
-            message_timestamp_type: match word("message.timestamp.type").as_str() {
-                "LogAppendTime" => TimestampType::LogAppendTime,
-                _ => TimestampType::CreateTime,
-            },
-            min_cleanable_dirty_ratio: word("min.cleanable.dirty.ratio").parse().unwrap_or(0.5),
-            min_compaction_lag_ms: long("min.compaction.lag.ms"),
-            min_insync_replicas: usize::try_from(long("min.insync.replicas")).unwrap_or(1),
-            preallocate: flag("preallocate"),
-            retention_bytes: Some(long("retention.bytes")).filter(|limit| *limit >= 0),
-            retention_ms: Some(long("retention.ms")).filter(|limit| *limit >= 0),
-            salvage_enable: flag("salvage.enable"),
-            salvage_retention_bytes: Some(long("salvage.retention.bytes"))
-                .filter(|limit| *limit >= 0),
-            salvage_retention_ms: Some(long("salvage.retention.ms")).filter(|limit| *limit >= 0),
-            segment_bytes: int("segment.bytes"),
-            segment_index_bytes: int("segment.index.bytes"),
-            segment_jitter_ms: long("segment.jitter.ms"),
-            segment_ms: long("segment.ms"),
-            unclean_leader_election_enable: flag("unclean.leader.election.enable"),
-        }
+        Self::read(&Lookup(&value))
     }
 }
 
@@ -155,16 +221,8 @@ impl Default for TopicConfig {
     }
 }
 
-fn built_in(name: &'static str) -> &'static str {
-    super::topic_key(name)
-        .and_then(|key| key.default_value())
-        .expect("every topic key is in the table and has a default")
-}
-
-fn whole(name: &'static str, value: &str) -> i64 {
-    value.trim().parse().unwrap_or_else(|_| {
-        built_in(name)
-            .parse()
-            .expect("the default of a whole number is one")
-    })
+fn built_in(name: &str) -> &'static str {
+    let key = TopicConfig::KEYS.iter().find(|key| key.name == name);
+    key.and_then(ConfigKey::default_value)
+        .expect("every topic key has a default")
 }

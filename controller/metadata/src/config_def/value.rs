@@ -4,7 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{ConfigError, ConfigKey, Kind};
+use super::error::ConfigError;
+use super::key::{ConfigKey, Kind};
 
 /// Returns the stored form of a value: trimmed and in its type's canonical spelling. Accepts the
 /// same spellings as Kafka.
@@ -18,26 +19,26 @@ pub(super) fn canonical(key: &ConfigKey, value: &str) -> Result<String, ConfigEr
             ),
         )
     };
-    let canonical = spelled(key.kind, value.trim()).map_err(refuse)?;
+    let canonical = normalize(key.kind, value.trim()).map_err(refuse)?;
     match (key.only_default, key.default_value()) {
         (Some(why), Some(default)) if canonical != default => {
-            Err(refuse(format!("only {default:?} is taken, {why}")))
+            Err(refuse(format!("only {default:?} is accepted: {why}")))
         }
         _ => Ok(canonical),
     }
 }
 
-fn spelled(kind: Kind, value: &str) -> Result<String, String> {
+fn normalize(kind: Kind, value: &str) -> Result<String, String> {
     match kind {
         Kind::Boolean => ["true", "false"]
             .into_iter()
             .find(|word| value.eq_ignore_ascii_case(word))
             .map(str::to_owned)
             .ok_or_else(|| "Expected value to be either true or false".to_owned()),
-        Kind::Short { min } => whole(value, min, i64::from(i16::MAX), "SHORT"),
-        Kind::Int { min } => whole(value, min, i64::from(i32::MAX), "INT"),
+        Kind::Short { min } => integer(value, min, i64::from(i16::MAX), "SHORT"),
+        Kind::Int { min } => integer(value, min, i64::from(i32::MAX), "INT"),
         Kind::Level { min, max, or } => level(value, min, max, or),
-        Kind::Long { min } => whole(value, min, i64::MAX, "LONG"),
+        Kind::Long { min } => integer(value, min, i64::MAX, "LONG"),
         Kind::Double { min, max } => match value.parse::<f64>() {
             Ok(number) if (min..=max).contains(&number) => Ok(format!("{number:?}")),
             Ok(_) => Err(format!("Value must be between {min} and {max}")),
@@ -50,12 +51,12 @@ fn spelled(kind: Kind, value: &str) -> Result<String, String> {
             false => Err(format!("String must be one of: {}", words.join(", "))),
         },
         Kind::ListOf(words) => match items(value).find(|item| !words.contains(item)) {
-            None => Ok(without_repetition(value)),
+            None => Ok(deduplicate(value)),
             Some(_) => Err(format!("Each item must be one of: {}", words.join(", "))),
         },
         Kind::Replicas if value == "*" => Ok(value.to_owned()),
         Kind::Replicas => match items(value).find(|item| !is_replica(item)) {
-            None => Ok(without_repetition(value)),
+            None => Ok(deduplicate(value)),
             Some(item) => Err(format!(
                 "{item} is not a replica: the value is either * or a list of partition:broker"
             )),
@@ -63,7 +64,7 @@ fn spelled(kind: Kind, value: &str) -> Result<String, String> {
     }
 }
 
-fn without_repetition(value: &str) -> String {
+fn deduplicate(value: &str) -> String {
     let mut seen = BTreeSet::new();
     let items = items(value).filter(|item| seen.insert(*item));
     items.collect::<Vec<_>>().join(",")
@@ -96,7 +97,7 @@ fn level(value: &str, min: i64, max: i64, or: Option<i64>) -> Result<String, Str
     }
 }
 
-fn whole(value: &str, min: i64, max: i64, name: &str) -> Result<String, String> {
+fn integer(value: &str, min: i64, max: i64, name: &str) -> Result<String, String> {
     match value.parse::<i64>() {
         Ok(number) if number > max => Err(format!("Not a number of type {name}")),
         Ok(number) if number < min => Err(format!("Value must be at least {min}")),

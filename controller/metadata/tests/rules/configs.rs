@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kuorum_metadata::config_def::{
-    BrokerConfig, ControllerConfig, Durability, KEYS, KeyDefault, RawConfig, Scope, TopicConfig,
-    cluster_key, file_key, parse_properties, topic_key, topic_keys,
+    BrokerConfig, ControllerConfig, Durability, KeyDefault, RawConfig, Scope, TopicConfig,
+    cluster_key, file_key, file_keys, parse_properties, topic_key, topic_keys,
 };
 use kuorum_metadata::control::command::{
     AlterConfigs, AlterConfigsResource, ConfigOp, ConfigOpKind, Outcome, ReplaceConfigs,
@@ -50,7 +50,7 @@ fn controller(more: &str) -> Result<ControllerConfig, String> {
 
 #[test]
 fn the_table_is_sound() {
-    for key in KEYS {
+    for key in topic_keys().chain(file_keys()) {
         if let Some(default) = key.default_value() {
             let spelled = key.canonical(default);
             assert_eq!(spelled.as_deref(), Ok(default), "default of {}", key.name);
@@ -60,8 +60,8 @@ fn the_table_is_sound() {
             let row = file_key(synonym.name).expect(synonym.name);
             assert_eq!(row.scope, Scope::Cluster, "{}", synonym.name);
         }
-        let same = KEYS
-            .iter()
+        let same = topic_keys()
+            .chain(file_keys())
             .filter(|other| other.name == key.name)
             .filter(|other| (other.scope == Scope::Topic) == (key.scope == Scope::Topic));
         assert_eq!(same.count(), 1, "{}", key.name);
@@ -103,7 +103,10 @@ trailing=x  ";
     }
     assert_eq!(raw.iter().count(), rows.len());
     let error = parse_properties("a=1\nb=\\uzzzz").unwrap_err();
-    assert_eq!(error.to_string(), "line 2, b: \\uzzzz is no character");
+    assert_eq!(
+        error.to_string(),
+        r"line 2, b: invalid \u escape; write a literal backslash as \\"
+    );
 }
 
 #[test]
@@ -446,15 +449,15 @@ fn what_is_wrong_with_a_file_is_one_sentence() {
         ),
         (
             broker("log.dirs=/a,/a").err(),
-            "log.dirs must name at least one directory, and none twice",
+            "log.dirs must list at least one directory, without duplicates",
         ),
         (
             broker("log.dirs=[/a, /b]").err(),
-            "log.dirs takes directories separated by commas, without brackets",
+            "log.dirs must be a comma-separated list of directories, without brackets",
         ),
         (
             broker("group.min.session.timeout.ms=9999999").err(),
-            "group.min.session.timeout.ms must not be above group.max.session.timeout.ms",
+            "group.min.session.timeout.ms must not be greater than group.max.session.timeout.ms",
         ),
         (
             broker("controller.quorum.voters=1:2").err(),
@@ -462,27 +465,27 @@ fn what_is_wrong_with_a_file_is_one_sentence() {
         ),
         (
             broker("broker.session.timeout.ms=500").err(),
-            "broker.heartbeat.interval.ms must be below broker.session.timeout.ms",
+            "broker.heartbeat.interval.ms must be less than broker.session.timeout.ms",
         ),
         (
             controller("node.id=7").err(),
-            "node.id 7 is not among controller.quorum.voters",
+            "node.id 7 is not in controller.quorum.voters",
         ),
         (
             controller("quorum.heartbeat.interval.ms=250").err(),
-            "quorum.heartbeat.interval.ms must be below quorum.election.timeout.min.ms",
+            "quorum.heartbeat.interval.ms must be less than quorum.election.timeout.min.ms",
         ),
         (
             controller("quorum.election.timeout.min.ms=500").err(),
-            "quorum.election.timeout.min.ms must be below quorum.election.timeout.max.ms",
+            "quorum.election.timeout.min.ms must be less than quorum.election.timeout.max.ms",
         ),
         (
             controller("admin.listener=0.0.0.0:1").err(),
-            "admin.listener 0.0.0.0:1 can be reached from other machines and nobody would have to authenticate; use a loopback address, or set admin.allow.unauthenticated=true",
+            "admin.listener 0.0.0.0:1 is reachable from other machines without authentication; use a loopback address, or set admin.allow.unauthenticated=true",
         ),
         (
             controller("controller.quorum.voters=2@a:1,2@b:1").err(),
-            "controller.quorum.voters names controller 2 twice",
+            "controller.quorum.voters lists controller 2 twice",
         ),
     ];
     for (error, sentence) in rows {
@@ -522,7 +525,7 @@ fn all_problems_of_a_file_are_reported_at_once() {
         (
             BROKER,
             "controller.quorum.voters=a,1@h:1,b\nlisteners=x,SSL://h:1",
-            "controller.quorum.voters controller.quorum.voters listeners listeners",
+            "controller.quorum.voters listeners listeners",
         ),
         (
             CONTROLLER,
@@ -560,7 +563,7 @@ fn all_problems_of_a_file_are_reported_at_once() {
 
 #[test]
 fn an_empty_value_is_accepted_or_reported_once_with_its_key() {
-    for key in KEYS.iter().filter(|key| key.scope != Scope::Topic) {
+    for key in file_keys() {
         let [of_broker, of_controller] =
             [BROKER, CONTROLLER].map(|valid| rejected(valid, &format!("{valid}\n{}= ", key.name)));
         for keys in [&of_broker, &of_controller] {
@@ -1051,7 +1054,7 @@ fn a_topic_has_the_settings_of_kafka() {
         let outcome = world.set(topic("t"), name, Some(value));
         let message = outcome.message.unwrap_or_default();
         assert!(
-            message.contains("there is no tiered storage here"),
+            message.contains("tiered storage is not supported"),
             "{message}"
         );
     }

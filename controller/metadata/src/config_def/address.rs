@@ -1,0 +1,89 @@
+//! Network addresses in config files.
+
+use super::table::FromValue;
+use super::value::items;
+
+/// A host and port to listen on or connect to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ListenAddress {
+    pub host: String,
+    pub port: u16,
+}
+
+impl ListenAddress {
+    /// Parses `host:port`. An IPv6 host is enclosed in brackets.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (host, port) = text.trim().rsplit_once(':')?;
+        let host = host
+            .strip_prefix('[')
+            .and_then(|host| host.strip_suffix(']'))
+            .unwrap_or(host);
+        Some(Self {
+            host: Some(host).filter(|host| !host.is_empty())?.to_owned(),
+            port: port.parse().ok()?,
+        })
+    }
+
+    /// Whether only this machine can reach it.
+    pub fn is_loopback(&self) -> bool {
+        self.host == "localhost"
+            || self
+                .host
+                .parse::<std::net::IpAddr>()
+                .is_ok_and(|address| address.is_loopback())
+    }
+
+    /// Whether this is a wildcard address such as `0.0.0.0`, which cannot be advertised.
+    pub fn is_unspecified(&self) -> bool {
+        self.host
+            .parse::<std::net::IpAddr>()
+            .is_ok_and(|address| address.is_unspecified())
+    }
+}
+
+impl std::fmt::Display for ListenAddress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
+        }
+    }
+}
+
+/// One controller of the quorum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Voter {
+    /// Its `node.id`.
+    pub id: u64,
+    /// Its `controller.listener`.
+    pub address: ListenAddress,
+}
+
+impl FromValue for ListenAddress {
+    fn from_value(name: &str, text: &str) -> Result<Self, String> {
+        Self::parse(text).ok_or_else(|| format!("{name} must be host:port, not `{text}`"))
+    }
+}
+
+impl FromValue for Vec<Voter> {
+    fn from_value(name: &str, text: &str) -> Result<Self, String> {
+        let mut voters = Self::new();
+        for item in items(text) {
+            let voter = item.split_once('@').and_then(|(id, address)| {
+                let id = id.trim().parse().ok()?;
+                let address = ListenAddress::parse(address)?;
+                Some(Voter { id, address })
+            });
+            let voter = voter.ok_or_else(|| format!("{name}: `{item}` is not id@host:port"))?;
+            if voters.iter().any(|known| known.id == voter.id) {
+                return Err(format!("{name} lists controller {} twice", voter.id));
+            }
+            voters.push(voter);
+        }
+        match voters.is_empty() {
+            true => Err(format!("{name} is empty")),
+            false => Ok(voters),
+        }
+    }
+}

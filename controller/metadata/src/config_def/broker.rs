@@ -1,0 +1,199 @@
+//! Broker settings.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use kuorum_protocol::BrokerId;
+
+use super::address::{ListenAddress, Voter};
+use super::key::Kind::{Boolean, Choice, Double, List, ListOf, Text};
+use super::key::{INT_MAX, int, long};
+use super::listeners::{self, CLIENT, INTERNAL};
+use super::node::LogFormat;
+use super::table::settings;
+use super::values::Values;
+use crate::control::heartbeats::{UNTOLD_SESSION, default_session};
+use crate::record::Listener;
+
+settings! {
+    /// A broker's configuration. Topic defaults are not included: they come from the metadata image.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct BrokerConfig: Broker {
+        /// The directories that store partitions.
+        log_dirs: Vec<PathBuf> = "log.dirs", List, Required;
+        /// The `host:port` that serves `/livez`, `/readyz` and `/metrics`. Kuorum only.
+        http_listener: ListenAddress = "http.listener", Text, Required;
+        /// The rack of this broker. Replicas are spread across racks.
+        rack: Option<String> = "broker.rack", Text, Null;
+        /// Whether a metadata request for an unknown topic creates the topic.
+        auto_create_topics_enable: bool = "auto.create.topics.enable", Boolean, "true";
+        /// Whether the broker moves its leaderships to other brokers before it stops.
+        controlled_shutdown_enable: bool = "controlled.shutdown.enable", Boolean, "true";
+        /// How long a controlled shutdown may take. Kuorum only.
+        controlled_shutdown_timeout: Duration = "controlled.shutdown.timeout.ms", long(0), "25000";
+
+        /// The maximum size of a request.
+        socket_request_max_bytes: usize = "socket.request.max.bytes", int(1), "104857600";
+        /// The maximum number of connections per listener. It is also limited by a share of the
+        /// process's open-file limit.
+        max_connections: usize = "max.connections", int(0), INT_MAX;
+        /// How long a connection may be idle before it is closed.
+        connections_max_idle: Duration = "connections.max.idle.ms", long(1), "600000";
+
+        /// If set, a consumer with `client.rack` fetches from an in-sync replica in its rack. Set it
+        /// on all brokers.
+        replica_selector: Option<String> = "replica.selector.class",
+            Choice(&["org.apache.kafka.common.replica.RackAwareReplicaSelector"]), Null;
+        /// How long a follower may lag behind the leader before it is removed from the ISR.
+        replica_lag_time_max: Duration = "replica.lag.time.max.ms", long(1), "30000";
+        /// The minimum number of bytes that a follower's fetch waits for.
+        replica_fetch_min_bytes: i32 = "replica.fetch.min.bytes", int(0), "1";
+        /// The maximum number of bytes that a follower fetches per partition. A larger first batch is
+        /// still returned.
+        replica_fetch_max_bytes: i32 = "replica.fetch.max.bytes", int(0), "1048576";
+        /// The maximum number of bytes that a follower fetches per request.
+        replica_fetch_response_max_bytes: i32 = "replica.fetch.response.max.bytes", int(0), "10485760";
+        /// How long a follower's fetch waits for new records.
+        replica_fetch_wait_max: Duration = "replica.fetch.wait.max.ms", int(0), "500";
+        /// The maximum backoff after a follower's fetch fails. The backoff starts at 20 ms.
+        replica_fetch_backoff: Duration = "replica.fetch.backoff.ms", int(0), "1000";
+        /// How often high watermarks, recovery points and log start offsets are checkpointed.
+        high_watermark_checkpoint_interval: Duration = "replica.high.watermark.checkpoint.interval.ms", long(1), "5000";
+
+        /// The maximum size of a fetch response.
+        fetch_max_bytes: i32 = "fetch.max.bytes", int(1024), "57671680";
+        /// The memory for all fetch responses that consumers have not read yet. As it fills up,
+        /// responses shrink, down to one batch. Kuorum only.
+        fetch_memory_max_bytes: usize = "fetch.memory.max.bytes", long(0), "134217728";
+        /// The maximum number of incremental fetch sessions.
+        fetch_session_slots: usize = "max.incremental.fetch.session.cache.slots", int(0), "1000";
+
+        /// How often to check for segments that retention allows deleting.
+        log_retention_check_interval: Duration = "log.retention.check.interval.ms", long(1), "300000";
+        /// How often to check for logs to compact.
+        log_cleaner_backoff: Duration = "log.cleaner.backoff.ms", long(0), "15000", dynamic();
+        /// The memory for the keys of a log under compaction. If they do not fit, compaction takes
+        /// several passes.
+        log_cleaner_dedupe_buffer_bytes: usize = "log.cleaner.dedupe.buffer.size", long(0), "134217728", dynamic();
+        /// The maximum rate at which compaction reads.
+        log_cleaner_io_max_bytes_per_second: u64 = "log.cleaner.io.max.bytes.per.second",
+            Double { min: 0.0, max: f64::INFINITY }, "1.7976931348623157e308", dynamic();
+        /// The maximum size of all salvaged data on this broker. The oldest is deleted first. Kuorum
+        /// only.
+        salvage_max_bytes: u64 = "salvage.max.bytes", long(0), "10737418240";
+        /// How long a truncation waits for its records to be salvaged. Whatever was copied by then is
+        /// kept. Kuorum only.
+        salvage_copy_max: Duration = "salvage.copy.max.ms", long(0), "2000";
+
+        /// How long an empty group waits for more members before its first rebalance.
+        group_initial_rebalance_delay: Duration = "group.initial.rebalance.delay.ms", int(0), "3000";
+        /// The minimum session timeout that a member of a classic group may request.
+        group_min_session_timeout: Duration = "group.min.session.timeout.ms", int(1), "6000";
+        /// The maximum session timeout that a member of a classic group may request.
+        group_max_session_timeout: Duration = "group.max.session.timeout.ms", int(1), "1800000";
+        /// The maximum number of members of a classic group.
+        group_max_size: usize = "group.max.size", int(1), INT_MAX;
+        /// The enabled group protocols. `consumer` is KIP-848; `classic` is always enabled.
+        group_protocols: Vec<String> = "group.coordinator.rebalance.protocols", ListOf(&["classic", "consumer"]),
+            "classic,consumer";
+        /// How long a KIP-848 member may send no heartbeat before it is removed.
+        group_consumer_session_timeout: Duration = "group.consumer.session.timeout.ms", int(1), "45000";
+        /// The minimum session timeout of a KIP-848 group.
+        group_consumer_min_session_timeout: Duration = "group.consumer.min.session.timeout.ms", int(1), "45000";
+        /// The maximum session timeout of a KIP-848 group.
+        group_consumer_max_session_timeout: Duration = "group.consumer.max.session.timeout.ms", int(1), "60000";
+        /// How often KIP-848 members send heartbeats.
+        group_consumer_heartbeat_interval: Duration = "group.consumer.heartbeat.interval.ms", int(1), "5000";
+        /// The minimum heartbeat interval of a KIP-848 group.
+        group_consumer_min_heartbeat_interval: Duration = "group.consumer.min.heartbeat.interval.ms", int(1), "5000";
+        /// The maximum heartbeat interval of a KIP-848 group.
+        group_consumer_max_heartbeat_interval: Duration = "group.consumer.max.heartbeat.interval.ms", int(1), "15000";
+        /// The maximum number of members of a KIP-848 group.
+        group_consumer_max_size: usize = "group.consumer.max.size", int(1), INT_MAX;
+        /// The assignors that KIP-848 members may request. The first is the default.
+        group_consumer_assignors: Vec<String> = "group.consumer.assignors", ListOf(&["uniform", "range"]),
+            "uniform,range";
+        /// Whether a group with members may change from the classic protocol to KIP-848 (`upgrade`),
+        /// back (`downgrade`), or both. An empty group can always change.
+        group_consumer_migration_policy: String = "group.consumer.migration.policy",
+            Choice(&["bidirectional", "upgrade", "downgrade", "disabled"]), "bidirectional";
+        /// The maximum size of the metadata of a committed offset.
+        offset_metadata_max_bytes: usize = "offset.metadata.max.bytes", int(0), "4096";
+        /// How long committed offsets are kept after their group becomes empty.
+        offsets_retention: Duration = "offsets.retention.minutes", int(1), "10080";
+        /// How often to check for expired offsets.
+        offsets_retention_check_interval: Duration = "offsets.retention.check.interval.ms", long(1), "600000";
+
+        /// How long an idempotent producer's state is kept after its last batch. It never expires
+        /// during a transaction.
+        producer_id_expiration: Duration = "producer.id.expiration.ms", int(1), "86400000", dynamic();
+        /// The maximum transaction timeout that a producer may request.
+        transaction_max_timeout: Duration = "transaction.max.timeout.ms", int(1), "900000";
+        /// How long a transactional id is kept after its last transaction.
+        transactional_id_expiration: Duration = "transactional.id.expiration.ms", int(1), "604800000";
+        /// Whether a leader verifies with the coordinator that an older client has added a partition
+        /// to its transaction. Without this, a late batch can leave a hanging transaction.
+        transaction_partition_verification_enable: bool = "transaction.partition.verification.enable", Boolean, "true",
+            dynamic();
+        /// How often to abort transactions that have timed out.
+        transaction_abort_interval: Duration = "transaction.abort.timed.out.transaction.cleanup.interval.ms", int(1),
+            "10000";
+        /// How often to remove expired transactional ids.
+        transactional_id_expiry_interval: Duration = "transaction.remove.expired.transaction.cleanup.interval.ms",
+            int(1), "3600000";
+    }
+    computed(values: &mut Values) {
+        node_id: BrokerId = BrokerId(values.get("node.id"));
+        voters: Vec<Voter> = values.get("controller.quorum.voters");
+        log_format: LogFormat = values.get("log.format");
+        heartbeat_interval: Duration = values.get("broker.heartbeat.interval.ms");
+        /// The longest session timeout to expect. The controllers determine the actual timeout.
+        session_timeout: Duration = values.get::<Option<Duration>>("broker.session.timeout.ms")
+            .unwrap_or_else(|| default_session(heartbeat_interval).max(UNTOLD_SESSION));
+        /// The bound listeners, by name.
+        listeners: Vec<(String, ListenAddress)> = listeners::listeners(values, "listeners");
+        /// Where Kafka clients connect.
+        client_listener: ListenAddress = listeners::find(values, &listeners, CLIENT);
+        /// Where other brokers connect.
+        internal_listener: ListenAddress = listeners::find(values, &listeners, INTERNAL);
+        /// The endpoints that this broker registers.
+        advertised_listeners: Vec<Listener> = listeners::advertised(values, &listeners);
+        /// Whether consumers may fetch from followers.
+        follower_reads: bool = replica_selector.is_some();
+        /// Whether groups may use the protocol of KIP-848.
+        group_consumer_enable: bool = group_protocols.iter().any(|protocol| protocol == "consumer");
+        /// The limits of one group's own session timeout.
+        group_consumer_session_timeouts: RangeInclusive<Duration> =
+            group_consumer_min_session_timeout..=group_consumer_max_session_timeout;
+        /// The limits of one group's own heartbeat interval.
+        group_consumer_heartbeat_intervals: RangeInclusive<Duration> =
+            group_consumer_min_heartbeat_interval..=group_consumer_max_heartbeat_interval;
+        /// The values set explicitly in the config file, for DescribeConfigs.
+        given: BTreeMap<String, String> = values.given.clone();
+    }
+}
+
+impl BrokerConfig {
+    /// Checks the rules that involve several keys.
+    pub(super) fn check(&self, values: &mut Values) {
+        if !values.text("broker.session.timeout.ms").is_empty() {
+            values.require_below("broker.heartbeat.interval.ms", "broker.session.timeout.ms");
+        }
+        let (min, max) = (
+            "group.min.session.timeout.ms",
+            "group.max.session.timeout.ms",
+        );
+        values.require(
+            self.group_min_session_timeout <= self.group_max_session_timeout,
+            &[min, max],
+            format!("{min} must not be greater than {max}"),
+        );
+        for suffix in ["session.timeout.ms", "heartbeat.interval.ms"] {
+            let [name, min, max] =
+                ["", "min.", "max."].map(|bound| format!("group.consumer.{bound}{suffix}"));
+            values.require_between(&name, &min, &max);
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Cluster-wide settings, which are read from the metadata image by name.
+//!
+//! The defaults of topic settings follow from the rows in `topic.rs`. Only those that differ from
+//! their topic setting in unit, range or default are declared here.
+
+use super::key::Kind::{Boolean, Short};
+use super::key::{ConfigKey, LONG_MAX, int, long};
+use super::table::keys;
+
+pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
+    "log.flush.interval.ms", long(0), Null, "The default of the topic setting `flush.ms`.";
+    "log.retention.ms", long(i64::MIN), Null, "The default of the topic setting `retention.ms`.";
+    "log.retention.minutes", int(-1), Null, "Used if `log.retention.ms` is unset.";
+    "log.retention.hours", int(-1), "168", "Used if `log.retention.ms` and `log.retention.minutes` are unset.";
+    "log.roll.jitter.ms", long(0), Null, "The default of the topic setting `segment.jitter.ms`.";
+    "log.roll.jitter.hours", int(0), "0", "Used if `log.roll.jitter.ms` is unset.";
+    "log.roll.ms", long(1), Null, "The default of the topic setting `segment.ms`.";
+    "log.roll.hours", int(1), "168", "Used if `log.roll.ms` is unset.";
+
+    "num.partitions", int(1), "1", "The default number of partitions of a new topic.";
+    "default.replication.factor", int(1), "1", "The default replication factor of a new topic.";
+    "delete.topic.enable", Boolean, "true", "Whether topics can be deleted.";
+    "offsets.topic.num.partitions", int(1), "50",
+        "The number of partitions of `__consumer_offsets`. It cannot change once the topic exists.";
+    "offsets.topic.replication.factor", Short { min: 1 }, "3", "The replication factor of `__consumer_offsets`.";
+    "offsets.topic.segment.bytes", int(14), "104857600", "The segment size of `__consumer_offsets`.";
+    "transaction.state.log.num.partitions", int(1), "50",
+        "The number of partitions of `__transaction_state`. It cannot change once the topic exists.";
+    "transaction.state.log.replication.factor", Short { min: 1 }, "3",
+        "The replication factor of `__transaction_state`.";
+    "transaction.state.log.min.isr", int(1), "2", "The `min.insync.replicas` of `__transaction_state`.";
+    "transaction.state.log.segment.bytes", int(14), "104857600", "The segment size of `__transaction_state`.";
+
+    "leader.replication.throttled.rate", long(0), LONG_MAX,
+        "The bytes per second that a broker sends to out-of-sync replicas listed in \
+         `leader.replication.throttled.replicas`.";
+    "follower.replication.throttled.rate", long(0), LONG_MAX,
+        "The bytes per second that a broker fetches for out-of-sync replicas listed in \
+         `follower.replication.throttled.replicas`.";
+    "replica.alter.log.dirs.io.max.bytes.per.second", long(0), LONG_MAX,
+        "No effect: replicas cannot move between a broker's directories. Kafka's tools clear it after a reassignment.";
+};

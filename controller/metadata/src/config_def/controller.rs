@@ -1,0 +1,92 @@
+//! Controller settings.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::address::{ListenAddress, Voter};
+use super::key::Kind::{Boolean, Text};
+use super::key::{int, long};
+use super::node::LogFormat;
+use super::table::settings;
+use super::values::Values;
+use crate::control::heartbeats::Timings;
+
+settings! {
+    /// A controller's configuration.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct ControllerConfig: Controller {
+        /// The `host:port` at which brokers and other controllers reach this controller. Kuorum only.
+        controller_listener: ListenAddress = "controller.listener", Text, Required;
+        /// The `host:port` of the HTTP admin API. Kuorum only.
+        admin_listener: ListenAddress = "admin.listener", Text, Required;
+        /// Whether the admin API may listen on a non-loopback address without authentication. Kuorum
+        /// only.
+        admin_allow_unauthenticated: bool = "admin.allow.unauthenticated", Boolean, "false";
+        /// The directory that stores the metadata log, its snapshots and the Raft vote.
+        metadata_log_dir: PathBuf = "metadata.log.dir", Text, Required;
+        /// How long after its session connection breaks a broker is fenced. If its address refuses
+        /// connections, it is fenced within 50 ms. Kuorum only.
+        disconnect_grace: Duration = "broker.disconnect.grace.ms", int(0), "250";
+        /// How often the quorum's leader sends heartbeats. Kuorum only.
+        quorum_heartbeat_interval: Duration = "quorum.heartbeat.interval.ms", int(1), "100";
+        /// The lower bound of the randomized election timeout. Kuorum only.
+        quorum_election_timeout_min: Duration = "quorum.election.timeout.min.ms", int(1), "250";
+        /// The upper bound of the randomized election timeout, and the duration of the leader's
+        /// lease. Kuorum only.
+        quorum_election_timeout_max: Duration = "quorum.election.timeout.max.ms", int(1), "500";
+        /// The timeout for sending one chunk of a snapshot. Kuorum only.
+        quorum_install_snapshot_timeout: Duration = "quorum.install.snapshot.timeout.ms", int(1), "5000";
+        /// The number of log entries between two snapshots. Kuorum only.
+        max_records_between_snapshots: u64 = "metadata.log.max.records.between.snapshots", long(1), "10000";
+        /// The number of log entries kept before a snapshot, so that a slightly lagging node does not
+        /// need the snapshot. Kuorum only.
+        records_kept_after_snapshot: u64 = "metadata.log.kept.after.snapshot", long(0), "5000";
+        /// The number of recent cluster events to keep, up to 16 MiB in total. Kuorum only.
+        max_events: usize = "metadata.events.max.count", long(1), "20000";
+        /// Whether leadership moves back to preferred leaders automatically.
+        auto_leader_rebalance_enable: bool = "auto.leader.rebalance.enable", Boolean, "true";
+        /// How often to check for partitions that are not led by their preferred leader.
+        leader_imbalance_check_interval: Duration = "leader.imbalance.check.interval.seconds", long(1), "300";
+    }
+    computed(values: &mut Values) {
+        node_id: u64 = values.get("node.id");
+        voters: Vec<Voter> = values.get("controller.quorum.voters");
+        log_format: LogFormat = values.get("log.format");
+        session_timeout: Option<Duration> = values.get("broker.session.timeout.ms");
+        /// The values set explicitly in the config file, used to describe configs.
+        given: BTreeMap<String, String> = values.given.clone();
+    }
+}
+
+impl ControllerConfig {
+    /// Checks the rules that involve several keys.
+    pub(super) fn check(&self, values: &mut Values) {
+        let id = self.node_id;
+        values.require(
+            self.voters.iter().any(|voter| voter.id == id),
+            &["controller.quorum.voters", "node.id"],
+            format!("node.id {id} is not in controller.quorum.voters"),
+        );
+        let min = "quorum.election.timeout.min.ms";
+        values.require_below("quorum.heartbeat.interval.ms", min);
+        values.require_below(min, "quorum.election.timeout.max.ms");
+        values.require(
+            self.admin_listener.is_loopback() || self.admin_allow_unauthenticated,
+            &["admin.listener", "admin.allow.unauthenticated"],
+            format!(
+                "admin.listener {} is reachable from other machines without authentication; use a \
+                 loopback address, or set admin.allow.unauthenticated=true",
+                self.admin_listener
+            ),
+        );
+    }
+
+    /// Returns the broker liveness timeouts.
+    pub fn timings(&self) -> Timings {
+        Timings {
+            session_timeout: self.session_timeout,
+            disconnect_grace: self.disconnect_grace,
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Kafka's broker settings that have no effect here. They are accepted so that existing files,
+//! scripts and tools work.
+
+use super::key::Kind::{Boolean, Double, List, Text};
+use super::key::{ConfigKey, INT_MAX, LONG_MAX, int, long};
+use super::table::keys;
+
+pub(super) const ASSIGNED_AT_ONCE: &str =
+    "No effect: partitions are assigned on the first heartbeat after a change.";
+pub(super) const SHARE_GROUPS: &str = "No effect: share groups are not supported.";
+pub(super) const STREAMS_GROUPS: &str = "No effect: streams groups are not supported.";
+const THREADS: &str = "No effect: all work shares one thread per processor.";
+const TIERING: &str = "No effect: tiered storage is not supported.";
+const CLEANER: &str = "No effect: logs are compacted one at a time, in steps of 1 MiB.";
+const PER_LISTENER: &str = "No effect: connections are limited per listener by `max.connections`.";
+
+pub(super) const KEYS: &[ConfigKey] = keys! { Broker;
+    "replica.socket.timeout.ms", int(1), "30000",
+        "No effect: a follower's fetch times out five seconds after `replica.fetch.wait.max.ms`.";
+    "log.flush.scheduler.interval.ms", long(1), LONG_MAX, "No effect: `flush.ms` is checked ten times per second.";
+    "log.flush.offset.checkpoint.interval.ms", int(0), "60000",
+        "No effect: recovery points are checkpointed with the high watermarks.";
+    "log.flush.start.offset.checkpoint.interval.ms", int(0), "60000",
+        "No effect: log start offsets are checkpointed with the high watermarks.";
+};
+
+/// The keys that Kafka lets one change without a restart.
+pub(super) const DYNAMIC_KEYS: &[ConfigKey] = keys! { BrokerLive;
+    "background.threads", int(1), "10", THREADS;
+    "num.io.threads", int(1), "8", THREADS;
+    "num.network.threads", int(1), "3", THREADS;
+    "num.replica.fetchers", int(1), "1",
+        "No effect: there is one fetcher per leader, and its partitions do not block each other.";
+    "num.recovery.threads.per.data.dir", int(1), "2", "No effect: eight logs are recovered at a time.";
+    "max.connection.creation.rate", int(0), INT_MAX, PER_LISTENER;
+    "max.connections.per.ip", int(0), INT_MAX, PER_LISTENER;
+    "max.connections.per.ip.overrides", Text, "", PER_LISTENER;
+    "metric.reporters", List, "", "No effect: metrics are served at `http.listener`.";
+    "config.providers", List, "", "No effect: values are used as written.";
+    "cordoned.log.dirs", List, "", "Only the default is accepted: cordoning a directory is not supported.",
+        only_default("cordoning a directory is not supported");
+    "log.cleaner.io.buffer.load.factor", Double { min: 0.0, max: f64::INFINITY }, "0.9", CLEANER;
+    "log.cleaner.io.buffer.size", int(0), "524288", CLEANER;
+    "log.cleaner.threads", int(0), "1", CLEANER;
+    "follower.fetch.last.tiered.offset.enable", Boolean, "false", TIERING;
+    "remote.fetch.max.wait.ms", int(1), "500", TIERING;
+    "remote.list.offsets.request.timeout.ms", long(1), "30000", TIERING;
+    "remote.log.index.file.cache.total.size.bytes", long(1), "1073741824", TIERING;
+    "remote.log.manager.copier.thread.pool.size", int(1), "10", TIERING;
+    "remote.log.manager.copy.max.bytes.per.second", long(1), LONG_MAX, TIERING;
+    "remote.log.manager.expiration.thread.pool.size", int(1), "10", TIERING;
+    "remote.log.manager.fetch.max.bytes.per.second", long(1), LONG_MAX, TIERING;
+    "remote.log.manager.follower.thread.pool.size", int(1), "2", TIERING;
+    "remote.log.reader.threads", int(1), "10", TIERING;
+    "errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", SHARE_GROUPS;
+    "errors.deadletterqueue.topic.name.prefix", Text, "dlq.", SHARE_GROUPS;
+    "group.consumer.assignment.interval.ms", int(0), "1000", ASSIGNED_AT_ONCE;
+    "group.consumer.assignor.offload.enable", Boolean, "true", ASSIGNED_AT_ONCE;
+    "group.coordinator.cached.buffer.max.bytes", int(524_288), "1048588", "No effect: buffers are not cached.";
+    "group.share.assignment.interval.ms", int(0), "1000", SHARE_GROUPS;
+    "group.share.assignor.offload.enable", Boolean, "true", SHARE_GROUPS;
+    "group.streams.assignment.interval.ms", int(0), "1000", STREAMS_GROUPS;
+    "group.streams.assignor.offload.enable", Boolean, "true", STREAMS_GROUPS;
+    "share.coordinator.cached.buffer.max.bytes", int(524_288), "1048588", SHARE_GROUPS;
+};

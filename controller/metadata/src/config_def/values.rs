@@ -1,0 +1,77 @@
+//! The validated values of a config file, and the problems found so far.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::error::{ConfigError, ConfigErrors};
+use super::table::FromValue;
+
+/// A file's values in canonical form, with defaults filled in.
+///
+/// Reading continues after an error so that all problems are reported at once. A rejected key reads
+/// as a placeholder, which is never used because [`Self::finish`] fails.
+#[derive(Debug, Default)]
+pub(super) struct Values {
+    pub effective: BTreeMap<String, String>,
+    /// The values that the file sets explicitly.
+    pub given: BTreeMap<String, String>,
+    pub problems: Vec<ConfigError>,
+}
+
+impl Values {
+    /// Returns the value of a key, which is empty if it is not set and has no default.
+    pub fn text(&self, name: &str) -> &str {
+        self.effective.get(name).map_or("", String::as_str)
+    }
+
+    /// Converts the value of a key, and rejects the key if that fails.
+    pub fn get<T: FromValue + Default>(&mut self, name: &str) -> T {
+        T::from_value(name, self.text(name)).unwrap_or_else(|message| {
+            self.require(false, &[name], message);
+            T::default()
+        })
+    }
+
+    pub fn reject(&mut self, name: &str, message: impl Into<String>) {
+        self.problems.push(ConfigError::new(name, message));
+    }
+
+    pub fn is_valid(&self, name: &str) -> bool {
+        let mut keys = self.problems.iter().map(|problem| problem.key.as_deref());
+        !keys.any(|key| key == Some(name))
+    }
+
+    /// Rejects the first of `names` unless `holds` is true. Skipped if one of the keys is already
+    /// rejected, because the condition was then computed from a placeholder.
+    pub fn require(&mut self, holds: bool, names: &[&str], message: impl Into<String>) {
+        if !holds && names.iter().all(|name| self.is_valid(name)) {
+            self.reject(names[0], message);
+        }
+    }
+
+    /// Requires that the duration `low` is shorter than the duration `high`.
+    pub fn require_below(&mut self, low: &str, high: &str) {
+        let holds = self.get::<Duration>(low) < self.get(high);
+        self.require(
+            holds,
+            &[low, high],
+            format!("{low} must be less than {high}"),
+        );
+    }
+
+    /// Requires that the duration `name` is within the durations `min` and `max`.
+    pub fn require_between(&mut self, name: &str, min: &str, max: &str) {
+        let limits = self.get::<Duration>(min)..=self.get(max);
+        let holds = limits.contains(&self.get(name));
+        let message = format!("{name} must be between {min} and {max}");
+        self.require(holds, &[name, min, max], message);
+    }
+
+    /// Returns `config`, or all errors if any key was rejected.
+    pub fn finish<T>(self, config: T) -> Result<T, ConfigErrors> {
+        match self.problems.is_empty() {
+            true => Ok(config),
+            false => Err(ConfigErrors(self.problems)),
+        }
+    }
+}
