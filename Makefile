@@ -95,8 +95,8 @@ sim-smoke: $(PROGRAMS) ## the seeds that CI runs, in two minutes; after `make te
 	$(BIN_DIR)/sim --seeds 200
 	$(TARGET_DIR)/debug/sim-shells --seeds 20
 
-sim-mutations: ## the simulation and its stories with each rule removed, one at a time: each time a property must be found broken
-	cargo test --release --locked -p kuorum-sim --features mutations --test sim -- mutations:: stories_miss_their_rules
+sim-mutations: ## the simulation and its scripted runs with each rule removed, one at a time: each time a property must be found broken
+	cargo test --release --locked -p kuorum-sim --features mutations --test sim -- mutations:: each_script_fails_without_its_rule
 
 sim-shells: shells-build ## controllers with openraft, brokers and clients on a simulated network and disks: SEEDS=n, or SEED=s to run one again
 	$(BIN_DIR)/sim-shells $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))

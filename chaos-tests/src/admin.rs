@@ -1,5 +1,4 @@
-//! The HTTP admin API of a cluster under test: whichever controller answers.
-//! Law: every call has a deadline, and is asked of another controller when one does not answer.
+//! A client of the admin API. Every call has a timeout and fails over to another controller.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,6 +1,4 @@
-//! The brokers of a cluster, this project's or another's: who coordinates a group or a transaction,
-//! and who leads a partition.
-//! Law: Kafka's protocol, in versions that Kafka 4 serves too.
+//! Finds coordinators and partition leaders, in protocol versions that Kafka 4 serves too.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,13 +25,13 @@ const FIND_COORDINATOR: i16 = 4;
 const OF_TRANSACTIONS: i8 = 1;
 
 /// How long a broker has to answer what it need not wait for.
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const TIMEOUT: Duration = Duration::from_secs(10);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// By when an answer that nobody waits for must be here.
 #[must_use]
 pub fn soon() -> Instant {
-    Instant::now() + PATIENCE
+    Instant::now() + TIMEOUT
 }
 
 /// The brokers of a cluster, and the one connection over which everybody asks who coordinates and

@@ -1,6 +1,5 @@
-//! A local cluster of real processes, driven through the very script that `make up` and
-//! `make kill-broker` use.
-//! Law: no second way to start or to end a process.
+//! A local cluster of real processes. They are started and stopped only through the script behind
+//! `make up`.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
@@ -73,7 +72,7 @@ impl Process {
 
 /// Where a program's cluster lives, by the names that `make up` has for it.
 #[derive(Clone, Debug, clap::Args)]
-pub struct Place {
+pub struct ClusterOptions {
     /// Where the cluster's data lives; a folder of the program's own if left out.
     #[arg(long, env = "CLUSTER_DIR")]
     folder: Option<PathBuf>,
@@ -85,7 +84,7 @@ pub struct Place {
     pub set: String,
 }
 
-impl Place {
+impl ClusterOptions {
     /// The cluster there; `folder` and `port_base` are what is taken if nobody says otherwise.
     ///
     /// # Errors

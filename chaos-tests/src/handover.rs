@@ -1,6 +1,7 @@
-//! A broker that leads every partition of a topic is told to go, under a stream of acks=all writes:
-//! nobody may notice.
-//! Law: a write's latency counts from when it was due, not from when it could be sent.
+//! Controlled shutdown of a broker that leads every partition under acks=all writes, and the
+//! per-topic unclean election policy.
+//!
+//! A write's latency counts from when it was due, not from when it could be sent.
 
 use std::fmt;
 use std::time::{Duration, Instant};

@@ -1,6 +1,5 @@
-//! What is done to a cluster of real processes, and what must be true afterwards.
-//! Law: a story waits for conditions, never for time to pass; it ends with the comparison of what
-//! was promised and what is there.
+//! Kills leaders, controllers and whole clusters under load, then compares the acknowledged writes
+//! with what is read.
 
 use std::fmt;
 use std::time::{Duration, Instant};

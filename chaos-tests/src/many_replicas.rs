@@ -1,6 +1,6 @@
-//! Brokers that hold many more replicas than they may have files open: made, written to, restarted
-//! whole, and what is too much refused by name.
-//! Law: nothing is timed here that decides anything; how long it took is told.
+//! Brokers with many more replicas than file descriptors: topics are created, written and
+//! restarted, and too many are refused with a clear error. Times are reported but never decide the
+//! result.
 
 use std::fmt;
 use std::time::{Duration, Instant};

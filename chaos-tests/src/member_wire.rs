@@ -1,5 +1,5 @@
-//! What a member asks, as requests of Kafka's protocol, in versions that Kafka 4 serves too.
-//! Law: nothing is decided here. What a broker answers is handed on, and so is why it did not.
+//! Sends a group member's requests, in protocol versions that Kafka 4 serves too, and returns the
+//! response or error unchanged.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use kuorum_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAs
 use kuorum_transport::{CallError, Connection};
 use tokio::time::Instant;
 
-use kuorum_checks::member::{Ask, Subscription, Told};
+use kuorum_checks::member::{MemberRequest, MemberResponse, Subscription};
 
 const JOIN_GROUP: i16 = 7;
 /// The last one that need not name the group's protocol.
@@ -37,12 +37,12 @@ fn millis(duration: Duration) -> i32 {
 pub async fn ask(
     link: &Connection,
     of: &Subscription,
-    ask: &Ask,
+    ask: &MemberRequest,
     patience: Duration,
-) -> Result<Told, CallError> {
+) -> Result<MemberResponse, CallError> {
     let group_id = of.group.to_string();
     let outcome: Outcome = match ask {
-        Ask::Join(join) => {
+        MemberRequest::Join(join) => {
             let protocols = join.protocols.iter();
             let request = JoinGroupRequest {
                 group_id,
@@ -75,7 +75,7 @@ pub async fn ask(
                 error => Err(error),
             }
         }
-        Ask::Sync(sync) => {
+        MemberRequest::Sync(sync) => {
             let assignments = sync.assignments.iter();
             let request = SyncGroupRequest {
                 group_id,
@@ -98,8 +98,10 @@ pub async fn ask(
                 })
             })
         }
-        Ask::Offsets(partitions) => return offsets(link, of, partitions.clone(), patience).await,
-        Ask::Heartbeat(who) => {
+        MemberRequest::Offsets(partitions) => {
+            return offsets(link, of, partitions.clone(), patience).await;
+        }
+        MemberRequest::Heartbeat(who) => {
             let request = HeartbeatRequest {
                 group_id,
                 generation_id: who.generation,
@@ -112,7 +114,7 @@ pub async fn ask(
                     .error_code,
             )
         }
-        Ask::Commit(who, offsets) => {
+        MemberRequest::Commit(who, offsets) => {
             commit(
                 link,
                 &commit_of(&group_id, &of.topic, who, offsets),
@@ -120,7 +122,7 @@ pub async fn ask(
             )
             .await?
         }
-        Ask::Leave(who) => {
+        MemberRequest::Leave(who) => {
             let request = LeaveGroupRequest {
                 group_id,
                 members: vec![MemberIdentity {
@@ -139,7 +141,7 @@ pub async fn ask(
             })
         }
     };
-    Ok(Told::Outcome(outcome))
+    Ok(MemberResponse::Outcome(outcome))
 }
 
 fn done(error_code: i16) -> Outcome {
@@ -155,7 +157,7 @@ async fn offsets(
     of: &Subscription,
     partitions: Vec<i32>,
     patience: Duration,
-) -> Result<Told, CallError> {
+) -> Result<MemberResponse, CallError> {
     let request = OffsetFetchRequest {
         group_id: of.group.to_string(),
         topics: Some(vec![OffsetFetchRequestTopic {
@@ -173,11 +175,11 @@ async fn offsets(
     let errors = partitions.iter().map(|partition| partition.error_code);
     let refused = errors.chain([answer.error_code]).find(|error| *error != 0);
     if let Some(error) = refused {
-        return Ok(Told::Outcome(done(error)));
+        return Ok(MemberResponse::Outcome(done(error)));
     }
     let partitions = partitions.into_iter();
     let offsets = partitions.map(|one| (one.partition_index, one.committed_offset.max(0)));
-    Ok(Told::Offsets(offsets.collect()))
+    Ok(MemberResponse::Offsets(offsets.collect()))
 }
 
 /// A commit of these partitions.

@@ -1,7 +1,5 @@
-//! A service that reads records, works on them and writes results, each input once, while the
-//! brokers that coordinate it are killed.
-//! Law: the client under test is the project's own, and the service is written as an application
-//! would write it.
+//! An exactly-once consume-transform-produce service, written on the Rust client as an application
+//! would be, whose coordinators are killed.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,7 +1,5 @@
-//! Replicas move under load: to brokers one of which dies on the way, back again, and past a topic
-//! that was made anew.
-//! Law: as in the other stories, what was acknowledged is there once, and nothing waits for time to
-//! pass.
+//! Reassignments under load: to a broker that dies midway, cancelled, and of a recreated topic.
+//! Every acknowledged record must be read once.
 
 use std::path::Path;
 use std::time::Duration;

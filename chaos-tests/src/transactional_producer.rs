@@ -1,8 +1,6 @@
-//! A producer that writes in transactions, as Kafka's protocol has it since version 2 of
-//! transactions: a partition joins a transaction with its first batch, and whoever ends one goes on
-//! under the next epoch.
-//! Law: what brokers answer while leaders and coordinators change is asked again, as it was; any
-//! other refusal is an error.
+//! A minimal producer for version 2 of the transaction protocol: a partition joins with its first
+//! batch, and ending a transaction bumps the epoch. Errors that a leader or coordinator change
+//! causes are retried; any other fails.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,16 +25,16 @@ const ADD_OFFSETS_TO_TXN: i16 = 3;
 const END_TXN: i16 = 5;
 
 /// How long leaders and coordinators may take to change.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// What Kafka's own clients wait before they ask again: for the end of their own transaction, and
 /// else.
 const STILL_ENDING: Duration = Duration::from_millis(20);
 const AGAIN: Duration = Duration::from_millis(100);
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One producer.
 #[derive(Debug)]
-pub struct Teller {
+pub struct TransactionalProducer {
     brokers: Arc<Brokers>,
     /// Its transactional id. Without one it writes as other idempotent producers do.
     id: Option<String>,
@@ -50,7 +48,7 @@ pub struct Teller {
     coordinator: Option<(i32, String)>,
 }
 
-impl Teller {
+impl TransactionalProducer {
     /// Takes the transactional id over from whoever had it. It writes to the partitions of one
     /// topic.
     ///
@@ -74,7 +72,7 @@ impl Teller {
         };
         let request = InitProducerIdRequest {
             transactional_id: teller.id.clone(),
-            transaction_timeout_ms: i32::try_from(TIMEOUT.as_millis())?,
+            transaction_timeout_ms: i32::try_from(TRANSACTION_TIMEOUT.as_millis())?,
             ..InitProducerIdRequest::default()
         };
         let answer = teller.ask(INIT_PRODUCER_ID, &request, |answer| answer.error_code);
@@ -111,7 +109,7 @@ impl Teller {
         }
         *sequence += i32::try_from(values.len())?;
         let request = self.produce(partition, batch.build())?;
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + RETRY_TIMEOUT;
         loop {
             match self.write_once(partition, &request).await {
                 Ok(ErrorCode::None) => return Ok(()),
@@ -131,7 +129,7 @@ impl Teller {
         Ok(ProduceRequest {
             transactional_id: self.id.clone(),
             acks: -1,
-            timeout_ms: i32::try_from(brokers::PATIENCE.as_millis())?,
+            timeout_ms: i32::try_from(brokers::TIMEOUT.as_millis())?,
             topic_data: vec![TopicProduceData {
                 name: self.topic.clone(),
                 partition_data: vec![PartitionProduceData {
@@ -206,7 +204,7 @@ impl Teller {
         request: &Q,
         error: fn(&Q::Response) -> i16,
     ) -> Result<Q::Response> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + RETRY_TIMEOUT;
         loop {
             let answer = match self.coordinator_link().await {
                 Ok(link) => link.call(version, request, brokers::soon()).await.ok(),
@@ -243,7 +241,11 @@ impl Teller {
     }
 
     async fn wait(&self, pause: Duration, end: Instant) -> Result<()> {
-        ensure!(Instant::now() < end, "{:?} waited {PATIENCE:?}", self.id);
+        ensure!(
+            Instant::now() < end,
+            "{:?} waited {RETRY_TIMEOUT:?}",
+            self.id
+        );
         tokio::time::sleep(pause).await;
         Ok(())
     }

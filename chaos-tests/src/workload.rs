@@ -1,6 +1,5 @@
-//! Who writes and who reads while the cluster is being hurt, with this project's own client.
-//! Law: every write ends in the history, as acknowledged, failed or unknown; every read does, with
-//! the epoch it was written under.
+//! Writes and reads with the Rust client. The history records every write as acknowledged, failed
+//! or unknown, and every read with its leader epoch.
 
 use std::ops::Range;
 use std::sync::Arc;

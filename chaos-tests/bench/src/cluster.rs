@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use kuorum_chaos_tests::admin::Admin;
 use kuorum_chaos_tests::cluster::{LocalCluster, Process};
-use kuorum_chaos_tests::stories::KillTheLeader;
+use kuorum_chaos_tests::kills::KillTheLeader;
 use kuorum_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use kuorum_protocol::messages::metadata::MetadataRequest;
 use kuorum_transport::Connection;

@@ -1,6 +1,6 @@
-//! What compaction takes: many updates of few keys, compacted while another topic is written to. It
-//! ends with an error if a limit is missed. The log lies on one broker; beside its speed stands that of
-//! a disk that only reads the log once and writes what is left, each at its sequential rate.
+//! Compacts many updates of few keys on one broker while another topic is written to, and fails if
+//! a target is missed. The speed is compared with reading the log once and writing the survivors,
+//! each at the disk's sequential rate.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -12,7 +12,7 @@ use crate::measure::Table;
 use anyhow::{Context, Result, ensure};
 use kuorum_admin_api::CreateTopic;
 use kuorum_chaos_tests::admin::Admin;
-use kuorum_chaos_tests::cluster::{Place, Process, resident_bytes};
+use kuorum_chaos_tests::cluster::{ClusterOptions, Process, resident_bytes};
 use kuorum_client::{Producer, ProducerConfig, ProducerRecord};
 use rustix::fs::{Advice, fadvise};
 use serde_json::json;
@@ -38,7 +38,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 1_000_000)]
     keys: u64,
     #[command(flatten)]
-    place: Place,
+    place: ClusterOptions,
 }
 
 #[tokio::main]

@@ -1,5 +1,5 @@
-//! What programs that measure have in common: a table that remembers what was missed, processor
-//! time, and another cluster beside this one.
+//! Shared by the benchmarks: a table of results and missed targets, CPU time, and a second cluster
+//! to compare with.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};

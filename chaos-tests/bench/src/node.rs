@@ -1,5 +1,5 @@
-//! How long writes stop when a node dies that has both a leader and the active controller, and when
-//! a broker freezes. It ends with an error if a limit is missed.
+//! How long writes stop when a leader dies together with the active controller, and when a broker
+//! freezes. Fails if a target is missed.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use crate::measure::Table;
 use anyhow::{Context, Result};
 use kuorum_chaos_tests::admin::Admin;
-use kuorum_chaos_tests::cluster::{Place, Process};
+use kuorum_chaos_tests::cluster::{ClusterOptions, Process};
 use kuorum_client::{Producer, ProducerConfig, ProducerRecord};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Measures from a fault to the next acknowledgement, with default timeouts.
 #[derive(Debug, clap::Args)]
@@ -19,7 +19,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     #[command(flatten)]
-    place: Place,
+    place: ClusterOptions,
 }
 
 #[tokio::main]
@@ -67,7 +67,7 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
                 seconds.push(write().await?);
                 cluster.resume(broker)?;
             }
-            admin.wait_until_whole(&topic, PATIENCE).await?;
+            admin.wait_until_whole(&topic, TIMEOUT).await?;
         }
         seconds.sort_by(f64::total_cmp);
         let [least, median, most] = [0, seconds.len() / 2, seconds.len() - 1].map(|at| seconds[at]);

@@ -1,5 +1,5 @@
-//! What many partitions cost: creating them, restarting with them, and writing beside them.
-//! It ends with an error if a limit is missed.
+//! The cost of creating many partitions, restarting with them and writing beside them. Fails if a
+//! target is missed.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -9,13 +9,13 @@ use anyhow::{Context, Result};
 use kuorum_admin_api::BrokerState;
 use kuorum_chaos_tests::admin::Admin;
 use kuorum_chaos_tests::brokers::Brokers;
-use kuorum_chaos_tests::cluster::{LocalCluster, Place, Process, resident_bytes};
+use kuorum_chaos_tests::cluster::{ClusterOptions, LocalCluster, Process, resident_bytes};
 use kuorum_client::{Producer, ProducerConfig, ProducerRecord};
 
 /// Partitions of each idle topic.
 const THOUSAND: i32 = 1_000;
 const BUSY: &str = "busy";
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// Long enough for a checkpoint, and for followers to name all partitions again.
 const A_WHILE: Duration = Duration::from_secs(10);
 
@@ -23,7 +23,7 @@ const A_WHILE: Duration = Duration::from_secs(10);
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
     #[command(flatten)]
-    place: Place,
+    place: ClusterOptions,
 }
 
 #[tokio::main]
@@ -123,17 +123,17 @@ async fn restart(cluster: &LocalCluster, admin: &Admin, topics: &[String]) -> Re
         let partitions = admin.partitions(&topics[0]).await?;
         Ok(partitions.iter().all(|it| !it.isr.contains(&1)))
     };
-    admin.wait_until(PATIENCE, "it is missed", is_out).await?;
+    admin.wait_until(TIMEOUT, "it is missed", is_out).await?;
     let began = Instant::now();
     cluster.start(Process::Broker(1))?;
     let is_ready = async || {
         let brokers = admin.brokers().await?;
         Ok(brokers.iter().all(|it| it.state == BrokerState::Active))
     };
-    admin.wait_until(PATIENCE, "it is ready", is_ready).await?;
+    admin.wait_until(TIMEOUT, "it is ready", is_ready).await?;
     let ready = began.elapsed();
     for topic in topics {
-        admin.wait_until_whole(topic, PATIENCE).await?;
+        admin.wait_until_whole(topic, TIMEOUT).await?;
     }
     Ok([ready, began.elapsed()].map(|time| time.as_secs_f64()))
 }

@@ -1,6 +1,7 @@
-//! What happened in a run, in the order in which it was noticed: the one thing that checkers and
-//! the report look at.
-//! Law: an outcome is never guessed: a write that timed out is unknown. One line of JSON an entry.
+//! The events of a run in the order in which they were observed, saved as one JSON line each.
+//! Checkers and reports read nothing else.
+//!
+//! Outcomes are never guessed: a write that timed out is recorded as unknown.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};

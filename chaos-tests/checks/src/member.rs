@@ -1,7 +1,5 @@
-//! A consumer as the classic group protocol wants it: what it asks its coordinator next, and what
-//! follows from the answer.
-//! Law: pure. One question at a time; whoever drives it carries the questions, hands in the time,
-//! and reads the records.
+//! A member of a classic consumer group, as a pure state machine with one request in flight. The
+//! caller sends the requests, supplies the time and reads the records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +29,7 @@ pub struct Subscription {
 
 /// What a member asks.
 #[derive(Clone, Debug)]
-pub enum Ask {
+pub enum MemberRequest {
     Join(Join),
     Sync(Sync),
     /// How far the group has read these partitions.
@@ -43,14 +41,14 @@ pub enum Ask {
 
 /// What it is told.
 #[derive(Clone, Debug)]
-pub enum Told {
+pub enum MemberResponse {
     /// An answer of the coordinator, or why there is none.
     Outcome(Outcome),
     /// For each partition that was asked for, where to go on.
     Offsets(Vec<(i32, i64)>),
 }
 
-impl From<Outcome> for Told {
+impl From<Outcome> for MemberResponse {
     fn from(outcome: Outcome) -> Self {
         let found = match outcome {
             Ok(Answer::Offsets(found)) if found.unstable.is_empty() => found,
@@ -168,8 +166,8 @@ impl Member {
 
     /// What it says to be taken for alive, while it has partitions.
     #[must_use]
-    pub fn heartbeat(&self) -> Option<Ask> {
-        let who = || Ask::Heartbeat(self.who());
+    pub fn heartbeat(&self) -> Option<MemberRequest> {
+        let who = || MemberRequest::Heartbeat(self.who());
         matches!(self.phase, Phase::Reads).then(who)
     }
 
@@ -198,29 +196,31 @@ impl Member {
     ///
     /// # Errors
     /// Until when it has nothing to ask.
-    pub fn next(&mut self, now: Monotonic) -> Result<Ask, Monotonic> {
+    pub fn next(&mut self, now: Monotonic) -> Result<MemberRequest, Monotonic> {
         match &self.phase {
-            Phase::Joins => Ok(Ask::Join(self.join())),
-            Phase::Syncs(assignments) => Ok(Ask::Sync(Sync {
+            Phase::Joins => Ok(MemberRequest::Join(self.join())),
+            Phase::Syncs(assignments) => Ok(MemberRequest::Sync(Sync {
                 member_id: self.member_id.clone(),
                 generation: self.generation,
                 assignments: assignments.clone(),
                 ..Sync::default()
             })),
-            Phase::Fetches(partitions) => Ok(Ask::Offsets(partitions.clone())),
-            Phase::Looks => Ok(Ask::Offsets((0..self.subscription.partitions).collect())),
-            Phase::Revokes => Ok(Ask::Commit(self.who(), self.uncommitted())),
+            Phase::Fetches(partitions) => Ok(MemberRequest::Offsets(partitions.clone())),
+            Phase::Looks => Ok(MemberRequest::Offsets(
+                (0..self.subscription.partitions).collect(),
+            )),
+            Phase::Revokes => Ok(MemberRequest::Commit(self.who(), self.uncommitted())),
             // Who has stood still commits before it hears that it is no member any more.
             Phase::Reads if self.next_commit <= now && !self.is_committed() => {
                 self.next_commit = now + self.subscription.commit_interval;
-                Ok(Ask::Commit(self.who(), self.uncommitted()))
+                Ok(MemberRequest::Commit(self.who(), self.uncommitted()))
             }
             Phase::Reads if self.next_heartbeat <= now => {
                 self.next_heartbeat = now + self.subscription.heartbeat_interval;
-                Ok(Ask::Heartbeat(self.who()))
+                Ok(MemberRequest::Heartbeat(self.who()))
             }
             Phase::Reads => Err(self.next_heartbeat.min(self.next_commit.max(now))),
-            Phase::Leaves => Ok(Ask::Leave(Leaving {
+            Phase::Leaves => Ok(MemberRequest::Leave(Leaving {
                 member_id: self.member_id.clone(),
                 instance_id: None,
             })),
@@ -259,9 +259,15 @@ impl Member {
 
     /// What became of a question, which `broker` has answered or did not. `sent` is when it was
     /// asked, by the history's clock. Returns whether the coordinator is to be looked for anew.
-    pub fn hear(&mut self, asked: &Ask, told: Told, broker: i32, sent: f64) -> bool {
+    pub fn hear(
+        &mut self,
+        asked: &MemberRequest,
+        told: MemberResponse,
+        broker: i32,
+        sent: f64,
+    ) -> bool {
         let outcome = match told {
-            Told::Offsets(offsets) => {
+            MemberResponse::Offsets(offsets) => {
                 self.happened.push(Membership::Begins {
                     member: Arc::clone(&self.name),
                     asked: sent,
@@ -276,20 +282,20 @@ impl Member {
                 self.phase = Phase::Reads;
                 return false;
             }
-            Told::Outcome(outcome) => outcome,
+            MemberResponse::Outcome(outcome) => outcome,
         };
-        if let Ask::Heartbeat(_) = asked {
+        if let MemberRequest::Heartbeat(_) = asked {
             self.missed_heartbeat = matches!(outcome, Err(ErrorCode::NetworkException));
         }
         match (asked, outcome) {
-            (Ask::Join(_), Ok(Answer::JoinAs(member_id))) => self.member_id = member_id,
-            (Ask::Join(_), Ok(Answer::Joined(joined))) => {
+            (MemberRequest::Join(_), Ok(Answer::JoinAs(member_id))) => self.member_id = member_id,
+            (MemberRequest::Join(_), Ok(Answer::Joined(joined))) => {
                 self.member_id = joined.member_id;
                 self.generation = joined.generation;
                 let members = joined.members.into_iter().map(|(id, _, _)| id).collect();
                 self.phase = Phase::Syncs(self.share_out(members));
             }
-            (Ask::Sync(_), Ok(Answer::Synced(synced))) => {
+            (MemberRequest::Sync(_), Ok(Answer::Synced(synced))) => {
                 let partitions = partitions_in(&synced.assignment);
                 self.happened.push(Membership::Owns {
                     member: Arc::clone(&self.name),
@@ -299,8 +305,8 @@ impl Member {
                 self.heard = Some((broker, sent));
                 self.phase = Phase::Fetches(partitions);
             }
-            (Ask::Heartbeat(_), Ok(_)) => self.heard = Some((broker, sent)),
-            (Ask::Commit(_, offsets), Ok(_)) => {
+            (MemberRequest::Heartbeat(_), Ok(_)) => self.heard = Some((broker, sent)),
+            (MemberRequest::Commit(_, offsets), Ok(_)) => {
                 // Commits do not keep a member that fails to join within the rebalance timeout.
                 if !self.missed_heartbeat {
                     self.heard = Some((broker, sent));
@@ -318,7 +324,8 @@ impl Member {
                     self.again();
                 }
             }
-            (Ask::Leave(_), Ok(_)) | (Ask::Leave(_), Err(ErrorCode::UnknownMemberId)) => {
+            (MemberRequest::Leave(_), Ok(_))
+            | (MemberRequest::Leave(_), Err(ErrorCode::UnknownMemberId)) => {
                 self.phase = Phase::Left;
                 self.happened.push(Membership::Left {
                     member: Arc::clone(&self.name),
@@ -330,7 +337,7 @@ impl Member {
         false
     }
 
-    fn refused(&mut self, asked: &Ask, error: ErrorCode, broker: i32) -> bool {
+    fn refused(&mut self, asked: &MemberRequest, error: ErrorCode, broker: i32) -> bool {
         match error {
             ErrorCode::UnknownMemberId => {
                 if let Some((heard_by, heard)) = self.heard.take()
@@ -347,7 +354,7 @@ impl Member {
             }
             ErrorCode::IllegalGeneration => self.again(),
             ErrorCode::RebalanceInProgress => match (asked, &self.phase) {
-                (Ask::Heartbeat(_), Phase::Reads) if !self.is_committed() => {
+                (MemberRequest::Heartbeat(_), Phase::Reads) if !self.is_committed() => {
                     self.phase = Phase::Revokes;
                 }
                 _ => self.again(),

@@ -1,5 +1,4 @@
-//! The disk that forgets what was not synced, and one that lies about it, to show that the checks
-//! would notice.
+//! A disk that loses unsynced data. It can also lie about syncs, to show that the checks notice.
 
 use std::io;
 

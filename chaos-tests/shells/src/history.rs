@@ -1,7 +1,7 @@
-//! What was told, what was applied, and whether the two agree.
-//! Law: an entry that was applied anywhere is the same everywhere and for ever; what was
-//! acknowledged is in the log, once, in the order of the acknowledgements; under one controller
-//! epoch one controller is in office.
+//! Checks the metadata log against what clients were told.
+//!
+//! An applied entry is the same on every node and never changes. Acknowledged changes are in the
+//! log once, in order. Each controller epoch has one active controller.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -9,14 +9,14 @@ use kuorum_checks::summary::Summary;
 use kuorum_protocol::ProducerId;
 
 /// A partition of a topic.
-pub(crate) type Place = (String, i32);
+pub(crate) type PartitionKey = (String, i32);
 
 /// What a log holds, by offset.
 pub(crate) type Contents = BTreeMap<i64, String>;
 
 /// What a producer knows of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum WriteState {
     /// No answer yet.
     Waiting,
     /// Acknowledged at this offset.
@@ -30,8 +30,8 @@ pub(crate) enum Fate {
 #[derive(Clone, Debug)]
 struct Sent {
     id: u64,
-    place: Place,
-    fate: Fate,
+    place: PartitionKey,
+    state: WriteState,
 }
 
 /// Everything that is known of the records of a run. A record's value is its producer's name, a
@@ -43,7 +43,7 @@ pub(crate) struct Ledger {
     ids: BTreeMap<String, u64>,
     reads: Vec<Event>,
     /// Where each consumer is.
-    positions: BTreeMap<(String, Place), i64>,
+    positions: BTreeMap<(String, PartitionKey), i64>,
     producer_ids: BTreeSet<ProducerId>,
     /// The first thing that may not be.
     pub(crate) violation: Option<String>,
@@ -59,9 +59,9 @@ impl Ledger {
         self.violation.get_or_insert(what);
     }
 
-    pub(crate) fn sent(&mut self, value: String, place: Place) {
-        let (id, fate) = (self.id(&value), Fate::Waiting);
-        self.sent.insert(value, Sent { id, place, fate });
+    pub(crate) fn sent(&mut self, value: String, place: PartitionKey) {
+        let (id, state) = (self.id(&value), WriteState::Waiting);
+        self.sent.insert(value, Sent { id, place, state });
     }
 
     fn id(&mut self, value: &str) -> u64 {
@@ -69,7 +69,7 @@ impl Ledger {
         *self.ids.entry(value.to_owned()).or_insert(next)
     }
 
-    fn polled(&mut self, reader: &str, place: &Place, offset: i64, value: &str) -> Event {
+    fn polled(&mut self, reader: &str, place: &PartitionKey, offset: i64, value: &str) -> Event {
         Event::Polled {
             reader: reader.into(),
             topic: place.0.as_str().into(),
@@ -81,32 +81,35 @@ impl Ledger {
         }
     }
 
-    pub(crate) fn told(&mut self, value: &str, fate: Fate) {
+    pub(crate) fn told(&mut self, value: &str, state: WriteState) {
         if let Some(sent) = self.sent.get_mut(value) {
-            sent.fate = fate;
+            sent.state = state;
         }
     }
 
     /// How many records were acknowledged, and of how many nobody knows.
     pub(crate) fn counts(&self) -> (u64, u64) {
-        let of = |wanted: fn(Fate) -> bool| {
-            let those = self.sent.values().filter(|sent| wanted(sent.fate));
+        let of = |wanted: fn(WriteState) -> bool| {
+            let those = self.sent.values().filter(|sent| wanted(sent.state));
             those.count() as u64
         };
         (
-            of(|fate| matches!(fate, Fate::At(_))),
-            of(|fate| matches!(fate, Fate::Unknown)),
+            of(|state| matches!(state, WriteState::At(_))),
+            of(|state| matches!(state, WriteState::Unknown)),
         )
     }
 
     /// How many records have no answer yet.
     pub(crate) fn waiting(&self) -> usize {
-        let waiting = self.sent.values().filter(|sent| sent.fate == Fate::Waiting);
+        let waiting = self
+            .sent
+            .values()
+            .filter(|sent| sent.state == WriteState::Waiting);
         waiting.count()
     }
 
     /// Consumer `who` was given a record.
-    pub(crate) fn seen(&mut self, who: &str, place: &Place, offset: i64, value: &str) {
+    pub(crate) fn seen(&mut self, who: &str, place: &PartitionKey, offset: i64, value: &str) {
         self.positions
             .insert((who.to_owned(), place.clone()), offset + 1);
         let event = self.polled(who, place, offset, value);
@@ -114,7 +117,7 @@ impl Ledger {
     }
 
     /// Where a consumer goes on reading.
-    pub(crate) fn position(&self, who: &str, place: &Place) -> i64 {
+    pub(crate) fn position(&self, who: &str, place: &PartitionKey) -> i64 {
         let position = self.positions.get(&(who.to_owned(), place.clone()));
         position.copied().unwrap_or_default()
     }
@@ -127,7 +130,7 @@ impl Ledger {
     }
 
     /// Compares what is known with what the logs hold.
-    pub(crate) fn check(&mut self, logs: &BTreeMap<Place, Contents>) -> Result<(), String> {
+    pub(crate) fn check(&mut self, logs: &BTreeMap<PartitionKey, Contents>) -> Result<(), String> {
         let mut events: Vec<Event> = self
             .sent
             .iter()
@@ -162,10 +165,10 @@ impl Ledger {
 
 impl Sent {
     fn event(&self, value: &str) -> Event {
-        let (outcome, offset) = match self.fate {
-            Fate::At(offset) => (Outcome::Acked, Some(offset)),
-            Fate::Waiting | Fate::Unknown => (Outcome::Unknown, None),
-            Fate::Absent => (Outcome::Failed, None),
+        let (outcome, offset) = match self.state {
+            WriteState::At(offset) => (Outcome::Acked, Some(offset)),
+            WriteState::Waiting | WriteState::Unknown => (Outcome::Unknown, None),
+            WriteState::Absent => (Outcome::Failed, None),
         };
         Event::Wrote {
             stream: value.split('/').next().unwrap_or_default().into(),
@@ -184,7 +187,7 @@ impl Sent {
 mod tests {
     use super::*;
 
-    fn place() -> Place {
+    fn place() -> PartitionKey {
         ("t".to_owned(), 0)
     }
 
@@ -198,10 +201,10 @@ mod tests {
                 log.remove(&0);
             }),
             ("acked-is-read", |ledger, _| {
-                ledger.told(&value("a", 2), Fate::At(0));
+                ledger.told(&value("a", 2), WriteState::At(0));
             }),
             ("aborted-read", |ledger, _| {
-                ledger.told(&value("a", 2), Fate::Absent);
+                ledger.told(&value("a", 2), WriteState::Absent);
             }),
             ("duplicate", |_, log| {
                 log.insert(2, value("a", 1));
@@ -216,7 +219,7 @@ mod tests {
             ("send-order", |ledger, log| {
                 for (number, offset) in [(3, 3), (4, 2)] {
                     ledger.sent(value("a", number), place());
-                    ledger.told(&value("a", number), Fate::At(offset));
+                    ledger.told(&value("a", number), WriteState::At(offset));
                     log.insert(offset, value("a", number));
                 }
             }),
@@ -239,8 +242,8 @@ mod tests {
                 ledger.seen("x", &place(), offset, &value("a", number));
                 log.insert(offset, value("a", number));
             }
-            ledger.told(&value("a", 1), Fate::At(0));
-            ledger.told(&value("a", 2), Fate::Unknown);
+            ledger.told(&value("a", 1), WriteState::At(0));
+            ledger.told(&value("a", 2), WriteState::Unknown);
             change(&mut ledger, &mut log);
             let logs = BTreeMap::from([(place(), log)]);
             let found = ledger.check(&logs).err();

@@ -1,10 +1,8 @@
-//! The shells under turmoil: openraft with the log store and the state machine that run in
-//! production, whole brokers, and the clients, on disks that lose what was not synced, over a
-//! simulated network.
-//! Law: what is compared is what was told to clients, what each controller applied, what a follower
-//! of the log was given, and what the replicas hold. A seed decides every fault and delay; the
-//! order in which tasks of one process take turns is not all in its hand, so this is seeded
-//! fuzzing, not a replay to the last bit.
+//! Runs controllers with openraft, whole brokers and clients under turmoil, on a simulated network
+//! and on disks that lose unsynced data.
+//!
+//! The checks compare client responses, applied metadata and replica contents. A seed decides every
+//! fault and delay but not the order of tasks within a process, so a run does not replay exactly.
 
 mod disk;
 mod history;

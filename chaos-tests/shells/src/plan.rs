@@ -1,5 +1,4 @@
-//! What a seed decides before a run begins, and which fault comes next.
-//! Law: every choice comes from the seed's own numbers, in one order.
+//! The configuration and faults of a run, drawn from the seed in a fixed order.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,6 +1,5 @@
-//! What the brokers hold in the end: whether the replicas of each partition have come together, and
-//! whether they are the same.
-//! Law: looks at the product's own logs, from outside and without changing anything.
+//! Reads the brokers' logs, without changing them, to see whether replicas have converged and are
+//! identical.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +10,7 @@ use kuorum_metadata::MetadataImage;
 use kuorum_protocol::record::{BatchView, DecompressLimit, RecordsReader, batches};
 use kuorum_protocol::{Offset, TopicId};
 
-use crate::ledger::{Contents, Place};
+use crate::ledger::{Contents, PartitionKey};
 
 /// Bytes of a log that are read at once.
 const READ: usize = 1 << 20;
@@ -23,7 +22,7 @@ pub(crate) type Brokers = BTreeMap<i32, Arc<Rooms>>;
 pub(crate) fn ends(
     image: &MetadataImage,
     brokers: &Brokers,
-) -> Result<BTreeMap<Place, i64>, String> {
+) -> Result<BTreeMap<PartitionKey, i64>, String> {
     let mut ends = BTreeMap::new();
     for (topic, index, partition) in image.partitions() {
         let place = (topic.name.clone(), index);
@@ -67,7 +66,7 @@ pub(crate) fn ends(
 pub(crate) fn contents(
     image: &MetadataImage,
     brokers: &Brokers,
-) -> Result<BTreeMap<Place, Contents>, String> {
+) -> Result<BTreeMap<PartitionKey, Contents>, String> {
     let mut all = BTreeMap::new();
     for (topic, index, partition) in image.partitions() {
         let place = (topic.name.clone(), index);

@@ -1,7 +1,5 @@
-//! One run: the cluster comes up, is hurt while it is asked for things, heals and must come
-//! together, loses its power everywhere, and is compared.
-//! Law: nothing waits without end. Whatever should happen and does not within its time is a
-//! violation of liveness.
+//! One run: the cluster starts, suffers faults under load, heals, converges, loses all power, and
+//! is compared. Every wait has a deadline, and missing it is a liveness violation.
 
 mod broker;
 mod client;

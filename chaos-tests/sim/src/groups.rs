@@ -1,17 +1,14 @@
-//! A world of its own for consumer groups: the coordinator's real state machine on a simulated
-//! partition, and members that follow the protocol.
-//! Law: as in the other world, one thread, one queue, one seed. What happened is judged by the very
-//! checkers that judge real processes.
+//! The consumer group world: the coordinator's state machine on a simulated partition, with members
+//! that follow the protocol. It is judged by the same checkers as real processes.
 //!
-//! Brokers are killed, stand still, or are cut off from the others while members still reach them;
-//! leadership moves without a reason; a broker hears late who leads. Questions and answers are
-//! lost, or arrive after who asked has given up. Members die, stand still and leave. Then
-//! everything heals, and every record must be read and committed. In half of the worlds members
-//! commit in transactions, and each record must be processed in exactly one that counts.
+//! Brokers are killed, paused or isolated from each other, leadership moves, and brokers learn of
+//! it late. Messages are lost or arrive after a timeout. Members die, pause and leave. After
+//! healing, every record must be read and committed. In half the seeds members commit in
+//! transactions, and each record must be processed in exactly one committed transaction.
 
 mod coordinators;
 pub mod orders;
-mod questions;
+mod requests;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -27,7 +24,7 @@ use crate::checkers::Violation;
 use coordinators::Coordinators;
 use kuorum_checks::checkers::{self, Run};
 use kuorum_checks::history::{Entry, Event as Noted, Membership};
-use kuorum_checks::member::{Ask, Member, Subscription, Told};
+use kuorum_checks::member::{Member, MemberRequest, MemberResponse, Subscription};
 use kuorum_checks::seeds::Digest;
 use transactions::{Processed, Transactions};
 
@@ -45,7 +42,7 @@ const HURT: Duration = Duration::from_secs(90);
 /// Until then all must be read and committed.
 const HEALED: Duration = Duration::from_secs(150);
 /// How long a client waits for an answer that waits for nobody else.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What is yet to happen.
 #[derive(Debug)]
@@ -54,18 +51,18 @@ enum Event {
     Step { member: usize, life: u32 },
     /// A question arrives at a broker, perhaps as part of a transaction.
     Arrives {
-        to: Place,
+        to: ProcessId,
         question: u64,
-        ask: Ask,
+        ask: MemberRequest,
         producer: Option<Producer>,
     },
     /// An answer arrives at a member.
-    Answered { question: u64, told: Told },
+    Answered { question: u64, told: MemberResponse },
     /// A member waits for this answer no longer.
     GivesUp { question: u64 },
     /// Something happens at a broker, or between brokers.
     Broker {
-        at: Place,
+        at: ProcessId,
         what: coordinators::Event,
     },
     /// Transactions run out of time, and markers are sent.
@@ -80,7 +77,7 @@ enum Event {
 
 /// A process: which broker, and which of its lives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
+struct ProcessId {
     broker: usize,
     life: u32,
 }
@@ -90,21 +87,21 @@ struct Client {
     member: Member,
     life: u32,
     paused: Duration,
-    coordinator: Option<Place>,
+    coordinator: Option<ProcessId>,
     /// Which connection to it this is.
     connection: u64,
     /// Who it is in its next transaction.
     producer: Option<Producer>,
-    asked: Option<Asked>,
+    asked: Option<PendingRequest>,
 }
 
-struct Asked {
+struct PendingRequest {
     /// The transaction that it commits in, what that has processed, and whether its offsets are
     /// part of it yet.
     transaction: Option<(Producer, Processed, bool)>,
     question: u64,
-    ask: Ask,
-    to: Place,
+    ask: MemberRequest,
+    to: ProcessId,
     sent: f64,
 }
 
@@ -221,7 +218,9 @@ impl World {
         };
         let client = &self.clients[member];
         let asked = client.asked.as_ref();
-        if asked.is_some_and(|asked| matches!(asked.ask, Ask::Join(_) | Ask::Sync(_))) {
+        if asked.is_some_and(|asked| {
+            matches!(asked.ask, MemberRequest::Join(_) | MemberRequest::Sync(_))
+        }) {
             let name = client.member.name.to_string();
             self.fault(fault, name.clone(), true);
             self.later(fault, name, long);

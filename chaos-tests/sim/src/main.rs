@@ -1,5 +1,4 @@
-//! `make sim`: runs seeds of the simulation until one shows a violation, and says how to see it
-//! again.
+//! `make sim`: runs seeds of the simulation and says how to replay those that fail.
 #![allow(clippy::print_stdout, reason = "the report is this program's output")]
 
 use std::fmt::Display;

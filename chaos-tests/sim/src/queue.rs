@@ -1,5 +1,4 @@
-//! Simulated time: events in the order they are due, and among equals in the order they were
-//! planned.
+//! Simulated time: events ordered by due time, then by insertion.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

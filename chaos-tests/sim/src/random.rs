@@ -1,4 +1,4 @@
-//! Chance from a seed (SplitMix64): the same seed, the same numbers, everywhere.
+//! A seeded SplitMix64 generator, which gives the same numbers on every platform.
 
 use uuid::Uuid;
 

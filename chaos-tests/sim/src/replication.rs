@@ -11,7 +11,7 @@ mod network;
 mod plan;
 mod probes;
 mod records;
-pub mod stories;
+pub mod scripted;
 mod view;
 
 use std::cell::RefCell;
@@ -43,7 +43,7 @@ use crate::checkers::{
 use kuorum_checks::seeds::Digest;
 
 /// How long the cluster may take to come up, or to come together after everything is mended.
-const PATIENCE: Duration = Duration::from_secs(40);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(40);
 /// How many of the last events a trace keeps.
 const TRACE_LENGTH: usize = 400;
 
@@ -82,7 +82,7 @@ pub fn run(seed: u64, options: Options) -> Outcome<Tally> {
 
 /// What may happen.
 #[derive(Debug)]
-enum Happening {
+enum WorldEvent {
     Deliver(Envelope),
     /// A process looks for something to fetch.
     FetchPoll {
@@ -168,7 +168,7 @@ enum Happening {
 #[derive(Debug)]
 struct World {
     plan: Plan,
-    queue: Queue<Happening>,
+    queue: Queue<WorldEvent>,
     random: Random,
     network: Network,
     controller: Controller,
@@ -249,8 +249,8 @@ impl World {
         for broker in brokers {
             self.start_process(broker);
         }
-        self.plan_in(Duration::from_millis(10), Happening::ControllerTick);
-        let up = self.run_until(PATIENCE, |world| {
+        self.plan_in(Duration::from_millis(10), WorldEvent::ControllerTick);
+        let up = self.run_until(CONVERGENCE_TIMEOUT, |world| {
             let image = world.controller.image();
             world.nodes.keys().all(|id| image.is_active(*id))
         });
@@ -314,7 +314,7 @@ impl World {
         self.clients.stop_producing();
         let mut last = String::new();
         let mut next_look = Duration::ZERO;
-        let together = self.run_until(PATIENCE, |world| {
+        let together = self.run_until(CONVERGENCE_TIMEOUT, |world| {
             if world.queue.elapsed() < next_look {
                 return false;
             }
@@ -368,7 +368,7 @@ impl World {
         }
     }
 
-    fn happen(&mut self, happening: Happening) {
+    fn happen(&mut self, happening: WorldEvent) {
         if let Some((broker, run)) = process_of(&happening) {
             let node = &self.nodes[&broker];
             if node.run() != run || !node.is_up() {
@@ -380,80 +380,80 @@ impl World {
             }
         }
         match happening {
-            Happening::Deliver(envelope) => self.deliver(envelope),
-            Happening::FetchPoll { broker, run } => {
+            WorldEvent::Deliver(envelope) => self.deliver(envelope),
+            WorldEvent::FetchPoll { broker, run } => {
                 let again = self.between(15_000, 35_000);
-                self.plan_in(again, Happening::FetchPoll { broker, run });
+                self.plan_in(again, WorldEvent::FetchPoll { broker, run });
                 for partition in self.nodes[&broker].hosted() {
                     self.fetch_now(broker, partition);
                 }
             }
-            Happening::FetchTimeout {
+            WorldEvent::FetchTimeout {
                 broker,
                 partition,
                 request,
                 ticket,
                 ..
             } => self.fetch_timed_out(broker, partition, request, &ticket),
-            Happening::FlushDone {
+            WorldEvent::FlushDone {
                 broker, partition, ..
             } => self.flush_done(broker, partition),
-            Happening::AlterTimeout {
+            WorldEvent::AlterTimeout {
                 broker,
                 partition,
                 number,
                 ..
             } => self.alter_timed_out(broker, partition, number),
-            Happening::Tick { broker, run } => {
-                self.plan_in(Duration::from_millis(20), Happening::Tick { broker, run });
+            WorldEvent::Tick { broker, run } => {
+                self.plan_in(Duration::from_millis(20), WorldEvent::Tick { broker, run });
                 for partition in self.nodes[&broker].hosted() {
                     self.with_partition(broker, partition, |it, now, fx| it.tick(now, fx));
                 }
             }
-            Happening::Register { broker, run } => self.register(broker, run),
-            Happening::Heartbeat { broker, run } => self.heartbeat(broker, run),
-            Happening::Feed { broker, run } => self.feed(broker, run),
-            Happening::Checkpoint { broker, run } => {
+            WorldEvent::Register { broker, run } => self.register(broker, run),
+            WorldEvent::Heartbeat { broker, run } => self.heartbeat(broker, run),
+            WorldEvent::Feed { broker, run } => self.feed(broker, run),
+            WorldEvent::Checkpoint { broker, run } => {
                 self.plan_in(
                     Duration::from_millis(500),
-                    Happening::Checkpoint { broker, run },
+                    WorldEvent::Checkpoint { broker, run },
                 );
                 self.checkpoint(broker);
             }
-            Happening::DiskDied { broker, .. } => self.disk_died(broker),
-            Happening::Restart { broker, run } => {
+            WorldEvent::DiskDied { broker, .. } => self.disk_died(broker),
+            WorldEvent::Restart { broker, run } => {
                 let node = &self.nodes[&broker];
                 if node.run() == run && !node.is_up() {
                     self.start_process(broker);
                 }
             }
-            Happening::ConnectionLost { broker, run } => {
+            WorldEvent::ConnectionLost { broker, run } => {
                 let now = self.now();
                 self.controller.connection_lost(broker, run, now);
             }
-            Happening::ControllerTick => {
-                self.plan_in(Duration::from_millis(20), Happening::ControllerTick);
+            WorldEvent::ControllerTick => {
+                self.plan_in(Duration::from_millis(20), WorldEvent::ControllerTick);
                 let now = self.now();
                 self.decided(|controller, _| controller.former_ticks(now));
                 self.look_for_missing(now);
                 self.decided(|controller, _| controller.tick(now));
             }
-            Happening::FormerLearns => self.controller.former_learns(),
-            Happening::ControllerBack => {
+            WorldEvent::FormerLearns => self.controller.former_learns(),
+            WorldEvent::ControllerBack => {
                 let now = self.now();
                 if !self.controller.is_active() {
                     self.note(|| "another controller takes office".to_owned());
                     self.decided(|controller, _| controller.take_office(now));
                 }
             }
-            Happening::Produce { client } => self.produce(client),
-            Happening::ProduceTimeout { client, attempt } => {
+            WorldEvent::Produce { client } => self.produce(client),
+            WorldEvent::ProduceTimeout { client, attempt } => {
                 self.produce_timed_out(client, attempt)
             }
-            Happening::Consume { client } => self.consume(client),
-            Happening::Fault => self.fault(),
-            Happening::Mend { from, to } => self.network.mend(from, to),
-            Happening::HurtMove { partition } => self.hurt_move(partition),
+            WorldEvent::Consume { client } => self.consume(client),
+            WorldEvent::Fault => self.fault(),
+            WorldEvent::Mend { from, to } => self.network.mend(from, to),
+            WorldEvent::HurtMove { partition } => self.hurt_move(partition),
         }
     }
 
@@ -685,7 +685,8 @@ impl World {
         };
         for delay in self.network.arrivals(from, to, &mut self.random) {
             self.tally.messages += 1;
-            self.queue.plan(delay, Happening::Deliver(envelope.clone()));
+            self.queue
+                .plan(delay, WorldEvent::Deliver(envelope.clone()));
         }
     }
 
@@ -697,7 +698,7 @@ impl World {
                     return;
                 }
                 if let Some(pause) = node.pause_left(self.queue.elapsed()) {
-                    self.queue.plan(pause, Happening::Deliver(envelope));
+                    self.queue.plan(pause, WorldEvent::Deliver(envelope));
                     return;
                 }
                 self.broker_hears(broker, envelope.from, envelope.message);
@@ -836,7 +837,7 @@ impl World {
         self.queue.now()
     }
 
-    fn plan_in(&mut self, delay: Duration, happening: Happening) {
+    fn plan_in(&mut self, delay: Duration, happening: WorldEvent) {
         self.queue.plan(delay, happening);
     }
 
@@ -873,9 +874,9 @@ impl World {
 
     /// Mixes an event into the digest: when it happens, to whom, and how much chance has been used
     /// so far.
-    fn digest_event(&mut self, happening: &Happening) {
+    fn digest_event(&mut self, happening: &WorldEvent) {
         let whom = match (happening, process_of(happening)) {
-            (Happening::Deliver(envelope), _) => {
+            (WorldEvent::Deliver(envelope), _) => {
                 peer_number(envelope.from) << 32 | peer_number(envelope.to)
             }
             (_, Some((broker, run))) => (broker.0 as u64) << 32 | run,
@@ -927,18 +928,18 @@ fn peer_number(peer: Peer) -> u64 {
 }
 
 /// The process something happens to, if it happens to one.
-fn process_of(happening: &Happening) -> Option<(BrokerId, u64)> {
+fn process_of(happening: &WorldEvent) -> Option<(BrokerId, u64)> {
     match happening {
-        Happening::FetchPoll { broker, run }
-        | Happening::FetchTimeout { broker, run, .. }
-        | Happening::FlushDone { broker, run, .. }
-        | Happening::AlterTimeout { broker, run, .. }
-        | Happening::Tick { broker, run }
-        | Happening::Register { broker, run }
-        | Happening::Heartbeat { broker, run }
-        | Happening::Feed { broker, run }
-        | Happening::Checkpoint { broker, run }
-        | Happening::DiskDied { broker, run } => Some((*broker, *run)),
+        WorldEvent::FetchPoll { broker, run }
+        | WorldEvent::FetchTimeout { broker, run, .. }
+        | WorldEvent::FlushDone { broker, run, .. }
+        | WorldEvent::AlterTimeout { broker, run, .. }
+        | WorldEvent::Tick { broker, run }
+        | WorldEvent::Register { broker, run }
+        | WorldEvent::Heartbeat { broker, run }
+        | WorldEvent::Feed { broker, run }
+        | WorldEvent::Checkpoint { broker, run }
+        | WorldEvent::DiskDied { broker, run } => Some((*broker, *run)),
         _ => None,
     }
 }

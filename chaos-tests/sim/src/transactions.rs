@@ -1,12 +1,10 @@
-//! A world of its own for transactions: the coordinator's real state machine on a simulated
-//! partition, partitions with leaders that ask it, and producers that follow the protocol.
-//! Law: as in the other worlds, one thread, one queue, one seed.
+//! The transaction world: the coordinator's state machine on a simulated partition, partition
+//! leaders that verify with it, and producers that follow the protocol.
 //!
-//! Coordinators change without a reason, and the old one hears of it late. Questions and answers
-//! are lost, or arrive after who asked has asked again. Producers stand still for longer than their
-//! transactions may take, and others take over their ids. Then everything heals. What a transaction
-//! has written must count everywhere or nowhere, as its producer was told, and nothing may stay
-//! open.
+//! Coordinators change, and the old one learns of it late. Messages are lost or arrive after a
+//! retry. Producers pause beyond their timeout, and others take over their ids. After healing, each
+//! transaction must count in all its partitions or in none, as its producer was told, and none may
+//! stay open.
 
 mod coordinator;
 mod partitions;
@@ -39,7 +37,7 @@ const BUSY: Duration = Duration::from_secs(75);
 /// By then all have ended.
 const HEALED: Duration = Duration::from_secs(110);
 /// How long a producer waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// When a partition that did not take an outcome is told again.
 const RETRY: Duration = Duration::from_millis(100);
 
@@ -61,7 +59,7 @@ enum Event {
     /// The leader of a partition has heard whether the transaction may write there. Meanwhile so
     /// many have ended.
     Verified {
-        of: Asker,
+        of: PendingVerification,
         verdict: Result<(), ErrorCode>,
     },
     Answered {
@@ -91,7 +89,7 @@ enum Event {
 
 /// A leader that has asked a coordinator for a producer.
 #[derive(Clone, Debug)]
-struct Asker {
+struct PendingVerification {
     question: u64,
     partition: i32,
     written: Written,
@@ -113,7 +111,7 @@ pub fn run(seed: u64, options: Options) -> Outcome<Tally> {
 }
 
 /// A producer's question that has no answer yet.
-struct Asked {
+struct PendingRequest {
     question: u64,
     want: Want,
 }
@@ -122,7 +120,7 @@ struct World {
     queue: Queue<Event>,
     random: Random,
     clients: Vec<Client>,
-    asked: Vec<Option<Asked>>,
+    asked: Vec<Option<PendingRequest>>,
     /// Until then a producer stands still.
     paused: Vec<Duration>,
     /// The epoch of the coordinator that each producer asked last.
@@ -130,7 +128,7 @@ struct World {
     coordinators: Coordinators,
     partitions: Vec<Partition>,
     /// Leaders that wait for a coordinator, by the number of their question.
-    leaders: BTreeMap<u64, Asker>,
+    leaders: BTreeMap<u64, PendingVerification>,
     questions: u64,
     numbers: u64,
     /// What producers were told of their transactions.
@@ -330,11 +328,12 @@ impl World {
         };
         self.questions += 1;
         let question = self.questions;
-        self.asked[client] = Some(Asked {
+        self.asked[client] = Some(PendingRequest {
             question,
             want: want.clone(),
         });
-        self.queue.plan(PATIENCE, Event::GivesUp { question });
+        self.queue
+            .plan(REQUEST_TIMEOUT, Event::GivesUp { question });
         if !self.is_lost() {
             let latency = self.latency();
             let of = client;
@@ -363,7 +362,7 @@ impl World {
                     Ok(true) => Ok(Answer::Added),
                     Ok(false) => {
                         let markers = known.markers(written.producer);
-                        return self.verify(Asker {
+                        return self.verify(PendingVerification {
                             question,
                             partition,
                             written,
@@ -397,7 +396,7 @@ impl World {
 
     /// A leader asks the coordinator whether the partition is part of the transaction, or makes it
     /// so.
-    fn verify(&mut self, of: Asker) {
+    fn verify(&mut self, of: PendingVerification) {
         let Written { id, producer, .. } = of.written.clone();
         if of.written.adds {
             self.questions += 1;
@@ -426,7 +425,7 @@ impl World {
         self.queue.plan(latency, Event::Verified { of, verdict });
     }
 
-    fn verified(&mut self, of: &Asker, verdict: Result<(), ErrorCode>) {
+    fn verified(&mut self, of: &PendingVerification, verdict: Result<(), ErrorCode>) {
         let known = &mut self.partitions[of.partition as usize];
         let told = match verdict {
             Err(error) => Err(error),
@@ -507,7 +506,7 @@ impl World {
     }
 
     fn answered(&mut self, question: u64, told: Told) {
-        let waits = |asked: &Option<Asked>| {
+        let waits = |asked: &Option<PendingRequest>| {
             let asked = asked.as_ref();
             asked.is_some_and(|asked| asked.question == question)
         };

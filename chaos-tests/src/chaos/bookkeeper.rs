@@ -1,7 +1,5 @@
-//! Applications that consume, transform and produce with other people's clients: they book bank
-//! transfers, each in a process of its own.
-//! Law: whatever happens to one, it is for the others and for its successor to make good; nothing
-//! of it is asked here.
+//! Consume-transform-produce applications on stock clients. Each books bank transfers in its own
+//! process, and the others or its successor must recover when it fails.
 
 use std::fs::File;
 use std::process::Stdio;

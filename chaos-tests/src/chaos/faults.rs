@@ -1,8 +1,7 @@
-//! What may happen to processes, hosts, disks and clocks. Each fault is noted in the history when
-//! it begins and when it ends.
-//! Law: processes are ended and started by the cluster's own script, hosts cut apart by
-//! [`Network`]; disks and clocks fail by the files that programs of the chaos build look at, but
-//! for a disk that is full: it is one.
+//! Faults of processes, hosts, disks and clocks. The history records when each begins and ends.
+//!
+//! Processes are controlled through the cluster script and hosts through [`Network`]. Disk and
+//! clock faults are files that the chaos build reads, except that a full disk is really full.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};

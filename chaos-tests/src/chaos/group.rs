@@ -1,7 +1,5 @@
-//! A consumer group while the cluster is being hurt: members that follow the protocol over real
-//! connections and read with this project's consumer.
-//! Law: one member, one task, one question at a time. What it is told and what it reads is noted;
-//! what is made of it, the checkers say.
+//! Group members that speak the protocol over real connections and read with the Rust consumer.
+//! Each runs in its own task and records what it observes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +19,7 @@ use tokio::task::JoinHandle;
 use crate::member_wire as wire;
 use crate::workload::polled;
 use kuorum_checks::history::{Event, History, Membership};
-use kuorum_checks::member::{Ask, Member, Subscription, Told};
+use kuorum_checks::member::{Member, MemberRequest, MemberResponse, Subscription};
 
 /// The internal topic.
 const CONSUMER_OFFSETS: &str = "__consumer_offsets";
@@ -143,8 +141,8 @@ impl Reading {
             while self.order.stands_still.load(Ordering::Relaxed) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
-            let assigned = matches!(told, Told::Offsets(_));
-            let failed = matches!(told, Told::Outcome(Err(_)));
+            let assigned = matches!(told, MemberResponse::Offsets(_));
+            let failed = matches!(told, MemberResponse::Outcome(Err(_)));
             if self.member.hear(&ask, told, broker, sent) {
                 self.coordinator = None;
             }
@@ -198,8 +196,8 @@ impl Reading {
     }
 
     /// Asks the coordinator. Returns which broker that is.
-    async fn ask(&mut self, ask: &Ask) -> (i32, Told) {
-        let lost = Told::Outcome(Err(ErrorCode::NetworkException));
+    async fn ask(&mut self, ask: &MemberRequest) -> (i32, MemberResponse) {
+        let lost = MemberResponse::Outcome(Err(ErrorCode::NetworkException));
         if self.coordinator.is_none() {
             self.coordinator = self.find().await.ok();
         }

@@ -1,6 +1,5 @@
-//! A cluster under test, from its first process to the verdict: the place where a scenario happens.
-//! Law: it always ends the same way: everything is mended, read from the beginning, stopped, and
-//! its disks compared.
+//! The cluster that a scenario runs on. Every run ends the same way: the cluster heals, is read
+//! from the beginning and is stopped, and its disks are compared.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,8 @@
-//! Three hosts on one machine: a network namespace each, joined by a bridge, on which this process
-//! is the clients' host.
-//! Law: a packet from one host to another is lost by giving it a hardware address that nobody has:
-//! one way, at once, in silence, and with nothing but `ip`. What was made is deleted again.
+//! Three hosts on one machine: network namespaces on a bridge, with this process as the clients'
+//! host.
+//!
+//! A link is cut by giving it an unused hardware address, which drops packets silently in one
+//! direction and needs only `ip`.
 
 use std::process::Command;
 

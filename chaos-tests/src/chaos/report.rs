@@ -1,6 +1,5 @@
-//! One run on one page: what was broken when, who led, who was in sync, how many writes were
-//! acknowledged, and the verdict.
-//! Law: a single HTML file that loads nothing from anywhere, for screens that are light or dark.
+//! Renders a run as one self-contained HTML page: faults, leaders, ISR, acknowledgements and
+//! verdicts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

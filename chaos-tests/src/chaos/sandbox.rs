@@ -1,7 +1,5 @@
-//! A machine within the machine: the harness starts itself again in namespaces of its own for
-//! processes, mounts and the network.
-//! Law: whatever ends the harness, a kill included, the kernel then ends everything inside: no
-//! process, host or mount is left behind.
+//! Restarts the harness in its own process, mount and network namespaces. However the harness ends,
+//! the kernel then removes every process, host and mount inside.
 
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};

@@ -1,7 +1,5 @@
-//! Other people's producers beside our own: each is a process of its own, which streams with its
-//! own defaults and says what became of every record.
-//! Law: an outcome is what the client was told. What it was not told, or told as an error, is
-//! unknown.
+//! Producers on stock clients, each in its own process with default settings. A write that fails or
+//! gets no response is recorded as unknown.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

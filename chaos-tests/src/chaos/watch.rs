@@ -1,6 +1,5 @@
-//! What the controllers say of the partitions while a run goes on, and what every process has
-//! written into its log.
-//! Law: it only looks. What it could not see is not there.
+//! Observes a run without influencing it: partition state from the controllers, and the log of
+//! every process.
 
 use std::path::Path;
 use std::sync::Arc;

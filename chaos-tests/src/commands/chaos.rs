@@ -92,7 +92,7 @@ mod without {
     use super::Arguments;
 
     /// What came of one run.
-    enum Came {
+    enum MutationResult {
         /// It failed, and this is the first thing that it says about it.
         Failed(String),
         Held,
@@ -107,17 +107,17 @@ mod without {
             for rule in scenario.fails_without {
                 let rule = format!("{rule:?}");
                 let says = match one(scenario, &rule, arguments)? {
-                    Came::Failed(how) => {
+                    MutationResult::Failed(how) => {
                         missed += 1;
                         let how: String = how.chars().take(160).collect();
                         format!("failed, as it must: {how}")
                     }
-                    Came::NotRun(why) => format!("not run: {why}"),
-                    Came::Broke(how) => {
+                    MutationResult::NotRun(why) => format!("not run: {why}"),
+                    MutationResult::Broke(how) => {
                         broke += 1;
                         format!("COULD NOT BE RUN: {how}")
                     }
-                    Came::Held => {
+                    MutationResult::Held => {
                         held += 1;
                         "HELD, so it does not guard this rule".to_owned()
                     }
@@ -131,7 +131,7 @@ mod without {
     }
 
     /// The same program once more, in whose children one rule is off.
-    fn one(scenario: &Scenario, rule: &str, arguments: &Arguments) -> Result<Came> {
+    fn one(scenario: &Scenario, rule: &str, arguments: &Arguments) -> Result<MutationResult> {
         let report = arguments.report.join("without").join(rule);
         let output = Command::new(std::env::current_exe()?)
             .args(["chaos", "--scenario", scenario.name])
@@ -147,17 +147,17 @@ mod without {
             .skip_while(|line| !line.contains(scenario.name));
         let line = lines.next().unwrap_or_default();
         if let Some((_, why)) = line.split_once("not run: ") {
-            return Ok(Came::NotRun(why.to_owned()));
+            return Ok(MutationResult::NotRun(why.to_owned()));
         }
         if output.status.success() {
-            return Ok(Came::Held);
+            return Ok(MutationResult::Held);
         }
         let how = lines.next().unwrap_or_default().trim();
         if !line.contains("FAILED") || how.is_empty() {
             let error = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-            return Ok(Came::Broke(error));
+            return Ok(MutationResult::Broke(error));
         }
-        Ok(Came::Failed(how.to_owned()))
+        Ok(MutationResult::Failed(how.to_owned()))
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use indicatif::{ProgressBar, ProgressStyle};
 use kuorum_chaos_tests::admin::Admin;
-use kuorum_chaos_tests::cluster::{LocalCluster, Place, Process};
+use kuorum_chaos_tests::cluster::{ClusterOptions, LocalCluster, Process};
 use kuorum_chaos_tests::workload::{self, Stream};
 use kuorum_checks::history::History;
 
@@ -21,7 +21,7 @@ const PARTITIONS: i32 = 6;
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
     #[command(flatten)]
-    place: Place,
+    place: ClusterOptions,
 }
 
 #[tokio::main]

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Result;
-use kuorum_chaos_tests::cluster::Place;
+use kuorum_chaos_tests::cluster::ClusterOptions;
 use kuorum_chaos_tests::handover::Handover;
 
 /// Ends brokers that lead 60 partitions in good order, under 1,000 acks=all writes a second.
@@ -15,7 +15,7 @@ pub struct Arguments {
     #[arg(default_value_t = 1)]
     rounds: i32,
     #[command(flatten)]
-    place: Place,
+    place: ClusterOptions,
 }
 
 #[tokio::main]

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use kuorum_chaos_tests::cluster::Place;
-use kuorum_chaos_tests::stories::{KillTheLeader, WithoutAController};
+use kuorum_chaos_tests::cluster::ClusterOptions;
+use kuorum_chaos_tests::kills::{KillTheLeader, WithoutAController};
 
 /// Kills leaders, then all six processes at once, under a stream of acknowledged writes.
 #[derive(Debug, clap::Args)]
@@ -22,7 +22,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 10)]
     controllers: u32,
     #[command(flatten)]
-    place: Place,
+    place: ClusterOptions,
 }
 
 #[tokio::main]

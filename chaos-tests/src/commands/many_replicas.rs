@@ -1,10 +1,10 @@
-//! Usage: `harness many-replicas [PARTITIONS] [--open-files N]`: 10,000 partitions of three replicas under
-//! `ulimit -n 20000`, made, written to, stopped, killed, started and read, with what it takes.
+//! Creates 10,000 partitions of three replicas under `ulimit -n 20000`, then writes, stops, kills,
+//! restarts and reads, and prints the times.
 
 use std::time::Duration;
 
 use anyhow::Result;
-use kuorum_chaos_tests::cluster::Place;
+use kuorum_chaos_tests::cluster::ClusterOptions;
 use kuorum_chaos_tests::many_replicas::ManyReplicas;
 
 /// Fills a local cluster with replicas, restarts it, and says what that takes.
@@ -17,7 +17,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 20_000)]
     open_files: u32,
     #[command(flatten)]
-    place: Place,
+    place: ClusterOptions,
 }
 
 #[tokio::main]

@@ -1,5 +1,4 @@
-//! Stories with real processes, started by the very script behind `make up`. Cargo builds the
-//! programs before it runs any test of the workspace (`make test`).
+//! Tests of whole clusters. They need the programs that `make test` builds first.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -11,10 +10,10 @@ use kuorum_chaos_tests::admin::{Admin, http_client};
 use kuorum_chaos_tests::brokers::Brokers;
 use kuorum_chaos_tests::cluster::{LocalCluster, Process};
 use kuorum_chaos_tests::handover::{Handover, Policy};
+use kuorum_chaos_tests::kills::{KillTheLeader, WithoutAController};
 use kuorum_chaos_tests::many_replicas::ManyReplicas;
 use kuorum_chaos_tests::read_work_write::ReadWorkWrite;
-use kuorum_chaos_tests::stories::{KillTheLeader, WithoutAController};
-use kuorum_chaos_tests::teller::Teller;
+use kuorum_chaos_tests::transactional_producer::TransactionalProducer;
 use kuorum_client::{Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord, StartAt};
 
 const SETTLE: Duration = Duration::from_secs(90);
@@ -50,7 +49,7 @@ async fn a_transaction_takes_offsets_before_any_group_was_looked_up() -> anyhow:
     let folder = tempfile::tempdir()?;
     let cluster = cluster(&folder, 14_092);
     let brokers = Arc::new(Brokers::new(&cluster.bootstrap()?));
-    let mut producer = Teller::begin(brokers, Some("mirror"), "unused", 0).await?;
+    let mut producer = TransactionalProducer::begin(brokers, Some("mirror"), "unused", 0).await?;
     producer.add_offsets("of-another-cluster").await?;
     producer.end(true).await
 }

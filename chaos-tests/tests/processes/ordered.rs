@@ -15,7 +15,7 @@ use kuorum_client::{
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const ACCOUNTS: u64 = 40;
 
 /// What all members have done together.
@@ -97,7 +97,7 @@ impl Member {
 
     async fn stop(self) {
         self.handle.stop();
-        let ended = tokio::time::timeout(PATIENCE, self.run).await;
+        let ended = tokio::time::timeout(TIMEOUT, self.run).await;
         ended
             .expect("in time")
             .expect("no panic")
@@ -135,7 +135,7 @@ impl Stage {
     async fn wait_until(&self, what: &str, mut condition: impl FnMut() -> bool) {
         let looked = self
             .admin
-            .wait_until(PATIENCE, what, async || Ok(condition()));
+            .wait_until(TIMEOUT, what, async || Ok(condition()));
         looked.await.expect(what);
     }
 }
@@ -180,7 +180,7 @@ async fn members_and_brokers_go(stage: &Stage, cluster: &LocalCluster, strategy:
             written - 25 * ACCOUNTS
         };
         let enough = is_done.wait_for(|done| *done >= enough);
-        let waited = tokio::time::timeout(PATIENCE, enough).await.is_ok();
+        let waited = tokio::time::timeout(TIMEOUT, enough).await.is_ok();
         assert!(waited, "until {event}: {:?}", office.books());
         match event {
             "a broker dies" => cluster.kill(Process::Broker(1)).expect("it is killed"),
@@ -192,7 +192,7 @@ async fn members_and_brokers_go(stage: &Stage, cluster: &LocalCluster, strategy:
     first.stop().await;
     third.stop().await;
     cluster.start(Process::Broker(1)).expect("it is back");
-    let whole = stage.admin.wait_until_whole(topic, PATIENCE).await;
+    let whole = stage.admin.wait_until_whole(topic, TIMEOUT).await;
     whole.expect("the cluster is whole again");
     std::mem::take(&mut *office.books())
 }

@@ -1,5 +1,5 @@
-//! The night of the power cut, small: what the old leader has to cut off is set aside on it, and
-//! comes back once, whoever dies on the way.
+//! A small power cut: the old leader salvages the records that it truncates, and they are replayed
+//! exactly once even if brokers die meanwhile.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

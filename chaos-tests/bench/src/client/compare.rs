@@ -1,4 +1,4 @@
-//! Runs the loads in interleaved rounds, and holds the medians against their targets.
+//! Runs the loads in interleaved rounds and compares the medians with their targets.
 
 use std::env::current_exe;
 use std::path::{Path, PathBuf};

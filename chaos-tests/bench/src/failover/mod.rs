@@ -1,5 +1,5 @@
-//! `make bench-failover`: how long writes stop when a leader dies or freezes, for our own producer
-//! and for other people's, and where each millisecond goes.
+//! `make bench-failover`: how long writes stop when a leader dies or freezes, for the Rust producer
+//! and for stock clients, broken down by phase.
 
 mod page;
 

@@ -1,4 +1,4 @@
-//! The figures of a run as a table and as a page with pictures, beside what was wanted.
+//! Renders the results and their targets as a table and as an HTML page.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;

@@ -1,7 +1,5 @@
-//! Hundreds of group members in one process, each with a connection of its own, because a broker
-//! answers one request after the other and a member that joins waits for the rest.
-//! Law: what they do is up to [`Member`]; here it is carried to their coordinators, and what
-//! happened to them is told with its time.
+//! Runs hundreds of [`Member`]s in one process and timestamps their events. Each has its own
+//! connection, because a broker serves a connection's requests in order and a join blocks.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -11,7 +9,7 @@ use anyhow::{Context, Result};
 use kuorum_chaos_tests::brokers::{self, Brokers};
 use kuorum_chaos_tests::member_wire;
 use kuorum_checks::history::Membership;
-use kuorum_checks::member::{Member, Subscription, Told};
+use kuorum_checks::member::{Member, MemberResponse, Subscription};
 use kuorum_protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, TopicPartitions,
 };
@@ -31,7 +29,7 @@ const LEAVES: i32 = -1;
 
 /// Which protocol the members speak.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Speaks {
+pub enum GroupProtocol {
     Classic,
     /// KIP-848: the coordinator assigns.
     Consumer,
@@ -72,7 +70,7 @@ impl Crowd {
     /// So many members of each group join at once.
     pub fn join(
         brokers: &Arc<Brokers>,
-        speaks: Speaks,
+        speaks: GroupProtocol,
         groups: impl IntoIterator<Item = Subscription>,
         members: usize,
     ) -> Self {
@@ -92,8 +90,8 @@ impl Crowd {
                     tell: tell.clone(),
                 };
                 match speaks {
-                    Speaks::Classic => tasks.spawn(one.speak_classic()),
-                    Speaks::Consumer => tasks.spawn(one.speak_consumer()),
+                    GroupProtocol::Classic => tasks.spawn(one.speak_classic()),
+                    GroupProtocol::Consumer => tasks.spawn(one.speak_consumer()),
                 };
             }
         }
@@ -229,9 +227,9 @@ impl Carried {
                 Some(open) => open,
                 None => self.reach().await,
             };
-            let answer = member_wire::ask(&connection, &self.of, &ask, brokers::PATIENCE).await;
+            let answer = member_wire::ask(&connection, &self.of, &ask, brokers::TIMEOUT).await;
             let is_reached = answer.is_ok();
-            let told = answer.unwrap_or(Told::Outcome(Err(ErrorCode::NetworkException)));
+            let told = answer.unwrap_or(MemberResponse::Outcome(Err(ErrorCode::NetworkException)));
             if member.hear(&ask, told, broker, 0.0) || !is_reached {
                 tokio::time::sleep(RETRY).await;
             } else {

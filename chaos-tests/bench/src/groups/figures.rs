@@ -1,4 +1,4 @@
-//! What is measured on the cluster of this run, figure by figure.
+//! The individual measurements of consumer groups.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use kuorum_chaos_tests::admin::Admin;
 use kuorum_chaos_tests::brokers::{self, Brokers};
 use kuorum_chaos_tests::chaos::watch::{self, LogLine};
-use kuorum_chaos_tests::cluster::{LocalCluster, Place, Process};
+use kuorum_chaos_tests::cluster::{ClusterOptions, LocalCluster, Process};
 use kuorum_chaos_tests::member_wire;
 use kuorum_checks::history::Membership;
 use kuorum_checks::member::Subscription;
@@ -24,7 +24,7 @@ use kuorum_transport::Connection;
 use serde_json::json;
 use tokio::task::{JoinSet, block_in_place};
 
-use super::crowd::{Crowd, Speaks};
+use super::crowd::{Crowd, GroupProtocol};
 
 /// Kafka's defaults: how long an empty group waits for more members, and how often members of
 /// KIP-848 are heard of.
@@ -73,7 +73,7 @@ pub struct Bench {
 }
 
 impl Bench {
-    pub async fn begin(place: &Place) -> Result<Self> {
+    pub async fn begin(place: &ClusterOptions) -> Result<Self> {
         let cluster = place.cluster(".cluster-groups", 27_092)?.for_test();
         cluster.clean()?;
         cluster.up(format!("{SETTINGS} {}", place.set).trim())?;
@@ -103,14 +103,14 @@ impl Bench {
     pub async fn join(&self, table: &mut Table) -> Result<()> {
         for (speaks, name, delay, why) in [
             (
-                Speaks::Classic,
+                GroupProtocol::Classic,
                 "classic",
                 // Members that come during the first delay make it begin once more.
                 2 * FIRST_DELAY,
                 "twice group.initial.rebalance.delay.ms",
             ),
             (
-                Speaks::Consumer,
+                GroupProtocol::Consumer,
                 "KIP-848",
                 // At one heartbeat a member is told to give partitions back, at the next another
                 // one gets them.
@@ -199,7 +199,7 @@ impl Bench {
             let offsets = [(0, round as i64)];
             let request = member_wire::commit_of(&name, TOPIC, &nobody(), &offsets);
             let began = Instant::now();
-            taken(&member_wire::commit(&link, &request, brokers::PATIENCE).await?)?;
+            taken(&member_wire::commit(&link, &request, brokers::TIMEOUT).await?)?;
             commits.push(began.elapsed());
         }
         let p99 = |mut times: Vec<Duration>| {
@@ -232,7 +232,7 @@ impl Bench {
         const VICTIM: i32 = 1;
         let names = self.names("failover", COORDINATED, VICTIM).await?;
         let groups = names.iter().map(|name| group(name, 1));
-        let mut crowd = Crowd::join(&self.brokers, Speaks::Classic, groups, 1);
+        let mut crowd = Crowd::join(&self.brokers, GroupProtocol::Classic, groups, 1);
         crowd.settled().await?;
         let killed = Instant::now();
         block_in_place(|| self.cluster.kill(Process::Broker(VICTIM)))?;
@@ -280,7 +280,7 @@ impl Bench {
         const EACH: usize = 3;
         let names = (0..RESTARTED_UNDER).map(|number| format!("restart-{number}"));
         let groups = names.clone().map(|name| group(&name, 6));
-        let mut crowd = Crowd::join(&self.brokers, Speaks::Classic, groups, EACH);
+        let mut crowd = Crowd::join(&self.brokers, GroupProtocol::Classic, groups, EACH);
         crowd.settled().await?;
         crowd.so_far();
         let since = watch::wall_clock();
@@ -432,7 +432,7 @@ fn committers(
                     .collect();
                 let request = member_wire::commit_of(&name, TOPIC, &nobody(), &offsets);
                 loop {
-                    match member_wire::commit(&link, &request, brokers::PATIENCE).await? {
+                    match member_wire::commit(&link, &request, brokers::TIMEOUT).await? {
                         // The shard may be loading still.
                         Err(ErrorCode::CoordinatorLoadInProgress) => {}
                         outcome => break taken(&outcome)?,

@@ -1,5 +1,4 @@
-//! What a group costs that has nothing to read: its members say that they live, and ask for records
-//! that do not come.
+//! The CPU cost of a group that only sends heartbeats and empty fetches.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use kuorum_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic}
 use kuorum_transport::Connection;
 use tokio::task::{JoinSet, block_in_place};
 
-use super::crowd::{Crowd, Speaks};
+use super::crowd::{Crowd, GroupProtocol};
 use super::figures::{MEMBERS, TOPIC, group};
 
 const FETCH: i16 = 12;
@@ -31,7 +30,7 @@ const MOST_MEASURED: usize = 10;
 /// milliseconds a second.
 pub async fn cost(brokers: &Arc<Brokers>, pids: &[u32]) -> Result<f64> {
     let groups = [group("idle", MEMBERS)];
-    let mut crowd = Crowd::join(brokers, Speaks::Classic, groups, MEMBERS);
+    let mut crowd = Crowd::join(brokers, GroupProtocol::Classic, groups, MEMBERS);
     crowd.settled().await?;
     let leaders = brokers.led(TOPIC, MEMBERS as i32).await?;
     let answered = Arc::new(AtomicU64::new(0));

@@ -1,5 +1,4 @@
-//! The part of `make bench` that is about consumer groups: a cluster of three nodes, each figure
-//! with its limit. It ends with an error if one is missed.
+//! Benchmarks consumer groups on three nodes, and fails if a target is missed.
 
 mod crowd;
 mod figures;
@@ -10,7 +9,7 @@ use std::process::ExitCode;
 use crate::measure::{self, Table};
 use anyhow::Result;
 use clap::ValueEnum;
-use kuorum_chaos_tests::cluster::Place;
+use kuorum_chaos_tests::cluster::ClusterOptions;
 
 use figures::Bench;
 
@@ -24,7 +23,7 @@ pub struct Arguments {
     #[arg(long, env = "BENCH_PEER")]
     peer: Option<std::path::PathBuf>,
     #[command(flatten)]
-    place: Place,
+    place: ClusterOptions,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -1,4 +1,4 @@
-//! What is done to a cluster, whichever it is.
+//! The transactional load, which runs against Kuorum and Kafka alike.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::measure::processor_time;
 use anyhow::{Context, Result};
 use kuorum_chaos_tests::brokers::Brokers;
-use kuorum_chaos_tests::teller::Teller;
+use kuorum_chaos_tests::transactional_producer::TransactionalProducer;
 use kuorum_client::{Consumer, ConsumerConfig, StartAt, TopicPartition};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -110,7 +110,7 @@ async fn write(
             format!("teller-{number}"),
         );
         let id = is_transactional.then_some(&*id);
-        tellers.push(Teller::begin(brokers, id, TOPIC, PARTITIONS).await?);
+        tellers.push(TransactionalProducer::begin(brokers, id, TOPIC, PARTITIONS).await?);
     }
     let (end, mut all) = (Instant::now() + long, JoinSet::new());
     for (mut teller, first) in tellers.into_iter().zip(0..) {
@@ -165,7 +165,7 @@ async fn seen(bootstrap: &str) -> Result<Vec<f64>> {
         anyhow::Ok(seen)
     });
     let brokers = Arc::new(Brokers::new(bootstrap));
-    let mut teller = Teller::begin(brokers, Some("seen"), TOPIC, PARTITIONS).await?;
+    let mut teller = TransactionalProducer::begin(brokers, Some("seen"), TOPIC, PARTITIONS).await?;
     reads.wait_for(|reads| *reads).await?;
     let mut answered = Vec::new();
     for (number, partition) in (0..SEEN).zip((0..PARTITIONS).cycle()) {
@@ -203,7 +203,8 @@ async fn failover(bootstrap: &str, kill: &impl Fn(i32) -> Result<()>) -> Result<
             let mut tellers = Vec::new();
             for (id, partition) in ids.iter().zip((0..PARTITIONS).cycle()) {
                 let brokers = Arc::clone(&brokers);
-                let mut teller = Teller::begin(brokers, Some(id), TOPIC, PARTITIONS).await?;
+                let mut teller =
+                    TransactionalProducer::begin(brokers, Some(id), TOPIC, PARTITIONS).await?;
                 teller.write(partition, &records(0)).await?;
                 tellers.push(teller);
             }

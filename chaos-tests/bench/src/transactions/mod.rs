@@ -1,5 +1,5 @@
-//! The part of `make bench` that is about transactions: the same load on this cluster and, if there
-//! is one, on a peer; each figure with its limit. It ends with an error if one is missed.
+//! Benchmarks transactions on Kuorum and optionally on a peer cluster, and fails if a target is
+//! missed.
 
 mod load;
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::measure::{self, Peer, Table};
 use anyhow::{Context, Result};
-use kuorum_chaos_tests::cluster::{Place, Process};
+use kuorum_chaos_tests::cluster::{ClusterOptions, Process};
 use tokio::task::block_in_place;
 
 use load::{Figures, Rate, measure};
@@ -24,7 +24,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 5)]
     seconds: u64,
     #[command(flatten)]
-    place: Place,
+    place: ClusterOptions,
 }
 
 #[tokio::main]

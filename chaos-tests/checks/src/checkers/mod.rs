@@ -1,8 +1,8 @@
-//! What a history of real processes must show: one property, one file. The table of anomalies is
-//! Jepsen's for logs; beside it what transactions, replicas, leaders and the controllers' metadata
-//! must be like.
-//! Law: pure, and knows nothing of how the history came about but what was allowed to be lost. Each
-//! has a history it must refuse.
+//! Properties of a history, one per file: Jepsen's log anomalies, and rules for groups,
+//! transactions, replicas, leaders and metadata.
+//!
+//! A checker sees only the history and the losses that the run permits. Each is tested with a
+//! history that it must reject.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! For every property a history that it must refuse, and alone; and one that all accept. These are
-//! the mutations of the checkers: a property nobody can break proves nothing.
+//! Gives each checker a history that it must reject, and all of them one that they must accept.
 
 use super::*;
 use crate::history::Batch;

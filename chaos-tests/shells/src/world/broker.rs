@@ -1,7 +1,4 @@
-//! One broker process of the simulated world: all of `kuorum-broker`, from its log directories to
-//! its listeners.
-//! Law: nothing here stands in for the product but the doors: disk, network, clock, and the hands
-//! that flush.
+//! A whole `kuorum-broker` process. Only its disk, network, clock and flush threads are simulated.
 
 use std::future::pending;
 use std::sync::{Arc, Weak};

@@ -1,6 +1,5 @@
-//! A client of the brokers: the product's own producer and consumer, and what only an administrator
-//! asks for.
-//! Law: it says what it was told and shown, and judges nothing.
+//! The Rust producer and consumer, and some admin requests. It records what it observes and judges
+//! nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +19,7 @@ use kuorum_transport::{Clock, Instant};
 use super::Cluster;
 use super::broker::CLIENT_PORT;
 use crate::history::Told;
-use crate::ledger::{Fate, Place, value};
+use crate::ledger::{PartitionKey, WriteState, value};
 use crate::network::Roads;
 use crate::plan::{BROKERS, TOPICS, broker_host, client_host};
 
@@ -40,7 +39,7 @@ struct Client {
 }
 
 /// Every partition that records are sent to.
-pub(crate) fn places() -> impl Iterator<Item = Place> {
+pub(crate) fn places() -> impl Iterator<Item = PartitionKey> {
     TOPICS
         .iter()
         .flat_map(|topic| (0..topic.partitions).map(|partition| (topic.name.to_owned(), partition)))
@@ -151,7 +150,7 @@ impl Client {
         let mut number = 0;
         let mut topics = 0;
         let mut probed = 0;
-        let places: Vec<Place> = places().collect();
+        let places: Vec<PartitionKey> = places().collect();
         loop {
             self.pause(120).await;
             let orders = self.cluster.orders();
@@ -176,7 +175,12 @@ impl Client {
     }
 
     /// Sends a few records, whose outcome is noted when it comes.
-    async fn burst(self: &Arc<Self>, producer: &Producer, places: &[Place], number: &mut u64) {
+    async fn burst(
+        self: &Arc<Self>,
+        producer: &Producer,
+        places: &[PartitionKey],
+        number: &mut u64,
+    ) {
         for _ in 0..=self.clock.random_below(BURST) {
             let place = &places[self.clock.random_below(places.len() as u64) as usize];
             let outcome = self.send(producer, place, number).await;
@@ -195,7 +199,7 @@ impl Client {
     async fn send(
         &self,
         producer: &Producer,
-        place: &Place,
+        place: &PartitionKey,
         number: &mut u64,
     ) -> (String, Result<kuorum_client::Delivery, ProduceError>) {
         *number += 1;
@@ -211,12 +215,12 @@ impl Client {
 
     fn note(&self, value: &str, outcome: &Result<RecordMetadata, ProduceError>) -> bool {
         let mut ledger = self.cluster.ledger.lock();
-        let fate = match outcome {
-            Ok(place) => Fate::At(place.offset),
-            Err(error) if error.possibly_persisted() => Fate::Unknown,
-            Err(_) => Fate::Absent,
+        let state = match outcome {
+            Ok(place) => WriteState::At(place.offset),
+            Err(error) if error.possibly_persisted() => WriteState::Unknown,
+            Err(_) => WriteState::Absent,
         };
-        ledger.told(value, fate);
+        ledger.told(value, state);
         if let Err(error @ (ProduceError::Fenced(_) | ProduceError::Closed)) = outcome {
             ledger.violated(format!(
                 "producers-go-on: {value} was the last record of its producer: {error}"
@@ -226,7 +230,7 @@ impl Client {
     }
 
     /// A record for every partition; whether all were acknowledged.
-    async fn probe(&self, producer: &Producer, places: &[Place], number: &mut u64) -> bool {
+    async fn probe(&self, producer: &Producer, places: &[PartitionKey], number: &mut u64) -> bool {
         let mut deliveries = Vec::new();
         for place in places {
             deliveries.push(self.send(producer, place, number).await);
@@ -309,7 +313,7 @@ impl Client {
         let mut consumer = Consumer::over(self.roads.clone(), self.clock.clone(), settings);
         let places: Vec<_> = {
             let ledger = self.cluster.ledger.lock();
-            let at = |place: &Place| StartAt::Offset(ledger.position(&self.name, place));
+            let at = |place: &PartitionKey| StartAt::Offset(ledger.position(&self.name, place));
             places()
                 .map(|place| {
                     let start = at(&place);

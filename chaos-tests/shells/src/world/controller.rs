@@ -1,6 +1,5 @@
-//! One controller process of the simulated world: the rooms of production, wired as
-//! `Controller::start` does.
-//! Law: nothing here stands in for the product but the doors: disk, network, clock.
+//! A controller process, wired as `Controller::start` does. Only its disk, network and clock are
+//! simulated.
 
 use std::collections::BTreeMap;
 use std::future::pending;

@@ -1,7 +1,7 @@
-//! A broker that only the controllers know, and that holds nothing: it registers, sends heartbeats,
-//! keeps a session open, follows the log, and passes on what its clients ask for.
-//! Law: it believes nothing it was not told. An attempt without an answer may have come to pass, so
-//! it asks again until somebody knows.
+//! A stand-in broker without partitions. It registers, sends heartbeats, keeps a session open,
+//! follows the metadata log and forwards admin requests.
+//!
+//! A request without a response may have taken effect, so it is retried until its outcome is known.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

@@ -1,5 +1,4 @@
-//! What happens in a simulated cluster, as far as a property speaks of it.
-//! Law: an event says what was seen, never whether that is right.
+//! The events that checkers observe. An event reports what happened and never judges it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,5 @@
-//! What was ever visible, and what unclean elections took back of it.
-//! Law: what an unclean election abandons is no promise any more; everything before it is one for
-//! ever.
+//! The records that were ever visible. All of them must stay, except those that an unclean election
+//! truncated.
 
 use kuorum_protocol::{LeaderEpoch, Offset};
 

@@ -1,7 +1,5 @@
-//! What must hold while the simulated cluster is being hurt, and after it has healed: one property,
-//! one file.
-//! Law: a checker sees what happened and how things stand; it never touches the cluster. Letters
-//! and numbers are the rows of the replication section of the project's correctness notes.
+//! Properties of the replication world, during faults and after healing, one per file. A checker
+//! sees events and snapshots, and never changes the cluster.
 //!
 //! An unclean election may lose what the elected leader did not have at that moment, and nothing
 //! else. From then on that end of the history is abandoned: what leaders of earlier epochs said or

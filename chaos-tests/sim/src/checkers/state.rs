@@ -1,5 +1,4 @@
-//! How a simulated cluster stands at one moment: what was decided, and what each replica has.
-//! Law: looked at from outside; nobody in the cluster sees all of this at once.
+//! A snapshot of the simulated cluster: the controllers' decisions and the state of every replica.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,6 +1,5 @@
-//! For each property that no single rule, switched off, is sure to break first: histories that it
-//! must refuse, and alone; and their likes that all accept. A property nobody can break proves
-//! nothing.
+//! Histories that a checker must reject, and similar ones that all must accept. They cover the
+//! checkers that no disabled rule is sure to trip first.
 
 use std::sync::Arc;
 

@@ -1,6 +1,5 @@
-//! Three brokers, of which one leads the groups' partition, and the controllers that say which.
-//! Law: a batch is committed or gone once and for all. What a broker does that no longer leads
-//! reaches nobody else.
+//! Three brokers, one of which leads the group's offsets partition. A batch is either committed or
+//! lost for good, and a deposed leader's writes reach nobody.
 
 use std::time::Duration;
 
@@ -9,12 +8,12 @@ use kuorum_coordinator::{Answer, Effects, Machine, Outcome, Settings, Shard, Wri
 use kuorum_protocol::Now;
 use kuorum_protocol::error_code::ErrorCode;
 
-use super::questions::{commits, commits_in, put};
-use super::{GROUP, Place};
+use super::requests::{commits, commits_in, put};
+use super::{GROUP, ProcessId};
 use crate::queue::Queue;
 use crate::random::Random;
 use kuorum_checks::history::Membership;
-use kuorum_checks::member::{Ask, Told};
+use kuorum_checks::member::{MemberRequest, MemberResponse};
 
 const BROKERS: usize = 3;
 const TICK: Duration = Duration::from_millis(100);
@@ -96,7 +95,7 @@ pub(super) struct Coordinators {
     settings: Settings,
 }
 
-type Answers = Vec<(u64, Told)>;
+type Answers = Vec<(u64, MemberResponse)>;
 type Plan = Queue<super::Event>;
 
 fn millis(random: &mut Random, from: usize, to: usize) -> Duration {
@@ -128,9 +127,9 @@ impl Coordinators {
         u64::from(self.agreed.epoch)
     }
 
-    fn place(&self, broker: usize) -> Place {
+    fn place(&self, broker: usize) -> ProcessId {
         let life = self.brokers[broker].life;
-        Place { broker, life }
+        ProcessId { broker, life }
     }
 
     fn plan(&self, broker: usize, after: Duration, what: Event, queue: &mut Plan) {
@@ -138,12 +137,12 @@ impl Coordinators {
         queue.plan(after, super::Event::Broker { at, what });
     }
 
-    pub(super) fn is_up(&self, place: Place) -> bool {
+    pub(super) fn is_up(&self, place: ProcessId) -> bool {
         let broker = &self.brokers[place.broker];
         broker.is_up && broker.life == place.life
     }
 
-    pub(super) fn is_loading(&self, place: Place) -> bool {
+    pub(super) fn is_loading(&self, place: ProcessId) -> bool {
         let led = self.brokers[place.broker].led.as_ref();
         led.is_some_and(|led| led.shard.is_none())
     }
@@ -152,7 +151,7 @@ impl Coordinators {
     /// others.
     pub(super) fn stands_still(
         &self,
-        place: Place,
+        place: ProcessId,
         event: &super::Event,
         now: Duration,
     ) -> Option<Duration> {
@@ -169,7 +168,7 @@ impl Coordinators {
     }
 
     /// Where a member finds the coordinator: some broker tells it, as far as it knows.
-    pub(super) fn find(&self, random: &mut Random, now: Duration) -> Option<Place> {
+    pub(super) fn find(&self, random: &mut Random, now: Duration) -> Option<ProcessId> {
         let asked = &self.brokers[random.below(BROKERS)];
         if !asked.is_up || asked.paused > now {
             return None;
@@ -218,7 +217,7 @@ impl Coordinators {
     /// Something happens at a broker. Returns who is answered.
     pub(super) fn happens(
         &mut self,
-        at: Place,
+        at: ProcessId,
         what: Event,
         queue: &mut Plan,
         random: &mut Random,
@@ -352,22 +351,22 @@ impl Coordinators {
     /// A member asks, perhaps in a transaction. Returns who is answered.
     pub(super) fn ask(
         &mut self,
-        to: Place,
+        to: ProcessId,
         question: u64,
-        ask: Ask,
+        ask: MemberRequest,
         producer: Option<Producer>,
         queue: &mut Plan,
         random: &mut Random,
     ) -> Answers {
         let now = queue.now();
         let mut fx = Effects::default();
-        let told = |outcome: Outcome| vec![(question, Told::Outcome(outcome))];
+        let told = |outcome: Outcome| vec![(question, MemberResponse::Outcome(outcome))];
         let shard = match &mut self.brokers[to.broker].led {
             None => return told(Err(ErrorCode::NotCoordinator)),
             Some(Led { shard: None, .. }) => {
                 return told(match ask {
-                    Ask::Heartbeat(_) => Ok(Answer::Done),
-                    Ask::Sync(_) => Err(ErrorCode::RebalanceInProgress),
+                    MemberRequest::Heartbeat(_) => Ok(Answer::Done),
+                    MemberRequest::Sync(_) => Err(ErrorCode::RebalanceInProgress),
                     _ => Err(ErrorCode::CoordinatorLoadInProgress),
                 });
             }
@@ -376,7 +375,7 @@ impl Coordinators {
             }) => shard,
         };
         let told = match (ask, producer) {
-            (Ask::Commit(who, offsets), Some(producer)) => {
+            (MemberRequest::Commit(who, offsets), Some(producer)) => {
                 let commits = commits(offsets);
                 shard.commit_in_transaction(GROUP, &who, producer, commits, question, now, &mut fx);
                 None
@@ -400,7 +399,8 @@ impl Coordinators {
         let mut answers = Vec::new();
         while !fx.writes.is_empty() || !fx.answers.is_empty() {
             let told = std::mem::take(&mut fx.answers).into_iter();
-            answers.extend(told.map(|(question, outcome)| (question, Told::from(outcome))));
+            answers
+                .extend(told.map(|(question, outcome)| (question, MemberResponse::from(outcome))));
             for write in std::mem::take(&mut fx.writes) {
                 let cut = self.brokers[broker].cut > queue.elapsed();
                 let Some(led) = &mut self.brokers[broker].led else {

@@ -1,10 +1,8 @@
-//! Every order of events of a small group: two members, two partitions, a coordinator that is
-//! replaced once, and mishaps.
-//! Law: nothing is drawn. In each state everything that can happen next does happen; a state that
-//! was seen before is not gone on from again.
+//! Explores every order of events for two members, two partitions, one coordinator change and a
+//! bounded number of faults. Nothing is random, and each state is visited once.
 //!
-//! What nobody else can notice is no event of its own: a question arrives when it is asked, an
-//! answer when it is given. Time passes only when nothing else can happen, or as a mishap.
+//! Steps that nobody else can observe are merged: requests and responses arrive at once. Time
+//! passes only when nothing else can happen, or as a fault.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt::{self, Write as _};
@@ -16,12 +14,12 @@ use kuorum_coordinator::{Effects, Machine, Outcome, Settings, Shard};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Monotonic, Now, Timestamp};
 
-use super::questions::{commits_in, put};
+use super::requests::{commits_in, put};
 use super::{GROUP, TOPIC};
 use crate::checkers::Violation;
 use kuorum_checks::checkers::{self, Checker, Run};
 use kuorum_checks::history::{Entry, Event as Noted, Membership};
-use kuorum_checks::member::{Ask, Member, Subscription, Told};
+use kuorum_checks::member::{Member, MemberRequest, MemberResponse, Subscription};
 
 const MEMBERS: usize = 2;
 const PARTITIONS: i32 = 2;
@@ -78,7 +76,7 @@ struct Client {
     round: u32,
     /// So many ids were given to it.
     ids: u32,
-    asked: Option<Ask>,
+    asked: Option<MemberRequest>,
     sent: Duration,
     /// The coordinator that it asks.
     knows: usize,
@@ -414,7 +412,7 @@ impl State {
         true
     }
 
-    fn puts(&mut self, number: usize, ask: Ask, is_heard: bool) {
+    fn puts(&mut self, number: usize, ask: MemberRequest, is_heard: bool) {
         let client = &mut self.clients[number];
         client.asked = Some(ask.clone());
         client.sent = self.now;
@@ -426,12 +424,12 @@ impl State {
             // The answer comes to nobody.
             client.round += 1;
         }
-        if matches!(&ask, Ask::Join(join) if join.member_id.is_empty()) {
+        if matches!(&ask, MemberRequest::Join(join) if join.member_id.is_empty()) {
             client.ids += 1;
         }
         let unique = format!("{}.{}", client.life, client.ids);
         let which = client.knows;
-        let mut told = Some(Told::Outcome(Err(ErrorCode::NotCoordinator)));
+        let mut told = Some(MemberResponse::Outcome(Err(ErrorCode::NotCoordinator)));
         self.act(which, |shard, now, fx| {
             told = put(shard, ask, question, unique, now, fx);
         });
@@ -472,7 +470,7 @@ impl State {
             member: number,
             round,
         };
-        let lost = Told::Outcome(Err(ErrorCode::NetworkException));
+        let lost = MemberResponse::Outcome(Err(ErrorCode::NetworkException));
         self.hears(which, question, lost);
         self.clients[number].round += 1;
     }
@@ -506,11 +504,11 @@ impl State {
     fn answer(&mut self, which: usize, answers: Vec<(Question, Outcome)>) {
         self.answered += answers.len();
         for (question, outcome) in answers {
-            self.hears(which, question, Told::from(outcome));
+            self.hears(which, question, MemberResponse::from(outcome));
         }
     }
 
-    fn hears(&mut self, which: usize, question: Question, told: Told) {
+    fn hears(&mut self, which: usize, question: Question, told: MemberResponse) {
         let leader = self.leader;
         let client = &mut self.clients[question.member];
         if client.round != question.round {

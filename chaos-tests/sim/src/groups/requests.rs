@@ -1,5 +1,5 @@
-//! What members ask, on its way to a shard, and the answers on their way back.
-//! Law: a question is answered once, or given up.
+//! Carries members' requests to a shard and the responses back. Each request gets one response or
+//! times out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,23 +11,28 @@ use kuorum_coordinator::{Answer, Commit, Effects, OffsetsWanted, Shard};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{LeaderEpoch, Now, Offset};
 
-use super::{Asked, Client, Event, GROUP, PATIENCE, Place, REBALANCE, TOPIC, World, new_client};
+use super::{
+    Client, Event, GROUP, PendingRequest, ProcessId, REBALANCE, REQUEST_TIMEOUT, TOPIC, World,
+    new_client,
+};
 use kuorum_checks::history::{Event as Noted, Membership};
-use kuorum_checks::member::{Ask, Told};
+use kuorum_checks::member::{MemberRequest, MemberResponse};
 
 impl World {
-    pub(super) fn ask(&mut self, number: usize, to: Place, mut ask: Ask) {
+    pub(super) fn ask(&mut self, number: usize, to: ProcessId, mut ask: MemberRequest) {
         self.questions += 1;
         let question = self.questions;
-        if let Ask::Commit(who, _) = &mut ask {
+        if let MemberRequest::Commit(who, _) = &mut ask {
             who.connection = self.clients[number].connection;
         }
         let patience = match ask {
-            Ask::Join(_) | Ask::Sync(_) => REBALANCE + PATIENCE,
-            _ => PATIENCE,
+            MemberRequest::Join(_) | MemberRequest::Sync(_) => REBALANCE + REQUEST_TIMEOUT,
+            _ => REQUEST_TIMEOUT,
         };
         let mut transaction = None;
-        if let (Some(transactions), Ask::Commit(_, offsets)) = (&mut self.transactions, &ask) {
+        if let (Some(transactions), MemberRequest::Commit(_, offsets)) =
+            (&mut self.transactions, &ask)
+        {
             let client = &mut self.clients[number];
             client.producer = client.producer.or_else(|| transactions.begin(number));
             let Some(producer) = client.producer else {
@@ -39,7 +44,7 @@ impl World {
             transaction = Some((producer, processed.collect(), false));
         }
         let producer = transaction.as_ref().map(|(producer, ..)| *producer);
-        self.clients[number].asked = Some(Asked {
+        self.clients[number].asked = Some(PendingRequest {
             transaction,
             question,
             ask: ask.clone(),
@@ -59,14 +64,14 @@ impl World {
 
     pub(super) fn arrives(
         &mut self,
-        to: Place,
+        to: ProcessId,
         question: u64,
-        ask: Ask,
+        ask: MemberRequest,
         producer: Option<Producer>,
     ) {
         // Of a connection that was closed, a broker that stood still finds the requests all the
         // same. The others change nothing that lasts.
-        if self.who_asked(question).is_none() && !matches!(ask, Ask::Commit(..)) {
+        if self.who_asked(question).is_none() && !matches!(ask, MemberRequest::Commit(..)) {
             return;
         }
         if !self.coordinators.is_up(to) {
@@ -84,7 +89,7 @@ impl World {
         if let (Some(transactions), Some(producer)) = (&mut self.transactions, producer)
             && let Err(error) = transactions.add(producer, now)
         {
-            return self.send(vec![(question, Told::Outcome(Err(error)))]);
+            return self.send(vec![(question, MemberResponse::Outcome(Err(error)))]);
         }
         let (queue, random) = (&mut self.queue, &mut self.random);
         let answers = self
@@ -102,10 +107,10 @@ impl World {
         self.clients.iter().position(waits)
     }
 
-    pub(super) fn send(&mut self, answers: Vec<(u64, Told)>) {
+    pub(super) fn send(&mut self, answers: Vec<(u64, MemberResponse)>) {
         for (question, told) in answers {
             if self.is_hurt() && self.random.below(100) == 0 {
-                self.keeps_waiting("lost", question, REBALANCE + PATIENCE);
+                self.keeps_waiting("lost", question, REBALANCE + REQUEST_TIMEOUT);
                 continue;
             }
             let latency = self.latency(question);
@@ -113,7 +118,7 @@ impl World {
         }
     }
 
-    pub(super) fn answered(&mut self, question: u64, told: Option<Told>) {
+    pub(super) fn answered(&mut self, question: u64, told: Option<MemberResponse>) {
         let Some(number) = self.who_asked(question) else {
             return;
         };
@@ -130,9 +135,9 @@ impl World {
         let Some(mut asked) = client.asked.take() else {
             return;
         };
-        let mut told = told.unwrap_or(Told::Outcome(Err(ErrorCode::NetworkException)));
+        let mut told = told.unwrap_or(MemberResponse::Outcome(Err(ErrorCode::NetworkException)));
         if let Some((producer, processed, is_staged)) = &mut asked.transaction {
-            if let Told::Outcome(Ok(_)) = told
+            if let MemberResponse::Outcome(Ok(_)) = told
                 && !*is_staged
             {
                 // Its transaction stays open while it still has something to write.
@@ -141,13 +146,13 @@ impl World {
                 let more = Duration::from_millis(self.random.below(300) as u64);
                 return self.queue.plan(more, Event::Answered { question, told });
             }
-            let is_ok = matches!(told, Told::Outcome(Ok(_)));
+            let is_ok = matches!(told, MemberResponse::Outcome(Ok(_)));
             let transactions = self.transactions.as_mut();
             let ended = transactions.and_then(|all| all.end(*producer, is_ok.then_some(processed)));
             client.producer = ended;
             if ended.is_none() {
                 // It was given up: what it has read since its last commit is to be read again.
-                told = Told::Outcome(Err(ErrorCode::IllegalGeneration));
+                told = MemberResponse::Outcome(Err(ErrorCode::IllegalGeneration));
             }
             // The group does not take a commit of a transaction for a sign of life.
             asked.sent = 0.0;
@@ -204,27 +209,27 @@ pub(super) fn commits(offsets: Vec<(i32, i64)>) -> Vec<Commit> {
 /// effects.
 pub(super) fn put<T>(
     shard: &mut Shard<T>,
-    ask: Ask,
+    ask: MemberRequest,
     token: T,
     unique: String,
     now: Now,
     fx: &mut Effects<T>,
-) -> Option<Told> {
+) -> Option<MemberResponse> {
     let outcome = match ask {
-        Ask::Join(mut join) => {
+        MemberRequest::Join(mut join) => {
             join.unique = unique;
             shard.join(GROUP, join, token, now, fx);
             return None;
         }
-        Ask::Sync(sync) => {
+        MemberRequest::Sync(sync) => {
             shard.sync(GROUP, sync, token, now, fx);
             return None;
         }
-        Ask::Commit(who, offsets) => {
+        MemberRequest::Commit(who, offsets) => {
             shard.commit(GROUP, &who, commits(offsets), token, now, fx);
             return None;
         }
-        Ask::Offsets(partitions) => {
+        MemberRequest::Offsets(partitions) => {
             let wanted = OffsetsWanted {
                 member_id: None,
                 member_epoch: -1,
@@ -234,10 +239,10 @@ pub(super) fn put<T>(
             shard.fetch_offsets(GROUP, wanted, token, fx);
             return None;
         }
-        Ask::Heartbeat(who) => shard.heartbeat(GROUP, &who, now),
-        Ask::Leave(who) => shard.leave(GROUP, &[who], now, fx).remove(0),
+        MemberRequest::Heartbeat(who) => shard.heartbeat(GROUP, &who, now),
+        MemberRequest::Leave(who) => shard.leave(GROUP, &[who], now, fx).remove(0),
     };
-    Some(Told::Outcome(outcome.map(|()| Answer::Done)))
+    Some(MemberResponse::Outcome(outcome.map(|()| Answer::Done)))
 }
 
 /// The commits among records of the groups' partition.

@@ -1,6 +1,5 @@
-//! The coordinator of the members' transactions, which is always there: its markers arrive when the
-//! groups' partition has a leader.
-//! Law: a transaction has one outcome, and every record is processed in one that was committed.
+//! An always available transaction coordinator, whose markers arrive when the offsets partition has
+//! a leader. It checks that every record is processed in exactly one committed transaction.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

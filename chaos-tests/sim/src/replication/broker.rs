@@ -1,5 +1,5 @@
-//! A broker in the simulation: a disk that outlives processes, and the process of the moment. Its
-//! replicas are the set that runs in production; what they ask for happens here as events.
+//! A simulated broker: a disk that outlives processes, and the current process. It runs the
+//! production `ReplicaSet`, whose effects become events.
 
 mod fetcher;
 mod hosted;
@@ -22,7 +22,7 @@ use kuorum_storage::{LogDirs, SimDir};
 
 use crate::checkers::{PartitionNumber, ReplicaState};
 use crate::random::Random;
-use hosted::Hands;
+use hosted::EffectQueue;
 pub(super) use hosted::{Hosted, Replica};
 
 /// Whose log directories they are.
@@ -63,7 +63,7 @@ pub(super) struct Process {
     caught_up: bool,
     /// What has changed since the replicas were told; `None` before the first time.
     news: Option<MetadataDelta>,
-    replicas: ReplicaSet<Hands>,
+    replicas: ReplicaSet<EffectQueue>,
     opened: Opened,
     /// Replicas of which it found nothing although there had been something, or that never had
     /// anything, until they are in sync.
@@ -85,7 +85,7 @@ struct Leaving {
 }
 
 /// How long a process waits for leave.
-const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(6);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);
 /// So many heartbeats without an answer, and it does not wait for one.
 const UNHEARD_MOST: u32 = 15;
 

@@ -1,5 +1,5 @@
-//! Producers and consumers: they know what metadata told them, try again, and never know more than
-//! they were answered.
+//! Simulated producers and consumers. They route by metadata, retry, and know only what responses
+//! told them.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use kuorum_replication::acks::Acks;
 use super::network::{Message, Peer, Read};
 use super::plan::Plan;
 use super::records::{self, Idempotence};
-use super::{Happening, World};
+use super::{World, WorldEvent};
 use crate::checkers::{Event, PartitionNumber};
 
 /// All clients, by number.
@@ -156,8 +156,8 @@ impl World {
         for client in 0..self.clients.all.len() {
             let delay = self.between(1_000, 50_000);
             let happening = match &self.clients.all[client] {
-                Client::Producer(_) => Happening::Produce { client },
-                _ => Happening::Consume { client },
+                Client::Producer(_) => WorldEvent::Produce { client },
+                _ => WorldEvent::Consume { client },
             };
             self.plan_in(delay, happening);
         }
@@ -168,7 +168,7 @@ impl World {
         for client in 0..self.clients.all.len() {
             if self.clients.producer(client).is_some() {
                 let delay = self.between(1_000, 50_000);
-                self.plan_in(delay, Happening::Produce { client });
+                self.plan_in(delay, WorldEvent::Produce { client });
             }
         }
     }
@@ -236,7 +236,7 @@ impl World {
             let question = Message::Metadata { client, partition };
             self.send(Peer::Client(client), Peer::Broker(broker), None, question);
             let again = self.between(10_000, 80_000);
-            return self.plan_in(again, Happening::Produce { client });
+            return self.plan_in(again, WorldEvent::Produce { client });
         };
         producer.attempt += 1;
         let attempt = producer.attempt;
@@ -257,7 +257,7 @@ impl World {
             true => self.between(500_000, 900_000),
             false => self.between(1_000, 20_000),
         };
-        self.plan_in(patience, Happening::ProduceTimeout { client, attempt });
+        self.plan_in(patience, WorldEvent::ProduceTimeout { client, attempt });
         self.send(Peer::Client(client), Peer::Broker(leader), None, message);
     }
 
@@ -283,7 +283,7 @@ impl World {
         producer.last_answer = Some(Err(error));
         producer.leader = None;
         producer.attempt += 1;
-        self.plan_in(pause, Happening::Produce { client });
+        self.plan_in(pause, WorldEvent::Produce { client });
     }
 
     fn produce_answered(&mut self, client: usize, attempt: u64, result: Result<Offset, ErrorCode>) {
@@ -305,7 +305,7 @@ impl World {
                 if let Some(idempotence) = &mut producer.idempotence {
                     idempotence.sequence = idempotence.sequence.plus(sent as i32);
                 }
-                self.plan_in(pause, Happening::Produce { client });
+                self.plan_in(pause, WorldEvent::Produce { client });
             }
             Err(code @ (ErrorCode::OutOfOrderSequenceNumber | ErrorCode::InvalidProducerEpoch)) => {
                 // Records acknowledged by the leader alone, or given up by an unclean election, are
@@ -320,7 +320,7 @@ impl World {
                     all: acks == Acks::All,
                     code,
                 });
-                self.plan_in(pause, Happening::Produce { client });
+                self.plan_in(pause, WorldEvent::Produce { client });
             }
             Err(code) => self.produce_unknown(client, code, pause + Duration::from_millis(20)),
         }
@@ -329,7 +329,7 @@ impl World {
     /// A consumer, wanderer or poller asks for more.
     pub(super) fn consume(&mut self, client: usize) {
         let pause = self.between(10_000, 80_000);
-        self.plan_in(pause, Happening::Consume { client });
+        self.plan_in(pause, WorldEvent::Consume { client });
         let partition = match &self.clients.all[client] {
             Client::Consumer { partition, .. }
             | Client::Wanderer { partition, .. }

@@ -1,8 +1,8 @@
-//! The controllers as a linear log: each decision is the product of `control`, each batch is
-//! applied to one image, and brokers see the log later. What Raft does is assumed; that it may be
-//! away for a while, and come back under another epoch with everything forgotten that was not
-//! recorded, is not. Nor is that one who has left office does not know it yet: for a while he goes
-//! on deciding, from what he knew, and the log must show that he no longer counts.
+//! The controllers, modelled as one linear log of batches from `control` that brokers see late.
+//!
+//! Raft is assumed to be correct. The active controller may disappear and return in a new epoch
+//! without its unrecorded state. A deposed one keeps deciding for a while, and its batches must be
+//! ignored.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

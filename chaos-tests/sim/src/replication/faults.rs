@@ -1,6 +1,5 @@
-//! The weather: what goes wrong, when, and for how long.
-//! Law: nothing is done here that could excuse a loss. A disk, or a page cache that was counted on,
-//! is taken away only from a member whose place in the ISR somebody else can take.
+//! Chooses and injects faults. None may excuse a loss: a disk or page cache is destroyed only if
+//! another replica can take that member's place in the ISR.
 
 use std::time::Duration;
 
@@ -9,14 +8,14 @@ use kuorum_replication::Durability;
 
 use super::network::Peer;
 use super::plan::TELEMETRY;
-use super::{Happening, World};
+use super::{World, WorldEvent};
 use crate::checkers::{Event, PartitionNumber};
 
 impl World {
     pub(super) fn plan_fault(&mut self) {
         let every = self.plan.faults.every.as_micros() as u64;
         let delay = self.between(every / 4, every * 2);
-        self.plan_in(delay, Happening::Fault);
+        self.plan_in(delay, WorldEvent::Fault);
     }
 
     /// Something goes wrong.
@@ -144,7 +143,7 @@ impl World {
                 self.network.cut(me, other);
                 self.plan_in(
                     span,
-                    Happening::Mend {
+                    WorldEvent::Mend {
                         from: me,
                         to: other,
                     },
@@ -154,7 +153,7 @@ impl World {
                 self.network.cut(other, me);
                 self.plan_in(
                     span,
-                    Happening::Mend {
+                    WorldEvent::Mend {
                         from: other,
                         to: me,
                     },
@@ -202,7 +201,7 @@ impl World {
         let others: Vec<BrokerId> = self.nodes.keys().copied().collect();
         for to in others.into_iter().map(Peer::Broker) {
             self.network.cut(from, to);
-            self.plan_in(span, Happening::Mend { from, to });
+            self.plan_in(span, WorldEvent::Mend { from, to });
         }
     }
 
@@ -212,10 +211,10 @@ impl World {
         self.controller.leave_office(knows);
         if !knows {
             let until = self.between(200_000, 2_500_000);
-            self.plan_in(until, Happening::FormerLearns);
+            self.plan_in(until, WorldEvent::FormerLearns);
         }
         let delay = self.between(50_000, 1_500_000);
-        self.plan_in(delay, Happening::ControllerBack);
+        self.plan_in(delay, WorldEvent::ControllerBack);
     }
 
     fn elect_preferred(&mut self, _: BrokerId) {
@@ -315,7 +314,7 @@ impl World {
         target.truncate(factor);
         self.reassign(number, Some(target));
         let delay = self.between(3_000, 250_000);
-        self.plan_in(delay, Happening::HurtMove { partition: number });
+        self.plan_in(delay, WorldEvent::HurtMove { partition: number });
     }
 
     /// The worst moment of a move: who is being added dies, the controllers change, somebody thinks

@@ -1,5 +1,5 @@
-//! Who says what to whom, and how long it takes: messages are late, lost, overtake each other and
-//! arrive twice, and links are cut in one direction or both.
+//! The simulated network. Messages are delayed, lost, reordered and duplicated, and links are cut
+//! in one direction or both.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

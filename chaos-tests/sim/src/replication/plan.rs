@@ -1,6 +1,5 @@
-//! Everything a seed decides before the first event: the cluster's shape, its settings, and how
-//! rough the weather is.
-//! Law: a plan follows from its seed alone.
+//! What a seed decides before the first event: the cluster's shape, its settings and the fault
+//! rates.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,11 +1,11 @@
-//! Act four: the healed cluster is left alone, asked, and provoked a little.
+//! The last phase of a run: the healed cluster is left idle, queried and given small faults.
 
 use std::time::Duration;
 
 use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch};
 
 use super::network::Peer;
-use super::{Happening, World};
+use super::{World, WorldEvent};
 use crate::checkers::{Event, PartitionNumber};
 
 impl World {
@@ -240,7 +240,7 @@ impl World {
         let since = self.queue.elapsed();
         self.controller.leave_office(true);
         self.end_process(leader, false, allowed * 2);
-        self.plan_in(gap, Happening::ControllerBack);
+        self.plan_in(gap, WorldEvent::ControllerBack);
         let taken_over = self.run_until(allowed * 2, |world| {
             world.leader_of(0).is_some_and(|now| now != leader)
         });

@@ -1,4 +1,4 @@
-//! Records of the simulation: a batch of numbers, and the numbers of a batch.
+//! Encodes numbers as record batches and decodes them again.
 
 use bytes::Bytes;
 use kuorum_protocol::record::record::RawRecords;

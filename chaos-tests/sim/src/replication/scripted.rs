@@ -1,5 +1,5 @@
-//! Runs that are told instead of drawn: each step is asked for by name, between the steps things
-//! take their course, and every checker looks on as ever.
+//! Scripted runs: a test requests each step, the cluster runs freely in between, and all checkers
+//! apply.
 
 use std::time::Duration;
 
@@ -19,12 +19,12 @@ const NEVER: Duration = Duration::from_secs(1_000_000);
 
 /// A cluster in the middle of its story.
 #[derive(Debug)]
-pub struct Story {
+pub struct ScriptedRun {
     world: World,
     trace: Trace,
 }
 
-impl Story {
+impl ScriptedRun {
     /// A cluster that has just come up, with its topics.
     #[must_use]
     pub fn begin(plan: Plan) -> Self {

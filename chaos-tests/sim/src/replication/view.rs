@@ -1,4 +1,4 @@
-//! How things stand, as the checkers see it.
+//! Builds the snapshot of the cluster that checkers see.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,5 @@
-//! The partition of `__transaction_state`, who leads it, and who still believes that he does.
-//! Law: a batch is committed or gone once and for all. What is written by somebody who does not
-//! lead reaches nobody.
+//! The `__transaction_state` partition with its current and deposed leaders. A batch is either
+//! committed or lost for good, and a deposed leader's writes reach nobody.
 
 use std::time::Duration;
 

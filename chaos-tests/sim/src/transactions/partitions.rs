@@ -1,5 +1,5 @@
-//! Partitions that transactions write to, with just what they know of producers: whose transaction
-//! is open, and in which epoch.
+//! Partitions that transactions write to. They track only which producer has an open transaction,
+//! and in which epoch.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! A transactional producer as clients are: it asks again until it is answered, and gives up only
-//! when it is told that another one has its id.
+//! A transactional producer that retries until it gets a response, and stops only when it is
+//! fenced.
 
 use std::collections::BTreeSet;
 

@@ -2,5 +2,5 @@
 
 #[cfg(feature = "mutations")]
 mod mutations;
+mod scripted;
 mod seeds;
-mod stories;

@@ -1,5 +1,4 @@
-//! Every rule of replication, switched off: the simulation must notice, and by the property that
-//! guards the rule. `make sim-mutations`
+//! Disables each rule in turn; the checker that guards it must notice. Run by `make sim-mutations`.
 
 use std::collections::BTreeSet;
 
@@ -219,7 +218,7 @@ const SPARE: &[Mutation] = &[
     Mutation::HighWatermarkIgnoresElr,
 ];
 
-/// Rules that too few seeds need: a story of `stories.rs` misses them.
+/// Rules that too few seeds need: a test in `scripted.rs` fails without them.
 const TOLD: &[Mutation] = &[
     Mutation::CutStopsAtLogStart,
     Mutation::DeletedWithoutSalvage,

@@ -1,11 +1,10 @@
-//! Stories of loss and availability, told in the simulation: what happens is asked for step by
-//! step, and every property of the seeded runs is checked on the way.
+//! Scripted histories of loss and availability, under all the checkers of the seeded runs.
 
 use std::time::Duration;
 
 use kuorum_protocol::{BrokerId, Offset};
 use kuorum_replication::Durability;
-use kuorum_sim::replication::stories::Story;
+use kuorum_sim::replication::scripted::ScriptedRun;
 use kuorum_sim::replication::{Plan, Topic};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -38,7 +37,7 @@ fn pair(seed: u64, topics: &[Topic]) -> Plan {
     }
 }
 
-fn told(story: Story) {
+fn told(story: ScriptedRun) {
     if let Err(what) = story.end() {
         panic!("{what}");
     }
@@ -46,8 +45,8 @@ fn told(story: Story) {
 
 /// Three brokers, log ends 100, 100 and 80; broker 3 was last caught up 45 seconds ago, broker 2 a
 /// second ago; then the two that are in sync are gone.
-fn crisis(topic: Topic) -> Story {
-    let mut story = Story::begin(Plan::calm(1, &[topic]));
+fn crisis(topic: Topic) -> ScriptedRun {
+    let mut story = ScriptedRun::begin(Plan::calm(1, &[topic]));
     assert_eq!(story.produce(0, 80, SECOND), Ok(Offset(0)));
     story.settle();
     story.part(3, 1);
@@ -105,7 +104,7 @@ fn the_crisis_decided_for_availability() {
 fn each_topic_has_its_own_policy() {
     for changed_live in [false, true] {
         let topics = [transfers(1), telemetry(1, !changed_live)];
-        let mut story = Story::begin(pair(18, &topics));
+        let mut story = ScriptedRun::begin(pair(18, &topics));
         story.part(1, 2);
         for partition in [0, 1] {
             assert_eq!(story.produce(partition, 100, MINUTE), Ok(Offset(0)));
@@ -141,7 +140,7 @@ fn each_topic_has_its_own_policy() {
 #[test]
 fn an_unclean_election_by_hand() {
     let topics = [transfers(1), telemetry(1, false)];
-    let mut story = Story::begin(pair(19, &topics));
+    let mut story = ScriptedRun::begin(pair(19, &topics));
     story.part(1, 2);
     assert_eq!(story.produce(1, 10, MINUTE), Ok(Offset(0)));
     story.elect_uncleanly("telemetry-logs");
@@ -161,7 +160,7 @@ fn an_unclean_election_by_hand() {
 #[test]
 fn three_alternating_unclean_elections_converge() {
     for seed in 1..=8 {
-        let mut story = Story::begin(pair(seed, &[telemetry(1, true)]));
+        let mut story = ScriptedRun::begin(pair(seed, &[telemetry(1, true)]));
         assert!(story.produce(0, 3, SECOND).is_ok());
         story.settle();
         story.kill(2);
@@ -188,7 +187,7 @@ fn three_alternating_unclean_elections_converge() {
 /// were have all that was acknowledged: one of them leads (KIP-966).
 #[test]
 fn the_last_replica_standing() {
-    let mut story = Story::begin(Plan::calm(21, &[transfers(2)]));
+    let mut story = ScriptedRun::begin(Plan::calm(21, &[transfers(2)]));
     assert_eq!(story.produce(0, 30, SECOND), Ok(Offset(0)));
     story.settle();
     story.part(1, 2);
@@ -225,7 +224,7 @@ fn the_order_of_return_does_not_matter() {
     ];
     let mut logs = Vec::new();
     for order in orders {
-        let mut story = Story::begin(Plan::calm(22, &[transfers(2)]));
+        let mut story = ScriptedRun::begin(Plan::calm(22, &[transfers(2)]));
         for _ in 0..20 {
             assert!(story.produce(0, 3, SECOND).is_ok());
         }
@@ -262,7 +261,7 @@ fn the_order_of_return_does_not_matter() {
 /// would cut all they have.
 #[test]
 fn a_replaced_disk_does_not_lead_the_rest() {
-    let mut story = Story::begin(Plan::calm(25, &[telemetry(1, true)]));
+    let mut story = ScriptedRun::begin(Plan::calm(25, &[telemetry(1, true)]));
     assert_eq!(story.produce(0, 50, SECOND), Ok(Offset(0)));
     story.settle();
     for broker in [3, 2, 1] {
@@ -292,7 +291,7 @@ fn an_emptied_page_cache_does_not_lead_the_rest() {
             durability: Durability::PageCache,
             ..Plan::calm(seed, &[telemetry(1, true)])
         };
-        let mut story = Story::begin(plan);
+        let mut story = ScriptedRun::begin(plan);
         // A new log is made to last, with all that is in it.
         story.wait(SECOND);
         assert_eq!(story.produce(0, 50, SECOND), Ok(Offset(0)));
@@ -322,7 +321,7 @@ fn an_emptied_page_cache_does_not_lead_the_rest() {
 /// follower that comes back to it shares nothing with it, and must have all that it has.
 #[test]
 fn a_follower_whose_log_begins_beyond_its_leaders_end() {
-    let mut story = Story::begin(pair(23, &[telemetry(1, true)]));
+    let mut story = ScriptedRun::begin(pair(23, &[telemetry(1, true)]));
     assert!(story.produce(0, 10, SECOND).is_ok());
     story.settle();
     story.part(1, 2);
@@ -354,7 +353,7 @@ fn a_follower_whose_log_begins_beyond_its_leaders_end() {
 #[test]
 fn killed_between_a_cut_and_the_next_checkpoint() {
     for seed in 1..=8 {
-        let mut story = Story::begin(pair(seed, &[telemetry(1, true)]));
+        let mut story = ScriptedRun::begin(pair(seed, &[telemetry(1, true)]));
         assert!(story.produce(0, 10, SECOND).is_ok());
         story.settle();
         story.part(1, 2);
@@ -394,7 +393,7 @@ fn a_replica_that_was_moved_away_sets_aside_what_it_alone_has() {
         brokers: 3,
         ..pair(24, &[telemetry(1, true)])
     };
-    let mut story = Story::begin(plan);
+    let mut story = ScriptedRun::begin(plan);
     assert!(story.produce(0, 10, SECOND).is_ok());
     story.settle();
     story.part(1, 2);
@@ -422,7 +421,7 @@ fn replicas_move_although_a_broker_and_a_controller_die() {
         brokers: 6,
         ..Plan::calm(29, &[transfers(2)])
     };
-    let mut story = Story::begin(plan);
+    let mut story = ScriptedRun::begin(plan);
     assert_eq!(story.produce(0, 30, SECOND), Ok(Offset(0)));
     story.kill(5);
     assert!(story.reassign(0, &[4, 5, 6]));
@@ -450,7 +449,7 @@ fn a_move_is_taken_back() {
         brokers: 4,
         ..pair(30, &[transfers(1)])
     };
-    let mut story = Story::begin(plan);
+    let mut story = ScriptedRun::begin(plan);
     assert_eq!(story.produce(0, 30, SECOND), Ok(Offset(0)));
     story.kill(4);
     assert!(story.reassign(0, &[3, 4]));
@@ -473,7 +472,7 @@ fn a_move_is_not_taken_back_at_a_loss() {
         brokers: 4,
         ..pair(31, &[transfers(1)])
     };
-    let mut story = Story::begin(plan);
+    let mut story = ScriptedRun::begin(plan);
     assert_eq!(story.produce(0, 30, SECOND), Ok(Offset(0)));
     story.kill(4);
     assert!(story.reassign(0, &[3, 4]));
@@ -493,7 +492,7 @@ fn a_move_is_not_taken_back_at_a_loss() {
 /// when it is back.
 #[test]
 fn a_leader_that_shuts_down_hands_over() {
-    let mut story = Story::begin(Plan::calm(11, &[transfers(2), telemetry(2, false)]));
+    let mut story = ScriptedRun::begin(Plan::calm(11, &[transfers(2), telemetry(2, false)]));
     assert!(story.produce(0, 5, SECOND).is_ok());
     story.settle();
     assert_eq!(story.leader(0), Some(1));
@@ -514,7 +513,7 @@ fn a_leader_that_shuts_down_hands_over() {
 /// lets it in, and hands over.
 #[test]
 fn the_only_one_in_sync_hands_over_to_the_one_that_catches_up() {
-    let mut story = Story::begin(Plan::calm(12, &[transfers(1)]));
+    let mut story = ScriptedRun::begin(Plan::calm(12, &[transfers(1)]));
     assert!(story.produce(0, 5, SECOND).is_ok());
     story.settle();
     story.part(1, 3);
@@ -539,7 +538,7 @@ fn the_only_one_in_sync_hands_over_to_the_one_that_catches_up() {
 /// that, it would number the batch anew.
 #[test]
 fn a_deposed_leader_says_nothing_of_sequences() {
-    let mut story = Story::begin(Plan::calm(21, &[transfers(1)]));
+    let mut story = ScriptedRun::begin(Plan::calm(21, &[transfers(1)]));
     assert_eq!(story.produce(0, 5, SECOND), Ok(Offset(0)));
     story.settle();
     story.cut_off_from_controllers(1);
@@ -560,7 +559,7 @@ fn a_deposed_leader_says_nothing_of_sequences() {
 /// before 0.11, among them.
 #[cfg(feature = "mutations")]
 #[test]
-fn stories_miss_their_rules() {
+fn each_script_fails_without_its_rule() {
     use kuorum_replication::mutation::{Mutation, without};
     let rows: [(Mutation, fn()); 11] = [
         (

@@ -1,5 +1,4 @@
-//! The simulation as a test: some seeds find nothing, and a seed replays. `make sim SEEDS=n` runs
-//! as many as one likes.
+//! A few seeds of each world pass and replay exactly. `make sim SEEDS=n` runs more.
 
 use kuorum_sim::groups::{self, orders};
 use kuorum_sim::replication::{Tally, run};

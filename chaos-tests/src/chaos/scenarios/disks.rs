@@ -1,4 +1,5 @@
-//! Disks that forget, tear, rot, fill up, slow down or are replaced, and clocks that jump.
+//! Scenarios with lost, torn and corrupt writes, with full, slow and replaced disks, and with clock
+//! jumps.
 
 use std::fs;
 use std::io::ErrorKind;

@@ -1,5 +1,5 @@
-//! A consumer group whose members, coordinators and controllers die, freeze and are cut off: what
-//! it has committed it has read, and goes on from there.
+//! Members, coordinators and controllers die, freeze or are isolated. A group must have read what
+//! it committed, and resume from there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

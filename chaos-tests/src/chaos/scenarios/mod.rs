@@ -1,7 +1,7 @@
-//! What is done to a cluster, by name. Each scenario names the rules that it guards, how it fails
-//! when one of them is removed, and which of them `make chaos-mutations` removes to see it fail.
-//! Law: a scenario waits for conditions; only to show that something does *not* happen does it let
-//! time pass.
+//! The list of scenarios. Each names the rules that it guards and how it fails without them, which
+//! `make chaos-mutations` verifies.
+//!
+//! A scenario waits for conditions. It sleeps only to show that something does not happen.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -1,6 +1,6 @@
-//! The night of the power cut: 150,000 transfers everywhere; the racks cut apart by network; 50,000
-//! more on brokers 1 and 2; then both lose power. Path A prefers availability, path B waits; in the
-//! third story two controllers die too. `SCALE=10` divides the figures by ten.
+//! The power cut: 150,000 transfers reach all brokers, the racks are partitioned, 50,000 more reach
+//! brokers 1 and 2, and both lose power. Path A prefers availability and path B waits. In the third
+//! scenario two controllers die too. `SCALE=10` divides the numbers by ten.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};

@@ -1,4 +1,4 @@
-//! A consumer that reads from the follower in its rack is never shown what is gone later.
+//! A consumer that fetches from the follower in its rack never sees a record that is later lost.
 
 use anyhow::{Context, Result};
 

@@ -1,5 +1,5 @@
-//! Money is moved in transactions while brokers and whoever moves it die and freeze: every transfer
-//! is booked once, and on both sides.
+//! Transfers are booked in transactions while brokers and applications die and freeze. Each must be
+//! booked once, on both accounts.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use crate::brokers::{self, Brokers};
 use crate::chaos::bookkeeper::{Bookkeeper, Books};
 use crate::cluster::Process;
 use crate::member_wire;
-use crate::teller::Teller;
+use crate::transactional_producer::TransactionalProducer;
 use crate::transfers::Side;
 use crate::workload::Stream;
 use kuorum_checks::checkers;
 use kuorum_checks::history::{Booking, Event, Outcome};
-use kuorum_checks::member::{Ask, Subscription, Told};
+use kuorum_checks::member::{MemberRequest, MemberResponse, Subscription};
 
 const TRANSFERS: &str = "bank-transfers";
 const ACCOUNTS: &str = "accounts";
@@ -194,9 +194,9 @@ async fn note_consumed(lab: &Lab) -> Result<()> {
     };
     let brokers = Brokers::new(lab.bootstrap());
     let (_, coordinator) = brokers.reach(BOOKS.group, "auditor").await?;
-    let ask = Ask::Offsets((0..PARTITIONS).collect());
-    let told = member_wire::ask(&coordinator, &group, &ask, brokers::PATIENCE).await?;
-    let Told::Offsets(offsets) = told else {
+    let ask = MemberRequest::Offsets((0..PARTITIONS).collect());
+    let told = member_wire::ask(&coordinator, &group, &ask, brokers::TIMEOUT).await?;
+    let MemberResponse::Offsets(offsets) = told else {
         bail!("what is committed is answered with {told:?}");
     };
     for (partition, offset) in offsets {
@@ -216,7 +216,8 @@ async fn answered_and_dead(lab: &Lab) -> Result<()> {
     const PARTITIONS: i32 = 12;
     lab.accounts(ACCOUNTS, PARTITIONS).await?;
     let brokers = Arc::new(Brokers::new(lab.bootstrap()));
-    let mut teller = Teller::begin(brokers, Some("teller"), ACCOUNTS, PARTITIONS).await?;
+    let mut teller =
+        TransactionalProducer::begin(brokers, Some("teller"), ACCOUNTS, PARTITIONS).await?;
     for round in 0..(ANSWERS / lab.scale).max(1) {
         let commits = round % 4 != 3;
         let (id, next) = (2 * round, 2 * round + 1);
@@ -244,7 +245,7 @@ fn sides(partitions: i32) -> usize {
     2 * partitions as usize
 }
 
-async fn book(teller: &mut Teller, id: u64, partitions: i32) -> Result<()> {
+async fn book(teller: &mut TransactionalProducer, id: u64, partitions: i32) -> Result<()> {
     let both = Side::both(id)?;
     for partition in 0..partitions {
         teller.write(partition, &both).await?;

@@ -1,5 +1,4 @@
-//! Loss against availability, decided per topic: who may lead when nobody who has everything is
-//! left, and what that costs.
+//! Unclean elections: which replica may lead when no complete one is left, and what is lost.
 
 use std::time::Duration;
 

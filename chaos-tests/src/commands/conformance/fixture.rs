@@ -19,31 +19,31 @@ pub const POLL: Duration = Duration::from_millis(50);
 pub type Settings = &'static [(&'static str, &'static str)];
 
 #[derive(Debug)]
-pub struct Stage {
+pub struct Fixture {
     /// Of the topic, the group and the transactional id.
     pub name: String,
     bootstrap: String,
     settings: Settings,
 }
 
-impl Stage {
+impl Fixture {
     /// Returns when every partition's leader answers.
     pub async fn new(bootstrap: &str, replication_factor: i16, settings: Settings) -> Result<Self> {
-        let stage = Self {
+        let fixture = Self {
             name: format!("rust-{}", Uuid::new_v4()),
             bootstrap: bootstrap.to_owned(),
             settings,
         };
         let request = CreateTopicsRequest {
             topics: vec![CreatableTopic {
-                name: stage.name.clone(),
+                name: fixture.name.clone(),
                 num_partitions: PARTITIONS,
                 replication_factor,
                 ..CreatableTopic::default()
             }],
             ..CreateTopicsRequest::default()
         };
-        let consumer = stage.consumer(&[])?;
+        let consumer = fixture.consumer(&[])?;
         let deadline = consumer.cluster().deadline(TIMEOUT);
         let response = consumer
             .cluster()
@@ -58,9 +58,9 @@ impl Stage {
             ensure!(is_there, "cannot create {topic:?}");
         }
         consumer
-            .offsets(&stage.partitions(), StartAt::End, TIMEOUT)
+            .offsets(&fixture.partitions(), StartAt::End, TIMEOUT)
             .await?;
-        Ok(stage)
+        Ok(fixture)
     }
 
     pub fn at(&self, partition: i32) -> TopicPartition {

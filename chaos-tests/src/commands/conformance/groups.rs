@@ -1,4 +1,4 @@
-//! Stories of groups. The stage says which protocol they speak.
+//! Tests of consumer groups. The fixture chooses the group protocol.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use kuorum_client::{
 };
 use tokio::sync::watch;
 
-use super::stage::{PARTITIONS, POLL, Settings, Stage, TIMEOUT, places};
+use super::fixture::{Fixture, PARTITIONS, POLL, Settings, TIMEOUT, places};
 
 const MANUAL: (&str, &str) = ("enable.auto.commit", "false");
 const STATIC: Settings = &[("group.instance.id", "one")];
@@ -46,44 +46,44 @@ fn changed(member: &mut GroupConsumer, how: PartitionChange) -> usize {
         .count()
 }
 
-async fn assert_committed(stage: &Stage, offset: Option<i64>) -> Result<()> {
-    let committed = stage
+async fn assert_committed(fixture: &Fixture, offset: Option<i64>) -> Result<()> {
+    let committed = fixture
         .member(&[])?
-        .committed(&stage.partitions(), TIMEOUT)
+        .committed(&fixture.partitions(), TIMEOUT)
         .await?;
     assert_eq!(Vec::from_iter(committed.into_values()), [offset; 4]);
     Ok(())
 }
 
-pub async fn partitions_change_hands_without_repeats(stage: Stage) -> Result<()> {
+pub async fn partitions_change_hands_without_repeats(fixture: Fixture) -> Result<()> {
     // Only a revocation commits by itself.
     let settings = &[("auto.commit.interval.ms", "3600000")];
-    let (mut one, mut two) = (stage.member(settings)?, stage.member(settings)?);
-    stage.write(0..10).await?;
+    let (mut one, mut two) = (fixture.member(settings)?, fixture.member(settings)?);
+    fixture.write(0..10).await?;
     read(&mut [&mut one], 0..10).await?;
     assert_eq!(changed(&mut one, PartitionChange::Assigned), 4);
     read(&mut [&mut one, &mut two], 0..0).await?;
     assert_eq!(changed(&mut one, PartitionChange::Revoked), 2);
-    stage.write(10..20).await?;
+    fixture.write(10..20).await?;
     read(&mut [&mut one, &mut two], 10..20).await?;
     one.commit(TIMEOUT).await?;
     one.close(TIMEOUT).await?;
-    stage.write(20..30).await?;
+    fixture.write(20..30).await?;
     read(&mut [&mut two], 20..30).await?;
     two.commit(TIMEOUT).await?;
-    assert_committed(&stage, Some(30)).await
+    assert_committed(&fixture, Some(30)).await
 }
 
-pub async fn a_static_member_restarts_without_a_rebalance(stage: Stage) -> Result<()> {
-    let (mut one, mut other) = (stage.member(STATIC)?, stage.member(&[])?);
+pub async fn a_static_member_restarts_without_a_rebalance(fixture: Fixture) -> Result<()> {
+    let (mut one, mut other) = (fixture.member(STATIC)?, fixture.member(&[])?);
     // In a classic group the first member leads.
     read(&mut [&mut one], 0..0).await?;
     read(&mut [&mut one, &mut other], 0..0).await?;
     let generation = other.generation();
     other.take_changes();
     one.close(TIMEOUT).await?;
-    let mut one = stage.member(STATIC)?;
-    stage.write(0..10).await?;
+    let mut one = fixture.member(STATIC)?;
+    fixture.write(0..10).await?;
     read(&mut [&mut one, &mut other], 0..10).await?;
     assert_eq!(
         (one.generation(), other.take_changes().len()),
@@ -92,13 +92,13 @@ pub async fn a_static_member_restarts_without_a_rebalance(stage: Stage) -> Resul
     Ok(())
 }
 
-pub async fn a_member_that_does_not_poll_loses_its_partitions(stage: Stage) -> Result<()> {
-    let mut producer = stage.transactional().await?;
-    let mut slow = stage.member(&[MANUAL, ("max.poll.interval.ms", "4000")])?;
-    stage.write(0..10).await?;
+pub async fn a_member_that_does_not_poll_loses_its_partitions(fixture: Fixture) -> Result<()> {
+    let mut producer = fixture.transactional().await?;
+    let mut slow = fixture.member(&[MANUAL, ("max.poll.interval.ms", "4000")])?;
+    fixture.write(0..10).await?;
     read(&mut [&mut slow], 0..10).await?;
     let before = slow.group_metadata();
-    let mut other = stage.member(&[])?;
+    let mut other = fixture.member(&[])?;
     read(&mut [&mut other], 0..10).await?;
 
     assert!(slow.commit(TIMEOUT).await.is_err());
@@ -115,10 +115,10 @@ pub async fn a_member_that_does_not_poll_loses_its_partitions(stage: Stage) -> R
     read(&mut [&mut slow, &mut other], 0..0).await
 }
 
-pub async fn offsets_count_with_their_transaction(stage: Stage) -> Result<()> {
-    let mut producer = stage.transactional().await?;
-    let mut member = stage.member(&[MANUAL])?;
-    stage.write(0..10).await?;
+pub async fn offsets_count_with_their_transaction(fixture: Fixture) -> Result<()> {
+    let mut producer = fixture.transactional().await?;
+    let mut member = fixture.member(&[MANUAL])?;
+    fixture.write(0..10).await?;
     read(&mut [&mut member], 0..10).await?;
     for commits in [false, true] {
         let transaction = producer.begin().await?;
@@ -129,14 +129,14 @@ pub async fn offsets_count_with_their_transaction(stage: Stage) -> Result<()> {
             true => transaction.commit().await?,
             false => transaction.abort().await?,
         }
-        assert_committed(&stage, commits.then_some(10)).await?;
+        assert_committed(&fixture, commits.then_some(10)).await?;
     }
     member.close(TIMEOUT).await?;
-    stage.write(10..20).await?;
-    read(&mut [&mut stage.member(&[])?], 10..20).await
+    fixture.write(10..20).await?;
+    read(&mut [&mut fixture.member(&[])?], 10..20).await
 }
 
-pub async fn ordered_processors_keep_key_order_through_a_rebalance(stage: Stage) -> Result<()> {
+pub async fn ordered_processors_keep_key_order_through_a_rebalance(fixture: Fixture) -> Result<()> {
     let handled = Arc::new(watch::Sender::new(Vec::new()));
     let (mut running, mut written) = (Vec::new(), 0);
     for who in 0..2 {
@@ -151,14 +151,14 @@ pub async fn ordered_processors_keep_key_order_through_a_rebalance(stage: Stage)
             }
         };
         let mut processor = OrderedProcessor::builder().process(handler)?;
-        let (handle, member) = (processor.handle(), stage.member(&[])?);
+        let (handle, member) = (processor.handle(), fixture.member(&[])?);
         running.push((
             handle,
             tokio::spawn(async move { processor.run(member).await }),
         ));
         // Records keep coming until this processor has its share.
         while !handled.borrow().iter().any(|(by, _)| *by == who) {
-            stage.write(written..written + 30).await?;
+            fixture.write(written..written + 30).await?;
             written += 30;
             let count = places(0..written).len();
             handled
@@ -177,17 +177,17 @@ pub async fn ordered_processors_keep_key_order_through_a_rebalance(stage: Stage)
     };
     let found = handled.borrow().iter().map(|(_, place)| *place).collect();
     assert_eq!(by_key(found), by_key(places(0..written)));
-    assert_committed(&stage, Some(written)).await
+    assert_committed(&fixture, Some(written)).await
 }
 
-pub async fn refusals_name_the_setting(stage: Stage) -> Result<()> {
-    let mut first = stage.member(&[
+pub async fn refusals_name_the_setting(fixture: Fixture) -> Result<()> {
+    let mut first = fixture.member(&[
         ("group.instance.id", "one"),
         ("group.remote.assignor", "range"),
     ])?;
     read(&mut [&mut first], 0..0).await?;
     for settings in [STATIC, &[("group.remote.assignor", "lottery")]] {
-        match stage.member(settings)?.poll(TIMEOUT).await {
+        match fixture.member(settings)?.poll(TIMEOUT).await {
             Err(error) if error.to_string().contains(settings[0].0) => {}
             other => bail!("{settings:?}: {other:?}"),
         }

@@ -1,36 +1,34 @@
-//! The Rust client against the cluster that `KUORUM_BOOTSTRAP` names, be it Kuorum or Apache Kafka.
-//! `RF` is the replication factor (3). An argument chooses the stories whose names contain it.
-//! Each story has a topic and a group of its own, and all run at once. With `--reader` it serves the
-//! client matrix instead.
+//! Tests the Rust client against the Kuorum or Kafka cluster that `KUORUM_BOOTSTRAP` names. `RF` is
+//! the replication factor (3). Each test has its own topic and group, and all run at once.
 
+mod fixture;
 mod groups;
 mod reader;
 mod records;
-mod stage;
 
 use std::pin::Pin;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
 
-use self::stage::{Settings, Stage, TIMEOUT};
+use self::fixture::{Fixture, Settings, TIMEOUT};
 
-type Story = fn(Stage) -> Pin<Box<dyn Future<Output = Result<()>> + Send>>;
+type Test = fn(Fixture) -> Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
-macro_rules! stories {
-    ($module:ident: $($story:ident),+ $(,)?) => {
-        &[$((stringify!($story), |stage| Box::pin($module::$story(stage)))),+]
+macro_rules! tests {
+    ($module:ident: $($test:ident),+ $(,)?) => {
+        &[$((stringify!($test), |fixture| Box::pin($module::$test(fixture)))),+]
     };
 }
 
-const RECORDS: &[(&str, Story)] = stories!(records:
+const RECORDS: &[(&str, Test)] = tests!(records:
     records_come_back_whole_in_every_codec,
     seek_pause_times_and_lag,
     read_committed_hides_open_and_aborted_transactions,
     bad_input_is_a_typed_error,
 );
 
-const GROUPS: &[(&str, Story)] = stories!(groups:
+const GROUPS: &[(&str, Test)] = tests!(groups:
     partitions_change_hands_without_repeats,
     a_static_member_restarts_without_a_rebalance,
     a_member_that_does_not_poll_loses_its_partitions,
@@ -38,7 +36,7 @@ const GROUPS: &[(&str, Story)] = stories!(groups:
     ordered_processors_keep_key_order_through_a_rebalance,
 );
 
-const KIP_848: &[(&str, Story)] = stories!(groups: refusals_name_the_setting);
+const KIP_848: &[(&str, Test)] = tests!(groups: refusals_name_the_setting);
 
 const QUICK: (&str, &str) = ("heartbeat.interval.ms", "200");
 const STICKY: (&str, &str) = ("partition.assignment.strategy", "cooperative-sticky");
@@ -71,17 +69,17 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
         ("KIP-848", CONSUMER, KIP_848),
     ];
     let mut running = Vec::new();
-    for (suite, settings, stories) in suites {
-        for (name, story) in stories {
+    for (suite, settings, tests) in suites {
+        for (name, test) in tests {
             let name = format!("{suite}: {}", name.replace('_', " "));
             if name.contains(&chosen) {
-                let stage = Stage::new(&bootstrap, replicas, settings).await?;
-                let story = tokio::time::timeout(TIMEOUT * 2, story(stage));
-                running.push((name, tokio::spawn(story)));
+                let fixture = Fixture::new(&bootstrap, replicas, settings).await?;
+                let test = tokio::time::timeout(TIMEOUT * 2, test(fixture));
+                running.push((name, tokio::spawn(test)));
             }
         }
     }
-    ensure!(!running.is_empty(), "no story has {chosen:?} in its name");
+    ensure!(!running.is_empty(), "no test has {chosen:?} in its name");
     let (all, mut failed) = (running.len(), 0);
     for (name, task) in running {
         match async { task.await?? }.await {

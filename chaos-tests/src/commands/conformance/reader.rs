@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use kuorum_client::{ConsumerConfig, GroupConsumer, TopicPartition};
 
-use super::stage::{POLL, TIMEOUT};
+use super::fixture::{POLL, TIMEOUT};
 
 pub async fn run(bootstrap: &str) -> Result<()> {
     loop {

@@ -1,4 +1,4 @@
-//! Stories without a group.
+//! Tests without a consumer group.
 
 use anyhow::{Result, bail};
 use kuorum_client::{
@@ -6,7 +6,7 @@ use kuorum_client::{
     TopicPartition,
 };
 
-use super::stage::{POLL, Stage, TIMEOUT};
+use super::fixture::{Fixture, POLL, TIMEOUT};
 
 async fn read(consumer: &mut Consumer, count: usize) -> Result<Vec<ConsumerRecord>> {
     let mut records = Vec::new();
@@ -17,13 +17,13 @@ async fn read(consumer: &mut Consumer, count: usize) -> Result<Vec<ConsumerRecor
     Ok(records)
 }
 
-pub async fn records_come_back_whole_in_every_codec(stage: Stage) -> Result<()> {
+pub async fn records_come_back_whole_in_every_codec(fixture: Fixture) -> Result<()> {
     let mut sent = Vec::new();
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
-        let producer = stage.producer(codec)?;
+        let producer = fixture.producer(codec)?;
         let mut deliveries = Vec::new();
         for n in 0..200 {
-            let mut record = ProducerRecord::new(&stage.name, codec.repeat(n)).with_partition(0);
+            let mut record = ProducerRecord::new(&fixture.name, codec.repeat(n)).with_partition(0);
             record.key = (n % 2 == 0).then(|| n.to_string().into());
             record.value = record.value.filter(|_| n != 8);
             record
@@ -37,23 +37,23 @@ pub async fn records_come_back_whole_in_every_codec(stage: Stage) -> Result<()> 
         }
     }
     // Smaller than some batches, and cuts others off.
-    let mut consumer = stage.consumer(&[("max.partition.fetch.bytes", "3000")])?;
-    consumer.assign([(stage.at(0), StartAt::Beginning)]);
+    let mut consumer = fixture.consumer(&[("max.partition.fetch.bytes", "3000")])?;
+    consumer.assign([(fixture.at(0), StartAt::Beginning)]);
     for (record, sent) in read(&mut consumer, sent.len()).await?.into_iter().zip(sent) {
         assert_eq!((record.key, record.value, record.headers), sent);
     }
     Ok(())
 }
 
-pub async fn seek_pause_times_and_lag(stage: Stage) -> Result<()> {
-    let (producer, at) = (stage.producer("none")?, stage.at(0));
+pub async fn seek_pause_times_and_lag(fixture: Fixture) -> Result<()> {
+    let (producer, at) = (fixture.producer("none")?, fixture.at(0));
     let first = producer.cluster().clock().now().wall.0;
     for n in 0..10 {
-        let mut record = ProducerRecord::new(&stage.name, "tick").with_partition(0);
+        let mut record = ProducerRecord::new(&fixture.name, "tick").with_partition(0);
         record.timestamp = Some(first + n * 10);
         producer.send(record).await?.await?;
     }
-    let mut consumer = stage.consumer(&[("max.poll.records", "1")])?;
+    let mut consumer = fixture.consumer(&[("max.poll.records", "1")])?;
     for (after, offset) in [(-1, Some(0)), (35, Some(4)), (90, Some(9)), (91, None)] {
         let times = [(at.clone(), first + after)].into();
         assert_eq!(
@@ -78,15 +78,15 @@ pub async fn seek_pause_times_and_lag(stage: Stage) -> Result<()> {
     Ok(())
 }
 
-pub async fn read_committed_hides_open_and_aborted_transactions(stage: Stage) -> Result<()> {
-    let mut producer = stage.transactional().await?;
-    let mut all = stage.consumer(&[])?;
-    let mut committed = stage.consumer(&[("isolation.level", "read_committed")])?;
-    all.assign([(stage.at(0), StartAt::Beginning)]);
-    committed.assign([(stage.at(0), StartAt::Beginning)]);
+pub async fn read_committed_hides_open_and_aborted_transactions(fixture: Fixture) -> Result<()> {
+    let mut producer = fixture.transactional().await?;
+    let mut all = fixture.consumer(&[])?;
+    let mut committed = fixture.consumer(&[("isolation.level", "read_committed")])?;
+    all.assign([(fixture.at(0), StartAt::Beginning)]);
+    committed.assign([(fixture.at(0), StartAt::Beginning)]);
     for value in ["first", "aborted", "last"] {
         let transaction = producer.begin().await?;
-        let record = ProducerRecord::new(&stage.name, value).with_partition(0);
+        let record = ProducerRecord::new(&fixture.name, value).with_partition(0);
         transaction.send(record).await?.await?;
         assert_eq!(read(&mut all, 1).await?[0].value, Some(value.into()));
         assert_eq!(committed.poll(POLL).await?, []);
@@ -100,21 +100,21 @@ pub async fn read_committed_hides_open_and_aborted_transactions(stage: Stage) ->
     Ok(())
 }
 
-pub async fn bad_input_is_a_typed_error(stage: Stage) -> Result<()> {
-    let large = ProducerRecord::new(&stage.name, vec![0; 2 << 20]);
-    let sent = stage.producer("none")?.send(large).await;
+pub async fn bad_input_is_a_typed_error(fixture: Fixture) -> Result<()> {
+    let large = ProducerRecord::new(&fixture.name, vec![0; 2 << 20]);
+    let sent = fixture.producer("none")?.send(large).await;
     assert!(matches!(sent, Err(ProduceError::RecordTooLarge { .. })));
 
-    let mut consumer = stage.consumer(&[
+    let mut consumer = fixture.consumer(&[
         ("auto.offset.reset", "none"),
         ("request.timeout.ms", "5000"),
     ])?;
-    consumer.assign([(stage.at(0), StartAt::Offset(99))]);
+    consumer.assign([(fixture.at(0), StartAt::Offset(99))]);
     match consumer.poll(TIMEOUT).await {
         Err(ConsumeError::OffsetOutOfRange { offset: 99, .. }) => {}
         other => bail!("beyond the end: {other:?}"),
     }
-    let missing = TopicPartition::new(format!("{}-missing", stage.name), 0);
+    let missing = TopicPartition::new(format!("{}-missing", fixture.name), 0);
     consumer.assign([(missing, StartAt::Beginning)]);
     match consumer.poll(TIMEOUT).await {
         Err(ConsumeError::Client(ClientError::UnknownTopic(_))) => Ok(()),

@@ -1,4 +1,4 @@
-//! How a process follows: it asks leaders, and takes what they answer.
+//! Sends a follower's fetch requests and applies the responses.
 
 use kuorum_broker::partition::Fetched;
 use kuorum_protocol::{BrokerEpoch, BrokerId, ErrorCode, Offset};
@@ -7,7 +7,7 @@ use kuorum_replication::{FollowerStep, Ticket};
 
 use crate::checkers::PartitionNumber;
 use crate::replication::network::{Message, Peer};
-use crate::replication::{Happening, World};
+use crate::replication::{World, WorldEvent};
 
 impl World {
     pub(super) fn fetched(
@@ -113,7 +113,7 @@ impl World {
         let patience = self.between(80_000, 300_000);
         self.plan_in(
             patience,
-            Happening::FetchTimeout {
+            WorldEvent::FetchTimeout {
                 broker,
                 run,
                 partition: number,

@@ -1,5 +1,4 @@
-//! How a simulated process keeps its replicas: what they ask for is noted, and carried out by the
-//! world.
+//! Holds a process's replicas and queues their effects for the world to carry out.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -70,21 +69,21 @@ fn alone<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The shell of a process for the time of one event.
 #[derive(Debug)]
-pub(super) struct Hands {
+pub(super) struct EffectQueue {
     pub(super) now: Now,
     pub(super) disk: SimDir,
     pub(super) partitions: Vec<Key>,
     pub(super) done: Mutex<Vec<Done>>,
 }
 
-impl Hands {
+impl EffectQueue {
     /// What the replicas did, in the order in which they did it.
     pub(super) fn into_done(self) -> Vec<Done> {
         self.done.into_inner().expect("nobody panicked at it")
     }
 }
 
-impl Shell for Hands {
+impl Shell for EffectQueue {
     type Dir = SimDir;
     type Token = Token;
     type Hosted = Hosted;

@@ -1,4 +1,4 @@
-//! What leaders make visible, written down.
+//! Records what leaders make visible to consumers.
 
 use kuorum_protocol::{BrokerId, LeaderEpoch, Offset};
 

@@ -1,5 +1,4 @@
-//! What a process says to the controllers of itself: that it is there, that it lives, that it wants
-//! to leave.
+//! Registration, heartbeats and controlled shutdown.
 
 use std::time::Duration;
 
@@ -7,9 +6,9 @@ use kuorum_metadata::control::features;
 use kuorum_metadata::rpc::{HeartbeatRequest, RegisterRequest};
 use kuorum_protocol::BrokerId;
 
-use super::{Process, SHUTDOWN_PATIENCE, UNHEARD_MOST};
+use super::{Process, SHUTDOWN_TIMEOUT, UNHEARD_MOST};
 use crate::replication::network::{Message, Peer};
-use crate::replication::{Happening, World};
+use crate::replication::{World, WorldEvent};
 
 impl World {
     pub(in crate::replication) fn register(&mut self, broker: BrokerId, run: u64) {
@@ -25,7 +24,7 @@ impl World {
         if !process.caught_up {
             // What it has to tell depends on what the cluster counts on.
             let again = Duration::from_millis(2);
-            return self.plan_in(again, Happening::Register { broker, run });
+            return self.plan_in(again, WorldEvent::Register { broker, run });
         }
         let logs = self.with_replicas(
             broker,
@@ -61,7 +60,7 @@ impl World {
         );
         self.plan_in(
             Duration::from_millis(150),
-            Happening::Register { broker, run },
+            WorldEvent::Register { broker, run },
         );
     }
 
@@ -75,14 +74,14 @@ impl World {
             interval = Duration::from_millis(100);
             leaving.unheard += 1;
             let enough = leaving.unheard > UNHEARD_MOST
-                || elapsed >= leaving.since + SHUTDOWN_PATIENCE
+                || elapsed >= leaving.since + SHUTDOWN_TIMEOUT
                 || process.broker_epoch.is_none();
             if enough || leads_in_vain(broker, process) {
                 return self.leave(broker);
             }
         }
         let leaving = process.leaving.is_some();
-        self.plan_in(interval, Happening::Heartbeat { broker, run });
+        self.plan_in(interval, WorldEvent::Heartbeat { broker, run });
         self.tell_places(broker, run);
         let Some(process) = &self.nodes[&broker].process else {
             return;

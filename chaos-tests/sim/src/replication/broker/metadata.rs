@@ -1,4 +1,4 @@
-//! What a process learns from the metadata log, and does about it.
+//! Follows the metadata log and applies its changes.
 
 use std::time::Duration;
 
@@ -8,16 +8,16 @@ use kuorum_metadata::{MetadataDelta, MetadataImage};
 use kuorum_protocol::BrokerId;
 use kuorum_replication::mutation::{self, Mutation};
 
-use super::hosted::Hands;
+use super::hosted::EffectQueue;
 use super::{Node, Process};
 use crate::replication::network::{Message, Peer};
-use crate::replication::{Happening, World};
+use crate::replication::{World, WorldEvent};
 
 impl World {
     /// The metadata log reaches the process, some of it or all.
     pub(in crate::replication) fn feed(&mut self, broker: BrokerId, run: u64) {
         let again = self.between(3_000, 20_000);
-        self.plan_in(again, Happening::Feed { broker, run });
+        self.plan_in(again, WorldEvent::Feed { broker, run });
         let elapsed = self.queue.elapsed();
         if self.nodes[&broker].feed_stopped_until > elapsed
             || self.network.is_cut(Peer::Controller, Peer::Broker(broker))
@@ -147,7 +147,7 @@ impl World {
     pub(super) fn with_replicas<R>(
         &mut self,
         broker: BrokerId,
-        act: impl FnOnce(&Process, &Hands) -> R,
+        act: impl FnOnce(&Process, &EffectQueue) -> R,
     ) -> Option<R> {
         let hands = self.hands(broker);
         let node = &self.nodes[&broker];
@@ -155,7 +155,7 @@ impl World {
         let result = act(process, &hands);
         if !process.replicas.log_dirs().all_work() {
             let soon = Duration::from_millis(1);
-            self.plan_in(soon, Happening::DiskDied { broker, run });
+            self.plan_in(soon, WorldEvent::DiskDied { broker, run });
         }
         for done in hands.into_done() {
             self.carry_out(broker, done);

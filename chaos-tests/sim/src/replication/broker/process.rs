@@ -1,4 +1,4 @@
-//! Processes begin and end: by themselves, on request, killed, or with their machine.
+//! Starts and ends processes: by shutdown, crash, kill or power loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use kuorum_storage::{Dir, LogDirs};
 use super::{CLUSTER, Leaving, Process};
 use crate::checkers::Event;
 use crate::replication::network::Peer;
-use crate::replication::{Happening, World};
+use crate::replication::{World, WorldEvent};
 
 impl World {
     /// Writes the checkpoint files.
@@ -43,7 +43,7 @@ impl World {
                 self.note(|| format!("broker {broker} cannot start run {run}: {error}"));
                 self.node(broker).disk_failed = true;
                 let again = self.between(300_000, 1_500_000);
-                return self.plan_in(again, Happening::Restart { broker, run });
+                return self.plan_in(again, WorldEvent::Restart { broker, run });
             }
         };
         let _ = salvage::tidy(&disk.subdirectory(SALVAGE));
@@ -75,25 +75,25 @@ impl World {
         self.node(broker).process = Some(process);
         if has_failed {
             let soon = Duration::from_millis(1);
-            return self.plan_in(soon, Happening::DiskDied { broker, run });
+            return self.plan_in(soon, WorldEvent::DiskDied { broker, run });
         }
         self.compare_with_remains(broker);
         let first = self.between(100, 20_000);
         for (delay, happening) in [
-            (first, Happening::Register { broker, run }),
+            (first, WorldEvent::Register { broker, run }),
             (
                 Duration::from_millis(200),
-                Happening::Heartbeat { broker, run },
+                WorldEvent::Heartbeat { broker, run },
             ),
-            (Duration::from_millis(5), Happening::Feed { broker, run }),
-            (Duration::from_millis(20), Happening::Tick { broker, run }),
+            (Duration::from_millis(5), WorldEvent::Feed { broker, run }),
+            (Duration::from_millis(20), WorldEvent::Tick { broker, run }),
             (
                 Duration::from_millis(25),
-                Happening::FetchPoll { broker, run },
+                WorldEvent::FetchPoll { broker, run },
             ),
             (
                 Duration::from_millis(500),
-                Happening::Checkpoint { broker, run },
+                WorldEvent::Checkpoint { broker, run },
             ),
         ] {
             self.plan_in(delay, happening);
@@ -170,9 +170,9 @@ impl World {
         // A killed process's sockets are closed for it; of a machine without power nobody hears.
         if !power_cut || self.random.below(4) == 0 {
             let delay = self.between(500, 20_000);
-            self.plan_in(delay, Happening::ConnectionLost { broker, run });
+            self.plan_in(delay, WorldEvent::ConnectionLost { broker, run });
         }
-        self.plan_in(restart, Happening::Restart { broker, run });
+        self.plan_in(restart, WorldEvent::Restart { broker, run });
     }
 
     /// SIGTERM: the process asks for leave and goes on until it is given, or until its patience is
@@ -220,8 +220,8 @@ impl World {
         }
         self.delay_last_words(broker);
         let delay = self.between(500, 20_000);
-        self.plan_in(delay, Happening::ConnectionLost { broker, run });
-        self.plan_in(leaving.restart, Happening::Restart { broker, run });
+        self.plan_in(delay, WorldEvent::ConnectionLost { broker, run });
+        self.plan_in(leaving.restart, WorldEvent::Restart { broker, run });
     }
 
     /// What a process has sent outlives it, and now and then arrives when its successor is long
@@ -232,7 +232,7 @@ impl World {
         }
         let late = self.between(200_000, 1_500_000);
         self.queue.put_off(|happening| match happening {
-            Happening::Deliver(envelope) if envelope.from == Peer::Broker(broker) => late,
+            WorldEvent::Deliver(envelope) if envelope.from == Peer::Broker(broker) => late,
             _ => Duration::ZERO,
         });
     }
@@ -288,7 +288,7 @@ impl World {
         let run = node.run;
         if !node.is_up() {
             let delay = self.between(10_000, 400_000);
-            self.plan_in(delay, Happening::Restart { broker, run });
+            self.plan_in(delay, WorldEvent::Restart { broker, run });
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The hands of a replica: they carry out what it asks for.
+//! Carries out the effects that a replica returns.
 
 use std::sync::{Arc, Mutex};
 
@@ -9,11 +9,11 @@ use kuorum_replication::follower::LogView;
 use kuorum_storage::SimDir;
 use kuorum_storage::salvage::Aside;
 
-use super::hosted::{Done, Hands};
+use super::hosted::{Done, EffectQueue};
 use super::{Hosted, Token};
 use crate::checkers::{Event, PartitionNumber, SetAside};
 use crate::replication::network::{Message, Peer};
-use crate::replication::{Happening, World};
+use crate::replication::{World, WorldEvent};
 
 impl World {
     pub(in crate::replication) fn flush_done(&mut self, broker: BrokerId, number: PartitionNumber) {
@@ -65,8 +65,8 @@ impl World {
     }
 
     /// The shell of a process, for what happens now.
-    pub(super) fn hands(&self, broker: BrokerId) -> Hands {
-        Hands {
+    pub(super) fn hands(&self, broker: BrokerId) -> EffectQueue {
+        EffectQueue {
             now: self.now_at(broker),
             disk: self.nodes[&broker].disk.clone(),
             partitions: self.partitions.clone(),
@@ -197,7 +197,7 @@ impl World {
             let patience = self.between(300_000, 800_000);
             self.plan_in(
                 patience,
-                Happening::AlterTimeout {
+                WorldEvent::AlterTimeout {
                     broker,
                     run,
                     partition: number,
@@ -234,7 +234,7 @@ impl World {
         if let Some(failure) = fx.storage_failed {
             self.note(|| format!("broker {broker}, partition {number}: {failure}"));
             let delay = self.between(100, 10_000);
-            self.plan_in(delay, Happening::DiskDied { broker, run });
+            self.plan_in(delay, WorldEvent::DiskDied { broker, run });
         }
     }
 
@@ -258,7 +258,7 @@ impl World {
         };
         self.plan_in(
             delay,
-            Happening::FlushDone {
+            WorldEvent::FlushDone {
                 broker,
                 run,
                 partition: number,

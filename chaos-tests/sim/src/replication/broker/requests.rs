@@ -1,4 +1,4 @@
-//! What is said to a process, and what it answers.
+//! Handles the requests that reach a broker.
 
 use std::time::Duration;
 
