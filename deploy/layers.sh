@@ -16,12 +16,13 @@ kuorum-coordinator: kuorum-protocol kuorum-mutations
 kuorum-metadata: kuorum-protocol kuorum-mutations kuorum-security
 kuorum-admin-api:
 kuorum-replication: kuorum-protocol kuorum-metadata kuorum-mutations
+kuorum-partition: kuorum-protocol kuorum-metadata kuorum-replication kuorum-storage kuorum-mutations
 kuorum-client: kuorum-sled kuorum-protocol kuorum-transport kuorum-security
 kuorum-cli: kuorum-client kuorum-admin-api kuorum-protocol kuorum-security
 kuorum-controller: kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-admin-api kuorum-mutations kuorum-security
-kuorum-broker: kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-mutations kuorum-security
+kuorum-broker: kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-partition kuorum-mutations kuorum-security
 kuorum-checks: kuorum-protocol kuorum-coordinator kuorum-mutations
-kuorum-sim: kuorum-checks kuorum-broker kuorum-protocol kuorum-storage kuorum-metadata kuorum-replication kuorum-coordinator
+kuorum-sim: kuorum-checks kuorum-partition kuorum-protocol kuorum-storage kuorum-metadata kuorum-replication kuorum-coordinator
 kuorum-chaos-tests: kuorum-checks kuorum-client kuorum-admin-api kuorum-protocol kuorum-transport kuorum-storage kuorum-coordinator kuorum-mutations
 kuorum-bench: kuorum-chaos-tests kuorum-checks kuorum-client kuorum-admin-api kuorum-protocol kuorum-transport kuorum-coordinator
 kuorum-shell-tests: *

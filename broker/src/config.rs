@@ -12,6 +12,12 @@ use kuorum_coordinator::group::consumer::assignor::Assignor;
 use kuorum_coordinator::{ConsumerSettings, MigrationPolicy, Settings, transaction};
 use kuorum_metadata::config_def;
 
+/// The listener for Kafka clients.
+pub const CLIENT: &str = "CLIENT";
+
+/// The listener for other brokers: the only one through which replicas may fetch.
+pub const INTERNAL: &str = "INTERNAL";
+
 /// The values from the broker's config file, plus the cluster id from its log directories.
 #[derive(Clone, Debug)]
 pub struct BrokerConfig {

@@ -17,24 +17,12 @@ pub const ROOT: &str = "root";
 /// The listed loggers: crates, and their modules that log. Levels can also be set for submodules.
 const LISTED: &[&str] = &[
     "kuorum_broker",
-    "kuorum_broker::alter_partition",
-    "kuorum_broker::assign_directories",
+    "kuorum_broker::api",
     "kuorum_broker::broker",
     "kuorum_broker::cluster",
     "kuorum_broker::coordinators",
-    "kuorum_broker::dispatch",
-    "kuorum_broker::event_reporter",
-    "kuorum_broker::handlers",
-    "kuorum_broker::log_cleaner",
-    "kuorum_broker::log_maintenance",
     "kuorum_broker::loggers",
-    "kuorum_broker::producer_ids",
-    "kuorum_broker::replica_fetcher",
-    "kuorum_broker::replica_manager",
-    "kuorum_broker::replica_set",
-    "kuorum_broker::salvage",
-    "kuorum_broker::transactions",
-    "kuorum_broker::watchdog",
+    "kuorum_broker::replicas",
     "kuorum_storage",
     "kuorum_storage::flush",
     "kuorum_storage::log",
@@ -50,6 +38,49 @@ const LISTED: &[&str] = &[
     "kuorum_transport::server",
     "kuorum_transport::supervisor",
 ];
+
+/// The logger of `kuorum_partition`, which is not one of this crate's modules.
+const REPLICA_SET: &str = "kuorum_broker::replica_set";
+
+/// Modules that are also listed without their folder, as `kuorum_broker::salvage`. Operators'
+/// filters and scripts use these names.
+const SHORT_NAMES: &[(&str, &[&str])] = &[
+    ("api", &["dispatch", "handlers"]),
+    ("cluster", &["event_reporter", "producer_ids", "watchdog"]),
+    ("coordinators", &["transactions"]),
+    (
+        "replicas",
+        &[
+            "alter_partition",
+            "assign_directories",
+            "log_cleaner",
+            "log_maintenance",
+            "replica_fetcher",
+            "replica_manager",
+            "salvage",
+        ],
+    ),
+];
+
+/// Returns the names of all listed loggers.
+fn listed() -> impl Iterator<Item = String> {
+    let short = SHORT_NAMES.iter().flat_map(|(_, modules)| *modules);
+    let full = LISTED.iter().copied().chain([REPLICA_SET]);
+    full.map(str::to_owned)
+        .chain(short.map(|module| format!("kuorum_broker::{module}")))
+}
+
+/// Replaces the short names in a logger name or a filter with module paths.
+fn expand(filter: &str) -> String {
+    let mut filter = filter.to_owned();
+    for (folder, modules) in SHORT_NAMES {
+        for module in *modules {
+            let path = format!("kuorum_broker::{folder}::{module}");
+            filter = filter.replace(&format!("kuorum_broker::{module}"), &path);
+        }
+    }
+    filter
+}
 
 /// Kafka's levels, most verbose first. Nothing is logged above ERROR, so FATAL turns logging off.
 const LEVELS: [(&str, LevelFilter); 6] = [
@@ -77,11 +108,15 @@ impl fmt::Debug for Loggers {
 }
 
 impl Loggers {
-    /// Creates loggers with the initial filter `first`, such as `info,kuorum_broker=debug`.
-    pub fn new(first: &str, apply: impl Fn(EnvFilter) + Send + Sync + 'static) -> Self {
+    /// Creates loggers with the initial filter `initial`, such as `info,kuorum_broker=debug`.
+    pub fn new(initial: &str, apply: impl Fn(EnvFilter) + Send + Sync + 'static) -> Self {
+        let expanded = expand(initial);
+        if expanded != initial {
+            apply(EnvFilter::new(&expanded));
+        }
         Self {
             levels: Mutex::new(Levels {
-                first: first.to_owned(),
+                initial: expanded,
                 live: BTreeMap::new(),
             }),
             apply: Box::new(apply),
@@ -104,13 +139,17 @@ impl Loggers {
     ///
     /// # Errors
     /// A one-sentence message if a logger or level does not exist.
-    pub fn alter(&self, changes: &[(&str, Option<&str>)], only_check: bool) -> Result<(), String> {
+    pub fn alter(
+        &self,
+        changes: &[(&str, Option<&str>)],
+        validate_only: bool,
+    ) -> Result<(), String> {
         let mut levels = self.levels.lock();
         let mut changed = levels.clone();
         for (logger, level) in changes {
             changed.alter(logger, *level)?;
         }
-        if !only_check && changed.live != levels.live {
+        if !validate_only && changed.live != levels.live {
             (self.apply)(changed.filter());
             *levels = changed;
             drop(levels);
@@ -123,7 +162,7 @@ impl Loggers {
 #[derive(Clone, Debug)]
 struct Levels {
     /// The filter that the process started with.
-    first: String,
+    initial: String,
     /// Levels set at runtime, by logger.
     live: BTreeMap<String, LevelFilter>,
 }
@@ -156,40 +195,40 @@ impl Levels {
         let directives = self.live.iter().filter_map(|(logger, level)| {
             let directive = match logger.as_str() {
                 ROOT => level.to_string(),
-                logger => format!("{logger}={level}"),
+                logger => format!("{}={level}", expand(logger)),
             };
             directive.parse().ok()
         });
-        directives.fold(EnvFilter::new(&self.first), EnvFilter::add_directive)
+        directives.fold(EnvFilter::new(&self.initial), EnvFilter::add_directive)
     }
 
     fn list(&self) -> Vec<(String, &'static str)> {
         // Parsing fails only for span directives, which do not set any logger's level.
-        let first = self
-            .first
+        let initial = self
+            .initial
             .parse()
             .unwrap_or_else(|_| Targets::new().with_default(LevelFilter::INFO));
         let in_force =
             self.live
                 .iter()
-                .fold(first, |targets, (logger, level)| match logger.as_str() {
+                .fold(initial, |targets, (logger, level)| match logger.as_str() {
                     ROOT => targets.with_default(*level),
-                    logger => targets.with_target(logger, *level),
+                    logger => targets.with_target(expand(logger), *level),
                 });
         let level_of = |logger: &str| {
             let fullest = LEVELS.iter().find(|(_, level)| {
                 let level = level.into_level();
-                level.is_none_or(|level| in_force.would_enable(logger, &level))
+                level.is_none_or(|level| in_force.would_enable(&expand(logger), &level))
             });
             fullest.map_or("FATAL", |(name, _)| name)
         };
-        let set = self.live.keys().map(String::as_str);
-        let mut names: Vec<&str> = LISTED.iter().copied().chain(set).chain([ROOT]).collect();
+        let set = self.live.keys().cloned();
+        let mut names: Vec<String> = listed().chain(set).chain([ROOT.to_owned()]).collect();
         names.sort_unstable();
         names.dedup();
         names
             .into_iter()
-            .map(|name| (name.to_owned(), level_of(name)))
+            .map(|name| (name.clone(), level_of(&name)))
             .collect()
     }
 }
@@ -284,7 +323,7 @@ mod tests {
                 .map(str::to_owned)
                 .collect::<std::collections::BTreeSet<_>>(),
             [
-                "kuorum_broker::salvage=error",
+                "kuorum_broker::replicas::salvage=error",
                 "kuorum_storage=debug",
                 "warn"
             ]
@@ -300,6 +339,23 @@ mod tests {
         assert_eq!(
             levels(&loggers, &["kuorum_broker::salvage::catalogue"]),
             "TRACE"
+        );
+    }
+
+    #[test]
+    fn a_short_name_in_the_initial_filter_applies_to_its_module() {
+        let applied = Arc::new(Mutex::new(String::new()));
+        let seen = Arc::clone(&applied);
+        let loggers = Loggers::new("kuorum_broker::replica_fetcher=debug", move |filter| {
+            *seen.lock() = filter.to_string();
+        });
+        assert_eq!(
+            *applied.lock(),
+            "kuorum_broker::replicas::replica_fetcher=debug"
+        );
+        assert_eq!(
+            levels(&loggers, &["kuorum_broker::replica_fetcher"]),
+            "DEBUG"
         );
     }
 

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
-use kuorum_broker::broker::{self, Broker, Failure, Outside};
+use kuorum_broker::broker::{self, Broker, Environment, Failure};
 use kuorum_broker::config;
-use kuorum_broker::disk_threads;
 use kuorum_broker::loggers::Loggers;
+use kuorum_broker::replicas::disk_threads;
 use kuorum_metadata::config_def::LogFormat;
 use kuorum_transport::{Clock, descriptors, logging};
 use tokio::signal::unix::{SignalKind, signal};
@@ -129,11 +129,11 @@ async fn serve(values: kuorum_metadata::config_def::BrokerConfig, loggers: Logge
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
     let node_id = values.node_id.0;
-    let outside = Outside {
+    let environment = Environment {
         loggers,
-        ..Outside::machine(&values, Clock::system())?
+        ..Environment::system(&values, Clock::system())?
     };
-    let broker = Broker::start(values, outside).await?;
+    let broker = Broker::start(values, environment).await?;
     tracing::info!(
         node_id,
         client = %broker.client_address(),

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use bytes::Bytes;
 use kuorum_metadata::config_def::{self, parse_properties};
@@ -29,39 +28,25 @@ use kuorum_transport::{
 };
 use parking_lot::Mutex;
 use tempfile::TempDir;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::alter_partition::IsrProposals;
-use crate::assign_directories::Placements;
-use crate::authorizer::Authorizer;
+use crate::api::context::{ANONYMOUS, Context};
+use crate::api::dispatch::Dispatch;
+use crate::api::handlers::log;
+use crate::api::reply::Reply;
+use crate::api::services::BrokerServices;
+use crate::cluster::ClusterServices;
 use crate::cluster::carrier::http_client;
-use crate::cluster::controller_client::ControllerPeer;
-use crate::cluster::{ControllerClient, Membership, MetadataCache};
-use crate::config::BrokerConfig;
-use crate::context::{ANONYMOUS, CLIENT, Context, INTERNAL, Rooms};
-use crate::coordinators::Coordinators;
-use crate::coordinators::groups::Groups;
-use crate::dispatch::{Answer, Dispatch};
-use crate::event_reporter::EventReports;
-use crate::fetch_memory::FetchMemory;
-use crate::fetch_session::FetchSessions;
-use crate::follower_session::FollowerSessions;
-use crate::group_watch::GroupWatch;
-use crate::handlers::log;
-use crate::handlers::log::limits::TopicLimits;
+use crate::config::{BrokerConfig, CLIENT, INTERNAL};
+use crate::coordinators::services::CoordinatorServices;
+use crate::coordinators::transactions::markers::{Decided, MarkerSender};
+use crate::http;
 use crate::loggers::Loggers;
 use crate::metrics::Metrics;
-use crate::peers::Peers;
-use crate::producer_ids::ProducerIds;
-use crate::replica_fetcher::{FetchLimits, Fetchers};
-use crate::replica_manager::{ReplicaManager, Tools};
-use crate::replica_set::Defaults;
-use crate::salvage::{Salvage, SalvageLimits};
-use crate::transactions::Transactions;
-use crate::transactions::markers::{Decided, MarkerSender};
-use crate::transactions::verifier::Verifier;
+use crate::replicas::ReplicaServices;
+use crate::replicas::replica_fetcher::Fetchers;
 
 /// The broker under test.
 pub(crate) const ME: BrokerId = BrokerId(1);
@@ -69,8 +54,8 @@ pub(crate) const ME: BrokerId = BrokerId(1);
 pub(crate) const CLUSTER: &str = "test-cluster";
 
 /// A broker's rooms.
-pub(crate) struct Desk {
-    pub(crate) rooms: Arc<Rooms>,
+pub(crate) struct TestBroker {
+    pub(crate) services: Arc<BrokerServices>,
     /// Of the partitions that others lead.
     pub(crate) fetchers: Arc<Fetchers>,
     image: Mutex<MetadataImage>,
@@ -79,6 +64,7 @@ pub(crate) struct Desk {
     neighbours: Arc<Neighbours>,
     /// How transactions ended, until partitions hear of it.
     decided: Mutex<Option<mpsc::UnboundedReceiver<Decided>>>,
+    markers: Arc<MarkerSender>,
 }
 
 /// What the broker reaches of the others: itself, once it listens, and nobody who answers.
@@ -107,7 +93,7 @@ impl Dialing for Neighbours {
     }
 }
 
-impl Drop for Desk {
+impl Drop for TestBroker {
     fn drop(&mut self) {
         self.stop.cancel();
     }
@@ -132,15 +118,15 @@ impl Default for Topic<'_> {
     }
 }
 
-impl Desk {
+impl TestBroker {
     /// Three brokers, of which this is the first, and these topics.
     pub(crate) async fn with(topics: &[Topic<'_>]) -> Self {
-        let desk = Self::new();
-        desk.learn((1..=3).map(broker).collect()).await;
+        let broker = Self::new();
+        broker.learn((1..=3).map(registration).collect()).await;
         for topic in topics {
-            desk.learn(records_of(topic)).await;
+            broker.learn(records_of(topic)).await;
         }
-        desk
+        broker
     }
 
     /// The process is killed and starts again, and no controller answers it. Before that `harm`
@@ -170,7 +156,8 @@ impl Desk {
             "node.id=1\ncontroller.quorum.voters=1@127.0.0.1:1\nlog.dirs={},{}\nhttp.listener=127.0.0.1:0\n\
              listeners=CLIENT://127.0.0.1:0,INTERNAL://127.0.0.1:0\n\
              advertised.listeners=CLIENT://127.0.0.1:9092,INTERNAL://127.0.0.1:9102\ngroup.initial.rebalance.delay.ms=0\n\
-             group.consumer.max.size=2\n",
+             group.consumer.max.size=2\nreplica.fetch.response.max.bytes=1048576\n\
+             max.incremental.fetch.session.cache.slots=10\nfetch.memory.max.bytes=1073741824\n",
             data.as_path().display(),
             // A disk that had failed before the start.
             gone.as_path().display()
@@ -180,136 +167,70 @@ impl Desk {
         let config = Arc::new(BrokerConfig::new(values, CLUSTER.to_owned()));
         let clock = Clock::system();
         let stop = CancellationToken::new();
-        let membership = Arc::new(Membership::new(ME, IncarnationId(Uuid::from_u128(1))));
-        let controllers = ControllerClient::new(
-            Arc::new(http_client().expect("a client")),
-            CLUSTER.to_owned(),
-            ME,
-            vec![ControllerPeer {
-                id: 1,
-                address: "127.0.0.1:1".to_owned(),
-            }],
-        );
-        let limits = FetchLimits {
-            wait_max: Duration::from_millis(500),
-            min_bytes: 1,
-            backoff: Duration::from_secs(1),
-            partition_max_bytes: 1 << 20,
-            response_max_bytes: 1 << 20,
-            lag_time_max: Duration::from_secs(30),
-            several_disks: false,
-        };
-        let fetchers = Arc::new(Fetchers::new(
-            clock.clone(),
-            Arc::clone(&membership),
-            limits,
-            Arc::new(SystemNetwork),
-            (Supervisor::new(), tokio::runtime::Handle::current()),
-            stop.clone(),
-        ));
-        let metrics = Arc::new(Metrics::new());
-        let reports = Arc::new(EventReports::new(metrics.events_dropped.clone()));
-        let salvage = Salvage::open(
-            &log_dirs,
-            SalvageLimits::default(),
-            clock.clone(),
-            Arc::clone(&reports),
-        );
-        let defaults = Defaults {
-            replica_lag_time_max: Duration::from_secs(30),
-            producer_id_expiration: Duration::from_secs(24 * 60 * 60),
-        };
-        let tools = Tools {
-            clock: clock.clone(),
-            metrics: Arc::clone(&metrics),
-            flusher: Flusher::new(1, 1, || ()).expect("a thread"),
-            membership: Arc::clone(&membership),
-            proposals: Arc::new(IsrProposals::default()),
-            placements: Arc::new(Placements::default()),
-            reports,
-            fetchers: Arc::clone(&fetchers),
-            salvage: Arc::clone(&salvage),
-        };
-        let replicas = ReplicaManager::new(log_dirs, defaults, tools);
-        let metadata = Arc::new(MetadataCache::new());
-        let coordinators = Arc::new(Coordinators::new(
-            ME,
-            clock.clone(),
-            Groups {
-                settings: config.groups(),
-            },
-            Arc::clone(&metadata),
-            Arc::clone(&replicas),
-        ));
-        let group_watch = GroupWatch::new(
-            ME,
-            clock.clone(),
-            Arc::clone(&metadata),
-            Arc::clone(&replicas),
-            Arc::clone(&coordinators),
-            Arc::new(http_client().expect("a client")),
-        );
-        let (transactions, decided) = Transactions::new(config.transactions());
-        let transactions = Arc::new(Coordinators::new(
-            ME,
-            clock.clone(),
-            transactions,
-            Arc::clone(&metadata),
-            Arc::clone(&replicas),
-        ));
-        let producer_ids = Arc::new(ProducerIds::new(
-            controllers.clone(),
-            Arc::clone(&membership),
-        ));
+        let metrics = Arc::new(Metrics::default());
         let neighbours = Arc::new(Neighbours::default());
-        let network = Arc::clone(&neighbours) as Arc<dyn Dialing>;
-        let verifier = Verifier {
-            me: ME,
-            metadata: Arc::clone(&metadata),
-            coordinators: Arc::clone(&transactions),
-            producer_ids: Arc::clone(&producer_ids),
-            peers: Arc::new(Peers::new(ME, network, Arc::clone(&metadata))),
-        };
-        let rooms = Rooms {
-            config,
+        let cluster = ClusterServices::new(
+            &config,
+            IncarnationId(Uuid::from_u128(1)),
+            Arc::new(http_client().expect("a client")),
+            Arc::clone(&neighbours) as Arc<dyn Dialing>,
+            &metrics,
+        );
+        let replicas = ReplicaServices::new(
+            &config,
+            &clock,
+            &metrics,
+            &cluster,
+            (log_dirs, Flusher::new(1, 1, || ()).expect("a thread")),
+            Arc::new(SystemNetwork),
+            (&Supervisor::new(), &stop),
+        );
+        let coordinators = CoordinatorServices::new(&config, &clock, &cluster, &replicas.manager);
+        let loggers = Loggers::shared();
+        let services = BrokerServices::new(
+            &config,
             clock,
-            membership,
-            metadata,
-            coordinators,
-            transactions,
-            verifier,
-            group_watch: Arc::new(group_watch),
-            replicas,
-            controllers,
-            producer_ids,
-            follower_sessions: FollowerSessions::default(),
-            sessions: FetchSessions::new(10),
-            fetch_memory: FetchMemory::new(1 << 30),
-            topic_limits: TopicLimits::default(),
-            unpacking: Semaphore::new(2),
             metrics,
-            salvage,
-            authorizer: Authorizer,
-            loggers: Loggers::shared(),
-        };
+            loggers,
+            &cluster,
+            &replicas,
+            &coordinators,
+        );
         Self {
-            rooms: Arc::new(rooms),
-            fetchers,
+            services: Arc::new(services),
+            fetchers: replicas.fetchers,
             image: Mutex::default(),
             stop,
             dir,
             neighbours,
-            decided: Mutex::new(Some(decided)),
+            decided: Mutex::new(Some(coordinators.decided)),
+            markers: coordinators.markers,
         }
     }
 
     /// Serves a listener from now on; returns where.
     pub(crate) async fn listen(&self, listener: &str) -> String {
         let socket = tcp::listen("127.0.0.1:0").await.expect("a free port");
-        let dispatch = Dispatch::new(Arc::clone(&self.rooms));
+        let dispatch = Dispatch::new(Arc::clone(&self.services));
         let server = Server::new(socket, ServerConfig::new(listener), dispatch);
         let address = server.local_addr().expect("bound").to_string();
         tokio::spawn(server.run(self.stop.clone()));
+        address
+    }
+
+    /// Starts the HTTP listener and returns its address.
+    pub(crate) async fn listen_http(&self) -> String {
+        let socket = tcp::listen("127.0.0.1:0").await.expect("a free port");
+        let address = socket.local_addr().expect("bound").to_string();
+        let carrier = Arc::new(http_client().expect("a client"));
+        http::start(
+            &self.services,
+            socket,
+            carrier,
+            &Supervisor::new(),
+            &self.stop,
+            &self.stop,
+        );
         address
     }
 
@@ -317,15 +238,8 @@ impl Desk {
     pub(crate) async fn tell_partitions(&self) {
         let me = self.listen(INTERNAL).await;
         self.neighbours.me.set(me).expect("it is asked for once");
-        let rooms = &self.rooms;
-        let sender = MarkerSender {
-            me: ME,
-            metadata: Arc::clone(&rooms.metadata),
-            coordinators: Arc::clone(&rooms.transactions),
-            peers: Arc::clone(&rooms.verifier.peers),
-        };
         let decided = self.decided.lock().take().expect("it is asked for once");
-        tokio::spawn(Arc::new(sender).run(decided, self.stop.clone()));
+        tokio::spawn(Arc::clone(&self.markers).run(decided, self.stop.clone()));
     }
 
     /// The cluster agrees on these records, and the broker acts on them.
@@ -336,9 +250,9 @@ impl Desk {
             let delta = image.apply_records(offset, &records);
             (Arc::new(image.clone()), delta)
         };
-        self.rooms.replicas.apply(&image, Some(delta)).await;
+        self.services.replicas.apply(&image, Some(delta)).await;
         let offset = image.offset();
-        self.rooms.metadata.publish(image, offset);
+        self.services.metadata.publish(image, offset);
     }
 
     /// Has the page cache forget the log of a partition, as far as it can.
@@ -367,7 +281,7 @@ impl Desk {
 
     fn context(&self, listener: &str) -> Context {
         Context::new(
-            Arc::clone(&self.rooms),
+            Arc::clone(&self.services),
             ANONYMOUS.into(),
             listener.into(),
             Some("test".into()),
@@ -384,7 +298,7 @@ pub(crate) fn topic_id(name: &str) -> TopicId {
     TopicId(Uuid::from_u128(sum))
 }
 
-fn broker(id: i32) -> MetadataRecord {
+fn registration(id: i32) -> MetadataRecord {
     let listener = |name: &str, port: u16| Listener {
         name: name.to_owned(),
         host: "127.0.0.1".to_owned(),
@@ -511,8 +425,8 @@ pub(crate) fn leader_change(topic: &str, leader: Option<i32>, epoch: i32) -> Met
 /// The response to a fetch, with its file ranges as a socket would bring them.
 pub(crate) async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> FetchResponse {
     let (mut response, ranges) = match log::fetch::fetch(cx, request, version).await {
-        Answer::Now(response) => return response,
-        Answer::WithRanges(response, ranges) => (response, ranges),
+        Reply::Now(response) => return response,
+        Reply::WithRanges(response, ranges) => (response, ranges),
         other => panic!("no response: {other:?}"),
     };
     let topics = response.responses.iter_mut();

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-use kuorum_broker::authorizer::{Needs, ResourceKind};
-use kuorum_broker::handlers::TABLE;
+use kuorum_broker::api::authorizer::{Needs, ResourceKind};
+use kuorum_broker::api::handlers::TABLE;
 
 const INTRODUCTION: &str = "\
 # The protocol

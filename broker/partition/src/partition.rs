@@ -9,6 +9,7 @@
 mod effects;
 mod error;
 mod following;
+mod maintenance;
 mod produce;
 mod read;
 mod salvager;
@@ -16,7 +17,6 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod transactions;
-mod upkeep;
 mod verification;
 
 use std::sync::Arc;
@@ -32,13 +32,13 @@ use kuorum_storage::{Dir, EpochEntry, Log, LogConfig, StorageFailure};
 pub use effects::{Effects, ProduceToken, Truncation};
 pub use error::{LeaderHint, ProduceError, ReadError};
 pub use following::Fetched;
+pub use maintenance::Checkpoint;
 pub use produce::Appended;
 pub use read::{FoundOffset, Isolation, OffsetQuery, PlannedRead, ReadOutcome, ReadSpec, Reader};
-use salvager::Why;
+use salvager::SalvageReason;
 pub use salvager::{SalvagePolicy, Salvager, Stopwatch};
-pub use status::{Figures, FollowerStatus, Status};
-pub use upkeep::Checkpoint;
-pub use verification::Question;
+pub use status::{FollowerStatus, ReplicaStats, Status};
+pub use verification::VerificationGuard;
 use verification::Verifications;
 
 /// Identifies a replica.
@@ -389,7 +389,13 @@ impl<D: Dir, T> Partition<D, T> {
         }
         self.known.last_unclean_epoch = last_unclean_epoch;
         let view = self.log_view();
-        match self.set_aside(view.log_start, view.latest_epoch, Why::Leaves, now, fx) {
+        match self.set_aside(
+            view.log_start,
+            view.latest_epoch,
+            SalvageReason::Leaves,
+            now,
+            fx,
+        ) {
             Ok(()) => fx.set_aside.iter().all(|aside| match aside {
                 Aside::Kept(item) | Aside::KeptBefore(item) => item.complete,
                 Aside::OutOfBounds | Aside::Failed(_) => false,

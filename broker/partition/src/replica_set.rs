@@ -4,9 +4,9 @@
 //! same type. The `Shell` carries out a replica's effects after releasing its lock.
 
 mod checkpoints;
-mod news;
 mod opening;
-pub(crate) mod parallel;
+pub mod parallel;
+mod reconcile;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -18,8 +18,8 @@ use kuorum_protocol::{BrokerId, DirectoryId, Now, PartitionIndex, TopicId};
 use kuorum_storage::{Dir, LogDirs};
 use parking_lot::{Mutex, RwLock};
 
-pub use news::{Assigned, Left};
 pub use opening::Opened;
+pub use reconcile::{Assigned, RemainingWork};
 
 use crate::partition::{Effects, Identity, Partition};
 use crate::topic_settings::TopicSettings;
@@ -89,10 +89,10 @@ pub struct ReplicaSet<S: Shell> {
 }
 
 /// A replica and its location.
-type Held<S> = (Place, Arc<<S as Shell>::Hosted>);
+type Held<S> = (Location, Arc<<S as Shell>::Hosted>);
 
 #[derive(Clone, Debug)]
-struct Place {
+struct Location {
     topic: Arc<str>,
     directory: DirectoryId,
 }
@@ -154,11 +154,11 @@ impl<S: Shell> ReplicaSet<S> {
     }
 
     /// Returns the replicas that match `is_wanted`, with their keys and locations.
-    fn chosen(&self, is_wanted: impl Fn(&Key, &Place) -> bool) -> Vec<(Key, Held<S>)> {
+    fn chosen(&self, is_wanted: impl Fn(&Key, &Location) -> bool) -> Vec<(Key, Held<S>)> {
         let held = self.held.read();
         let chosen = held
             .iter()
-            .filter(|(key, (place, _))| is_wanted(key, place));
+            .filter(|(key, (location, _))| is_wanted(key, location));
         chosen.map(|(key, held)| (*key, held.clone())).collect()
     }
 
@@ -173,7 +173,7 @@ impl<S: Shell> ReplicaSet<S> {
         let key = (identity.topic_id, identity.index);
         let topic = Arc::clone(&identity.topic);
         let hosted = shell.host(replica, directory, new);
-        let held = (Place { topic, directory }, Arc::clone(&hosted));
+        let held = (Location { topic, directory }, Arc::clone(&hosted));
         self.held.write().insert(key, held);
         hosted
     }

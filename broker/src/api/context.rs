@@ -5,71 +5,21 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use kuorum_transport::Clock;
-use tokio::sync::Semaphore;
-
-use crate::authorizer::{Authorizer, Operation, Resource};
-use crate::cluster::{ControllerClient, Membership, MetadataCache};
-use crate::config::BrokerConfig;
-use crate::coordinators::Coordinators;
-use crate::coordinators::groups::Groups;
-use crate::fetch_memory::FetchMemory;
-use crate::fetch_session::FetchSessions;
-use crate::follower_session::FollowerSessions;
-use crate::group_watch::GroupWatch;
-use crate::handlers::log::limits::TopicLimits;
-use crate::handlers::log::visibility::PendingWrites;
-use crate::loggers::Loggers;
-use crate::metrics::Metrics;
-use crate::producer_ids::ProducerIds;
-use crate::replica_manager::ReplicaManager;
-use crate::salvage::Salvage;
-use crate::transactions::Transactions;
-use crate::transactions::verifier::Verifier;
-
-/// The listener for Kafka clients.
-pub const CLIENT: &str = "CLIENT";
-
-/// The listener for other brokers: the only one through which replicas may fetch.
-pub const INTERNAL: &str = "INTERNAL";
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::pending_writes::PendingWrites;
+use crate::api::services::BrokerServices;
+use crate::config::INTERNAL;
 
 /// The principal of every connection, since there is no authentication yet.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
 
-/// The components of one broker, shared by all its connections.
-#[derive(Debug)]
-pub struct Rooms {
-    pub config: Arc<BrokerConfig>,
-    pub clock: Clock,
-    /// This process as a member of its cluster: its id and broker epoch.
-    pub membership: Arc<Membership>,
-    pub metadata: Arc<MetadataCache>,
-    pub replicas: Arc<ReplicaManager>,
-    pub controllers: ControllerClient,
-    pub coordinators: Arc<Coordinators<Groups>>,
-    pub group_watch: Arc<GroupWatch>,
-    pub transactions: Arc<Coordinators<Transactions>>,
-    pub verifier: Verifier,
-    pub producer_ids: Arc<ProducerIds>,
-    pub sessions: FetchSessions,
-    pub follower_sessions: FollowerSessions,
-    pub fetch_memory: Arc<FetchMemory>,
-    pub topic_limits: TopicLimits,
-    /// Limits how many requests decompress batches concurrently.
-    pub unpacking: Semaphore,
-    pub metrics: Arc<Metrics>,
-    pub salvage: Arc<Salvage>,
-    pub authorizer: Authorizer,
-    pub loggers: Loggers,
-}
-
 /// One request's view of the broker. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Context {
-    rooms: Arc<Rooms>,
+    services: Arc<BrokerServices>,
     /// The caller's principal.
     pub principal: Arc<str>,
-    /// The listener that received the request: [`CLIENT`] or [`INTERNAL`].
+    /// The listener that received the request: [`CLIENT`](crate::config::CLIENT) or [`INTERNAL`].
     pub listener: Arc<str>,
     /// The client id from the request header.
     pub client_id: Option<Arc<str>>,
@@ -84,14 +34,14 @@ pub struct Context {
 impl Context {
     /// Creates the context for a request received on `listener`.
     pub fn new(
-        rooms: Arc<Rooms>,
+        services: Arc<BrokerServices>,
         principal: Arc<str>,
         listener: Arc<str>,
         client_id: Option<Arc<str>>,
         client_host: Arc<str>,
     ) -> Self {
         Self {
-            rooms,
+            services,
             principal,
             listener,
             client_id,
@@ -113,9 +63,9 @@ impl Context {
 }
 
 impl Deref for Context {
-    type Target = Rooms;
+    type Target = BrokerServices;
 
-    fn deref(&self) -> &Rooms {
-        &self.rooms
+    fn deref(&self) -> &BrokerServices {
+        &self.services
     }
 }

@@ -6,27 +6,21 @@
 
 mod admin_client;
 
-use std::future::Future;
-use std::io;
-use std::os::fd::BorrowedFd;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kuorum_protocol::api_key::ApiKey;
 use kuorum_protocol::frame::{self, RequestHeader};
-use kuorum_protocol::message::Message;
 use kuorum_protocol::messages::Request;
-use kuorum_storage::FileRange;
-use kuorum_transport::{FilePart, Instant, Outcome, Peer, Response, Service};
+use kuorum_transport::{Instant, Outcome, Peer, Service};
 
-use crate::authorizer::{Resource, ResourceKind};
-use crate::context::{ANONYMOUS, CLIENT, Context, Rooms};
-use crate::disk_threads::spare_a_worker;
-use crate::handlers::log::visibility::PendingWrites;
-use crate::handlers::{self, Row};
-use crate::metrics::ErrorCounts;
+use crate::api::authorizer::{Resource, ResourceKind};
+use crate::api::context::{ANONYMOUS, Context};
+use crate::api::handlers::{self, Row};
+use crate::api::pending_writes::PendingWrites;
+use crate::api::services::BrokerServices;
+use crate::config::CLIENT;
 use crate::metrics::clients::Counted;
 
 use admin_client::AdminClient;
@@ -36,112 +30,10 @@ use admin_client::AdminClient;
 /// connection makes it look up the new coordinator.
 const PATIENCE_WITH_OFFSETS: Duration = Duration::from_secs(1);
 
-/// The result of a handler.
-pub enum Answer<R> {
-    /// A response that is ready to send.
-    Now(R),
-    /// A response and, for each of its records fields, an optional file range to send in its place.
-    WithRanges(R, Vec<Option<FileRange>>),
-    /// A deferred response. The work that must be ordered is done, and the rest may overlap later
-    /// requests on the connection.
-    Later(Pin<Box<dyn Future<Output = R> + Send>>),
-    /// The client expects no response.
-    Silent,
-    /// Close the connection to signal an error. The string is the reason to log.
-    Close(String),
-}
-
-impl<R: std::fmt::Debug> std::fmt::Debug for Answer<R> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Now(response) => f.debug_tuple("Now").field(response).finish(),
-            Self::WithRanges(response, _) => f.debug_tuple("WithRanges").field(response).finish(),
-            Self::Later(_) => f.write_str("Later"),
-            Self::Silent => f.write_str("Silent"),
-            Self::Close(why) => f.debug_tuple("Close").field(why).finish(),
-        }
-    }
-}
-
-/// A handler's return type: a response, or an [`Answer`] that may hold one.
-pub trait IntoAnswer {
-    /// The response message type.
-    type Response: Message + Send + 'static;
-
-    /// Converts the handler's return value.
-    fn into_answer(self) -> Answer<Self::Response>;
-}
-
-impl<M: Message + Send + 'static> IntoAnswer for M {
-    type Response = M;
-
-    fn into_answer(self) -> Answer<M> {
-        Answer::Now(self)
-    }
-}
-
-impl<M: Message + Send + 'static> IntoAnswer for Answer<M> {
-    type Response = M;
-
-    fn into_answer(self) -> Self {
-        self
-    }
-}
-
-/// Encodes a handler's response and counts the error codes in it.
-pub fn encode<A: IntoAnswer>(
-    api: ApiKey,
-    version: i16,
-    correlation_id: i32,
-    errors: ErrorCounts,
-    answer: A,
-) -> Outcome {
-    let reply = move |response: &A::Response, ranges: Vec<Option<FileRange>>| {
-        response.errors(&mut |code| errors.count(code));
-        let gaps = ranges.iter().map(|range| range.as_ref().map(|it| it.size));
-        match frame::encode_response_with_gaps(version, correlation_id, response, gaps.collect()) {
-            Ok(mut runs) => {
-                let parts = runs.remove(0);
-                let files = ranges.into_iter().flatten();
-                let files = files
-                    .map(|it| Box::new(Sending(it)) as _)
-                    .zip(runs)
-                    .collect();
-                Outcome::Reply(Response { parts, files })
-            }
-            Err(error) => Outcome::Close(format!("cannot encode {api} version {version}: {error}")),
-        }
-    };
-    match answer.into_answer() {
-        Answer::Now(response) => reply(&response, Vec::new()),
-        Answer::WithRanges(response, ranges) => reply(&response, ranges),
-        Answer::Later(pending) => {
-            Outcome::Later(Box::pin(async move { reply(&pending.await, Vec::new()) }))
-        }
-        Answer::Silent => Outcome::Silent,
-        Answer::Close(why) => Outcome::Close(why),
-    }
-}
-
-#[derive(Debug)]
-struct Sending(FileRange);
-
-impl FilePart for Sending {
-    fn size(&self) -> usize {
-        self.0.size
-    }
-
-    fn send(&self, to: BorrowedFd<'_>, sent: usize) -> io::Result<usize> {
-        // The range was in the page cache when it was located, but may have been evicted by the
-        // time a slow client reads it.
-        spare_a_worker(|| self.0.send(to, sent))
-    }
-}
-
 /// The service behind every listener of a broker.
 #[derive(Clone, Debug)]
 pub struct Dispatch {
-    rooms: Arc<Rooms>,
+    services: Arc<BrokerServices>,
     principal: Arc<str>,
 }
 
@@ -163,9 +55,9 @@ pub struct Session {
 
 impl Dispatch {
     /// Creates a service that dispatches requests to these components.
-    pub fn new(rooms: Arc<Rooms>) -> Self {
+    pub fn new(services: Arc<BrokerServices>) -> Self {
         Self {
-            rooms,
+            services,
             principal: ANONYMOUS.into(),
         }
     }
@@ -175,7 +67,7 @@ impl Dispatch {
             session.client_id = client_id.map(Arc::from);
         }
         let mut cx = Context::new(
-            Arc::clone(&self.rooms),
+            Arc::clone(&self.services),
             Arc::clone(&self.principal),
             Arc::clone(&session.listener),
             session.client_id.clone(),
@@ -198,7 +90,7 @@ impl Dispatch {
         let header = frame::decode_request_header(&mut frame)
             .map_err(|error| Outcome::Close(format!("a request header cannot be read: {error}")))?;
         let (api, version) = (header.api_key, header.api_version);
-        let (place, row) = handlers::row(api)
+        let row = handlers::row(api)
             .ok_or_else(|| Outcome::Close(format!("{api} is not served by this broker")))?;
         if !api.supports(version) {
             return Err(Outcome::Close(format!(
@@ -211,7 +103,6 @@ impl Dispatch {
         Ok(Understood {
             header,
             row,
-            place,
             request,
             size,
         })
@@ -231,8 +122,6 @@ fn asks_in_a_version_to_come(frame: &[u8]) -> Option<i32> {
 struct Understood {
     header: RequestHeader,
     row: &'static Row,
-    /// The row's index in the API table, which also indexes the request metrics.
-    place: usize,
     request: Request,
     size: usize,
 }
@@ -241,13 +130,13 @@ impl Service for Dispatch {
     type Session = Session;
 
     fn connected(&self, peer: &Peer) -> Session {
-        self.rooms.metrics.connections.inc();
-        self.rooms
+        self.services.metrics.connections.inc();
+        self.services
             .metrics
             .listeners
             .connections(&peer.listener)
             .inc();
-        self.rooms.metrics.connections_created.inc();
+        self.services.metrics.connections_created.inc();
         let is_client = *peer.listener == *CLIENT;
         Session {
             listener: Arc::clone(&peer.listener),
@@ -256,8 +145,8 @@ impl Service for Dispatch {
             pending_writes: Arc::default(),
             client_id: None,
             has_offsets: false,
-            admin_client: AdminClient::new(self.rooms.metadata.departures()),
-            software: is_client.then(|| self.rooms.metrics.clients.connected()),
+            admin_client: AdminClient::new(self.services.metadata.departures()),
+            software: is_client.then(|| self.services.metrics.clients.connected()),
         }
     }
 
@@ -266,7 +155,6 @@ impl Service for Dispatch {
         let Understood {
             header,
             row,
-            place,
             request,
             size,
         } = match self.understand(frame) {
@@ -279,8 +167,8 @@ impl Service for Dispatch {
             _ => {}
         }
         session.admin_client.observe(&request);
-        let metrics = Arc::clone(&self.rooms.metrics);
-        metrics.request(place).began(size);
+        let metrics = Arc::clone(&self.services.metrics);
+        metrics.request(row.api).began(size);
         if let (Request::ApiVersions(client), Some(software)) = (&request, &mut session.software) {
             *software = metrics.clients.introduced(client);
         }
@@ -296,15 +184,15 @@ impl Service for Dispatch {
         }
         // Boxed, so that an idle connection does not reserve memory for the largest handler's
         // future.
-        let outcome = Box::pin(handlers::call(&cx, place, request, version, correlation_id)).await;
+        let outcome = Box::pin(handlers::call(&cx, request, version, correlation_id)).await;
         match outcome {
             Outcome::Later(pending) => Outcome::Later(Box::pin(async move {
                 let outcome = pending.await;
-                metrics.request(place).ended(began, &outcome);
+                metrics.request(row.api).ended(began, &outcome);
                 outcome
             })),
             outcome => {
-                metrics.request(place).ended(began, &outcome);
+                metrics.request(row.api).ended(began, &outcome);
                 outcome
             }
         }
@@ -320,7 +208,7 @@ impl Service for Dispatch {
     }
 
     fn disconnected(&self, session: Session) {
-        let metrics = &self.rooms.metrics;
+        let metrics = &self.services.metrics;
         metrics.connections.dec();
         metrics.listeners.connections(&session.listener).dec();
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::messages::fetch::NO_SESSION;
 use kuorum_protocol::{Monotonic, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 
@@ -17,9 +18,6 @@ pub(crate) const FINAL_EPOCH: i32 = -1;
 
 /// The epoch of a request that wants a new session.
 const INITIAL_EPOCH: i32 = 0;
-
-/// The session id in a sessionless response.
-pub(crate) const NO_SESSION: i32 = 0;
 
 /// Any new session may evict one that has been unused for this long
 /// (`min.incremental.fetch.session.eviction.ms`).

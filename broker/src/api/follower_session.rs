@@ -15,9 +15,9 @@ use std::sync::Arc;
 use kuorum_protocol::{BrokerEpoch, BrokerId};
 use parking_lot::Mutex;
 
-use crate::fetch_session::{MAX_PARTITIONS, PartitionKey, Wanted};
-use crate::parked_fetch::ParkedFetch;
-use crate::partition::ReadOutcome;
+use crate::api::fetch_session::{MAX_PARTITIONS, PartitionKey, Wanted};
+use crate::replicas::parked_fetch::ParkedFetch;
+use kuorum_partition::ReadOutcome;
 
 /// The newest session of each follower.
 #[derive(Debug, Default)]

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
-use crate::context::Context;
+use crate::api::context::Context;
 
 /// The longest wait for a flush. It is independent of the request's timeout, which clients may
 /// leave at 0 because Kafka ignores it with `acks=1`.

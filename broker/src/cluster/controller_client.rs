@@ -513,7 +513,7 @@ fn is_stranger(refusal: &RpcError) -> bool {
 }
 
 /// Whether the controller belongs to another quorum than this broker's logs.
-pub(super) fn is_other_quorum(refusal: &RpcError) -> bool {
+pub(crate) fn is_other_quorum(refusal: &RpcError) -> bool {
     refusal.code == i16::from(ErrorCode::InconsistentVoterSet)
 }
 

@@ -1,17 +1,106 @@
-//! Cluster membership: registration, the metadata log and the controller client.
+//! The broker's connection to its cluster: registration, the metadata image, and clients for the
+//! controllers and the other brokers.
 //!
-//! This module follows the metadata log and reports the broker's state. It makes no decisions about
-//! partitions.
+//! This module makes no decisions about partitions.
 
 pub mod carrier;
+pub mod control_runtime;
 pub mod controller_client;
+pub mod event_reporter;
 pub mod lifecycle;
 pub mod metadata_cache;
-pub mod metadata_follower;
+pub mod peers;
+pub mod producer_ids;
+#[cfg(test)]
+mod tests;
+pub(crate) mod watchdog;
+
+use std::sync::Arc;
+
+use kuorum_protocol::IncarnationId;
+use kuorum_transport::{Dialing, Supervisor};
+use tokio_util::sync::CancellationToken;
 
 pub use controller_client::{ControllerClient, ControllerError};
 pub use lifecycle::Membership;
 pub use metadata_cache::MetadataCache;
 
-#[cfg(test)]
-mod tests;
+use crate::config::BrokerConfig;
+use crate::metrics::Metrics;
+use carrier::Carrier;
+use controller_client::ControllerPeer;
+use event_reporter::EventReports;
+use peers::Peers;
+use producer_ids::ProducerIds;
+
+/// The components that connect a broker to its cluster.
+#[derive(Debug)]
+pub(crate) struct ClusterServices {
+    pub membership: Arc<Membership>,
+    pub metadata: Arc<MetadataCache>,
+    pub controllers: ControllerClient,
+    pub peers: Arc<Peers>,
+    pub producer_ids: Arc<ProducerIds>,
+    pub events: Arc<EventReports>,
+}
+
+impl ClusterServices {
+    /// Creates the components. Controllers are reached through `carrier`, and brokers through
+    /// `network`.
+    pub fn new(
+        config: &BrokerConfig,
+        incarnation: IncarnationId,
+        carrier: Arc<dyn Carrier>,
+        network: Arc<dyn Dialing>,
+        metrics: &Metrics,
+    ) -> Self {
+        let me = config.node_id;
+        let membership = Arc::new(Membership::new(me, incarnation));
+        let metadata = Arc::new(MetadataCache::new());
+        let voters = config.voters.iter().map(|voter| ControllerPeer {
+            id: voter.id,
+            address: voter.address.to_string(),
+        });
+        let controllers =
+            ControllerClient::new(carrier, config.cluster_id.clone(), me, voters.collect());
+        Self {
+            peers: Arc::new(Peers::new(me, network, Arc::clone(&metadata))),
+            producer_ids: Arc::new(ProducerIds::new(
+                controllers.clone(),
+                Arc::clone(&membership),
+            )),
+            events: Arc::new(EventReports::new(metrics.events_dropped.clone())),
+            membership,
+            metadata,
+            controllers,
+        }
+    }
+
+    /// Spawns the background tasks, which run until `stop` is cancelled.
+    pub fn start(&self, supervisor: &Supervisor, stop: &CancellationToken) {
+        supervisor.spawn(
+            "event reporter",
+            event_reporter::run(
+                Arc::clone(&self.events),
+                self.controllers.clone(),
+                Arc::clone(&self.membership),
+                stop.clone(),
+            ),
+        );
+        supervisor.spawn(
+            "producer id manager",
+            Arc::clone(&self.producer_ids).keep_stocked(stop.clone()),
+        );
+    }
+}
+
+/// Waits until the broker is registered and its metadata image includes that registration.
+pub(crate) async fn joined(membership: &Membership, metadata: &MetadataCache) {
+    let mut phase = membership.subscribe();
+    let registered = phase.wait_for(|phase| phase.epoch.is_some()).await;
+    let epoch = registered.ok().and_then(|phase| phase.epoch);
+    let mut offset = metadata.subscribe();
+    let _ = offset
+        .wait_for(|offset| epoch.is_some_and(|epoch| *offset >= epoch.0))
+        .await;
+}

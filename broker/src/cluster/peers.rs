@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::MetadataCache;
-use crate::context::INTERNAL;
+use crate::config::INTERNAL;
 
 /// Maximum number of requests in flight to one broker. Further requests wait.
 const MOST: usize = 32;

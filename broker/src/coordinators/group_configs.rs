@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use kuorum_coordinator::{GroupConfigs, GroupOverrides};
+use kuorum_coordinator::{ConsumerSettings, GroupConfigs, GroupOverrides};
 use kuorum_metadata::config_def::group::{HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
 use kuorum_metadata::control::command::Outcome;
 use kuorum_metadata::image::MetadataImage;
@@ -11,7 +11,6 @@ use kuorum_metadata::record::ConfigResource;
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::topics::KnownTopics;
-use crate::context::Context;
 
 /// Returns a group's config overrides.
 pub fn stored(image: &MetadataImage, group: &str) -> GroupOverrides {
@@ -26,14 +25,13 @@ pub fn stored(image: &MetadataImage, group: &str) -> GroupOverrides {
 /// Checks a group's values after `changes` against the limits in this broker's file, which the
 /// controllers do not know. They check everything else.
 pub fn check_limits<'a>(
-    cx: &Context,
+    settings: &ConsumerSettings,
     mut overrides: GroupOverrides,
     changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Result<(), Outcome> {
     for (name, value) in changes {
         set(&mut overrides, name, value);
     }
-    let settings = &cx.coordinators.what().settings.consumer;
     settings.check(overrides).map_err(|message| Outcome {
         error: ErrorCode::InvalidConfig.code(),
         message: Some(message),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kuorum_coordinator::transaction::Producer;
 use kuorum_coordinator::{
@@ -20,8 +21,10 @@ use tracing::info;
 use super::led_shard::Question;
 use super::topics::KnownTopics;
 use super::{Coordinated, Coordinators, Token};
-use crate::handlers::group::WRITE_PATIENCE;
-use crate::replica_manager::Hosted;
+use crate::replicas::hosted::Hosted;
+
+/// `offsets.commit.timeout.ms`: how long a group's write may wait to be replicated.
+pub(crate) const WRITE_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Consumer groups, which live in `__consumer_offsets`.
 #[derive(Debug)]

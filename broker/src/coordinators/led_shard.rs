@@ -24,8 +24,8 @@ use tracing::{debug, info, warn};
 
 use super::{Coordinated, Token, loader};
 use crate::cluster::MetadataCache;
-use crate::partition::{Appended, Effects, Partition, ProduceError};
-use crate::replica_manager::Hosted;
+use crate::replicas::hosted::Hosted;
+use kuorum_partition::{Appended, Effects, Partition, ProduceError};
 
 /// Maximum number of writes waiting for replication.
 const MOST_WAITING: usize = 10_000;

@@ -15,9 +15,9 @@ use kuorum_transport::Clock;
 use tracing::warn;
 
 use super::Coordinated;
-use crate::disk_threads::with_patience;
-use crate::partition::{Isolation, ReadError, ReadSpec, Reader};
-use crate::replica_manager::Hosted;
+use crate::replicas::disk_threads::with_patience;
+use crate::replicas::hosted::Hosted;
+use kuorum_partition::{Isolation, ReadError, ReadSpec, Reader};
 
 /// Bytes per read.
 const CHUNK: usize = 1024 * 1024;

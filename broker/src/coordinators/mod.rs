@@ -10,7 +10,9 @@ pub mod group_configs;
 pub mod groups;
 mod led_shard;
 mod loader;
+pub(crate) mod services;
 mod topics;
+pub mod transactions;
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::Debug;
@@ -30,7 +32,8 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::MetadataCache;
-use crate::replica_manager::{Hosted, ReplicaManager};
+use crate::replicas::hosted::Hosted;
+use crate::replicas::replica_manager::ReplicaManager;
 use led_shard::LedShard;
 
 /// The channel on which a caller receives a shard's response.

@@ -22,9 +22,9 @@ use kuorum_protocol::{LeaderEpoch, Now};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
+use crate::cluster::producer_ids::ProducerIds;
 use crate::coordinators::{Coordinated, Coordinators, Token};
-use crate::producer_ids::ProducerIds;
-use crate::replica_manager::Hosted;
+use crate::replicas::hosted::Hosted;
 use markers::Decided;
 
 /// How long a producer's request may wait for the coordinator's write to be replicated.

@@ -31,7 +31,7 @@ use crate::cluster::MetadataCache;
 use crate::cluster::carrier::Carrier;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
-use crate::replica_manager::ReplicaManager;
+use crate::replicas::replica_manager::ReplicaManager;
 use leaders::{Leaders, Question};
 use report::{Detail, Report};
 

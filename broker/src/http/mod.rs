@@ -1,101 +1,94 @@
 //! The broker's HTTP listener: liveness, readiness, metrics and partition state for the
 //! controllers.
 //!
-//! Invariant: routes are read-only, except for some in [`crate::salvage::http`],
-//! [`crate::group_watch::http`] and [`crate::transaction_watch`]. Scrapes are cheap, and no route
-//! exposes secrets.
+//! Invariant: routes are read-only, except for some in `salvage`, `group_watch` and
+//! `transaction_watch`. Scrapes are cheap, and no route exposes secrets.
 
-use std::sync::Weak;
+mod common;
+mod group_watch;
+pub(crate) mod metrics;
+mod salvage;
+mod transaction_watch;
+
+use std::sync::{Arc, Weak};
 
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use axum::{Router, routing::get};
 use kuorum_metadata::rpc::internal::{PATH_STRAYS, StrayLog};
-use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, Reply, RpcError};
 use kuorum_storage::Dirt;
-use kuorum_transport::Accepting;
 use kuorum_transport::http::{self, ReadyQuery};
 use kuorum_transport::metrics::MetricsFormat;
+use kuorum_transport::{Accepting, Supervisor};
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::context::Rooms;
-use crate::metrics::partitions as partition_metrics;
-use crate::transaction_watch::producers::SilentTransaction;
+use crate::api::services::BrokerServices;
+use crate::cluster::carrier::Carrier;
+use common::{HttpServices, WeakServices, going_down};
+use group_watch::GroupWatch;
+use transaction_watch::producers::SilentTransaction;
 
 /// Maximum number of open connections; further ones wait. Controllers, Prometheus and operators
 /// need only a few.
 const MOST: usize = 256;
 
-/// A weak reference to the broker's components, so that a slow client cannot keep the logs from
-/// closing.
-pub(crate) type Visit = State<Weak<Rooms>>;
-
-/// Serves until `shutdown`.
-pub async fn serve<L: Accepting>(socket: L, rooms: Weak<Rooms>, shutdown: CancellationToken) {
-    let clock = match rooms.upgrade() {
-        Some(rooms) => rooms.clock.clone(),
-        None => return,
-    };
-    http::serve(socket, MOST, router(rooms), clock, shutdown).await;
+/// Spawns the HTTP listener, which runs until `shutdown` is cancelled, and the consumer group
+/// monitor, which runs until `stop` is. Other brokers are queried through `carrier`.
+pub(crate) fn start<L: Accepting>(
+    services: &Arc<BrokerServices>,
+    socket: L,
+    carrier: Arc<dyn Carrier>,
+    supervisor: &Supervisor,
+    shutdown: &CancellationToken,
+    stop: &CancellationToken,
+) -> JoinHandle<()> {
+    let group_watch = Arc::new(GroupWatch::new(
+        services.membership.id,
+        services.clock.clone(),
+        Arc::clone(&services.metadata),
+        Arc::clone(&services.replicas),
+        Arc::clone(&services.coordinators),
+        carrier,
+    ));
+    let task = Arc::clone(&group_watch).run(stop.clone());
+    supervisor.spawn("consumer group monitor", task);
+    let services = Arc::new(HttpServices {
+        broker: Arc::clone(services),
+        group_watch,
+    });
+    let shutdown = shutdown.clone();
+    supervisor.spawn("HTTP listener", async move {
+        let router = router(Arc::downgrade(&services));
+        http::serve(socket, MOST, router, services.clock.clone(), shutdown).await;
+    })
 }
 
 /// Builds the router with all routes.
-pub fn router(rooms: Weak<Rooms>) -> Router {
+fn router(services: Weak<HttpServices>) -> Router {
     Router::new()
         .route("/livez", get(async || "ok\n"))
         .route("/readyz", get(ready))
-        .route("/metrics", get(metrics))
-        .route("/metrics/partitions", get(metrics_of_partitions))
+        .route("/metrics", get(broker_metrics))
+        .route("/metrics/partitions", get(partition_metrics))
         .route("/internal/v1/partitions", get(partitions))
         .route("/internal/v1/epochs", get(epochs))
         .route("/internal/v1/listeners", get(listeners))
         .route(PATH_STRAYS, get(strays))
-        .merge(crate::salvage::http::routes())
-        .merge(crate::group_watch::http::routes())
-        .merge(crate::transaction_watch::routes())
-        .with_state(rooms)
-}
-
-/// Returns the 503 response sent during shutdown.
-pub(crate) fn going_down() -> Response {
-    (StatusCode::SERVICE_UNAVAILABLE, "going down\n").into_response()
-}
-
-/// Encodes a result or an error as a JSON response.
-pub(crate) fn reply<T: Serialize>(result: Result<T, RpcError>) -> Response {
-    Json(match result {
-        Ok(answer) => Reply::Ok(answer),
-        Err(refusal) => Reply::Err(refusal),
-    })
-    .into_response()
-}
-
-/// Whether the request carries this cluster's id.
-pub(crate) fn is_of(rooms: &Rooms, headers: &HeaderMap) -> bool {
-    let cluster = headers.get(HEADER_CLUSTER_ID);
-    cluster.and_then(|id| id.to_str().ok()) == Some(rooms.config.cluster_id.as_str())
-}
-
-/// Returns the 403 response for a write request without this cluster's id.
-pub(crate) fn stranger() -> Response {
-    (StatusCode::FORBIDDEN, "not of this cluster\n").into_response()
-}
-
-/// Decodes a hex-encoded name. Names are sent in hex because they may contain any character.
-pub(crate) fn unhex(text: &str) -> Option<String> {
-    let digits = text.as_bytes().chunks(2);
-    let bytes = digits.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());
-    String::from_utf8(bytes.collect::<Option<Vec<u8>>>()?).ok()
+        .merge(salvage::routes())
+        .merge(group_watch::http::routes())
+        .merge(transaction_watch::routes())
+        .with_state(services)
 }
 
 /// Reports ready when the broker is registered, unfenced and has applied its own registration.
-async fn ready(State(rooms): Visit, Query(query): Query<ReadyQuery>) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn ready(State(services): WeakServices, Query(query): Query<ReadyQuery>) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    let phase = rooms.membership.phase();
+    let phase = services.membership.phase();
     query.answer(&[
         ("registered", phase.epoch.is_some()),
         ("unfenced", phase.unfenced),
@@ -103,49 +96,50 @@ async fn ready(State(rooms): Visit, Query(query): Query<ReadyQuery>) -> Response
             "metadata",
             phase
                 .epoch
-                .is_some_and(|epoch| rooms.metadata.offset() >= epoch.0),
+                .is_some_and(|epoch| services.metadata.offset() >= epoch.0),
         ),
     ])
 }
 
-async fn metrics(State(rooms): Visit, headers: HeaderMap) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn broker_metrics(State(services): WeakServices, headers: HeaderMap) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
     let format = MetricsFormat::accepted(&headers);
-    format.response(rooms.metrics.scrape(&rooms, format))
+    format.response(metrics::scrape(&services, format))
 }
 
 /// Serves per-replica metrics for one topic or all. They have too many series for the regular
 /// scrape.
-async fn metrics_of_partitions(
-    State(rooms): Visit,
+async fn partition_metrics(
+    State(services): WeakServices,
     Query(query): Query<PartitionsQuery>,
     headers: HeaderMap,
 ) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    let groups = rooms.group_watch.survey().await;
+    let groups = services.group_watch.survey().await;
     let format = MetricsFormat::accepted(&headers);
-    let text = partition_metrics::scrape(&rooms, query.topic.as_deref(), groups.as_deref(), format);
+    let text =
+        metrics::partitions::scrape(&services, query.topic.as_deref(), groups.as_deref(), format);
     format.response(text)
 }
 
 /// Each listener's open connections and their limit.
-async fn listeners(State(rooms): Visit) -> Response {
-    match rooms.upgrade() {
-        Some(rooms) => Json(rooms.metrics.listeners.report()).into_response(),
+async fn listeners(State(services): WeakServices) -> Response {
+    match services.upgrade() {
+        Some(services) => Json(services.metrics.listeners.report()).into_response(),
         None => going_down(),
     }
 }
 
 /// Reads the directories each time, so that a stray is no longer reported once it is removed.
-async fn strays(State(rooms): Visit) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn strays(State(services): WeakServices) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    let listed = tokio::task::spawn_blocking(move || rooms.replicas.log_dirs().strays()).await;
+    let listed = tokio::task::spawn_blocking(move || services.replicas.log_dirs().strays()).await;
     let Ok(Ok(strays)) = listed else {
         let refusal = "the log directories cannot be listed\n";
         return (StatusCode::INTERNAL_SERVER_ERROR, refusal).into_response();
@@ -201,13 +195,16 @@ struct ReplicaReport {
 }
 
 /// The partitions this broker leads, of one topic or of all.
-async fn partitions(State(rooms): Visit, Query(query): Query<PartitionsQuery>) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn partitions(
+    State(services): WeakServices,
+    Query(query): Query<PartitionsQuery>,
+) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    let now = rooms.clock.now();
-    let me = rooms.membership.id.0;
-    let mut reports: Vec<PartitionReport> = rooms
+    let now = services.clock.now();
+    let me = services.membership.id.0;
+    let mut reports: Vec<PartitionReport> = services
         .replicas
         .all()
         .iter()
@@ -228,7 +225,7 @@ async fn partitions(State(rooms): Visit, Query(query): Query<PartitionsQuery>) -
                 behind,
                 damaged,
                 latest,
-            ) = rooms.replicas.with(hosted, |partition, _| {
+            ) = services.replicas.with(hosted, |partition, _| {
                 let epoch_start = partition.leader()?.epoch_start();
                 let status = partition.status(now);
                 let log = partition.log();
@@ -313,17 +310,17 @@ struct EpochStart {
 }
 
 /// The leader epochs of one partition that this broker leads; 404 if it does not.
-async fn epochs(State(rooms): Visit, Query(query): Query<EpochsQuery>) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn epochs(State(services): WeakServices, Query(query): Query<EpochsQuery>) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    let now = rooms.clock.now();
-    let image = rooms.metadata.image();
+    let now = services.clock.now();
+    let image = services.metadata.image();
     let hosted = image
         .topic(&query.topic)
-        .and_then(|topic| rooms.replicas.get(topic.id, query.partition));
+        .and_then(|topic| services.replicas.get(topic.id, query.partition));
     let report = hosted.and_then(|hosted| {
-        rooms.replicas.with(&hosted, |partition, _| {
+        services.replicas.with(&hosted, |partition, _| {
             partition.is_leader().then(|| {
                 let status = partition.status(now);
                 EpochReport {

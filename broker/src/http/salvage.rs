@@ -18,9 +18,9 @@ use kuorum_storage::salvage::{ItemId, Visit as Shown};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Entry, batch_from};
-use crate::context::Rooms;
-use crate::http::{Visit, going_down, is_of, stranger};
+use crate::api::services::BrokerServices;
+use crate::http::common::{HttpServices, WeakServices, going_down, is_of, stranger};
+use crate::replicas::salvage::{Entry, batch_from};
 
 /// Maximum number of items per response.
 const ITEMS: usize = 1_000;
@@ -32,7 +32,7 @@ const RECORD_BYTES: usize = 2 * 1024 * 1024;
 const RAW_BYTES: usize = 4 * 1024 * 1024;
 
 /// Returns the salvage routes.
-pub fn routes() -> Router<Weak<Rooms>> {
+pub fn routes() -> Router<Weak<HttpServices>> {
     Router::new()
         .route("/internal/v1/salvage", get(list))
         .route("/internal/v1/salvage/{id}", get(show).delete(delete))
@@ -78,42 +78,46 @@ struct ListQuery {
     limit: Option<usize>,
 }
 
-async fn list(State(rooms): Visit, Query(query): Query<ListQuery>) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
     let limit = query.limit.unwrap_or(ITEMS).min(ITEMS);
-    let entries = rooms.salvage.list(&query.after, limit);
+    let entries = services.salvage.list(&query.after, limit);
     let items: Vec<Value> = entries.iter().map(report).collect();
     Json(json!({ "items": items })).into_response()
 }
 
 /// Looks up an item by the id from a request path.
-fn find(rooms: &Rooms, id: &str) -> Option<Entry> {
-    rooms.salvage.get(&id.parse::<ItemId>().ok()?)
+fn find(services: &BrokerServices, id: &str) -> Option<Entry> {
+    services.salvage.get(&id.parse::<ItemId>().ok()?)
 }
 
-async fn show(State(rooms): Visit, Path(id): Path<String>) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn show(State(services): WeakServices, Path(id): Path<String>) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    match find(&rooms, &id) {
+    match find(&services, &id) {
         Some(entry) => Json(report(&entry)).into_response(),
         None => unknown(),
     }
 }
 
-async fn delete(State(rooms): Visit, Path(id): Path<String>, headers: HeaderMap) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn delete(
+    State(services): WeakServices,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    if !is_of(&rooms, &headers) {
+    if !is_of(&services, &headers) {
         return stranger();
     }
     let Ok(id) = id.parse::<ItemId>() else {
         return unknown();
     };
-    let salvage = Arc::clone(&rooms.salvage);
+    let salvage = Arc::clone(&services.salvage);
     let deleted = off_thread(move || {
         Ok(match salvage.delete(&id)? {
             true => StatusCode::NO_CONTENT.into_response(),
@@ -136,17 +140,17 @@ async fn off_thread<T: IntoResponse + Send + 'static>(
 
 /// Runs `work` on the item `id` once a reader permit is available, and responds with the result.
 async fn read<T: IntoResponse + Send + 'static>(
-    rooms: &Weak<Rooms>,
+    services: &Weak<HttpServices>,
     id: &str,
     work: impl FnOnce(&Entry) -> io::Result<T> + Send + 'static,
 ) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    let Some(entry) = find(&rooms, id) else {
+    let Some(entry) = find(&services, id) else {
         return unknown();
     };
-    let _turn = rooms.salvage.readers.acquire().await;
+    let _turn = services.salvage.readers.acquire().await;
     off_thread(move || work(&entry)).await
 }
 
@@ -159,12 +163,12 @@ struct RecordsQuery {
 }
 
 async fn records(
-    State(rooms): Visit,
+    State(services): WeakServices,
     Path(id): Path<String>,
     Query(query): Query<RecordsQuery>,
 ) -> Response {
     let limit = query.limit.unwrap_or(RECORDS).clamp(1, RECORDS);
-    let page = read(&rooms, &id, move |entry| {
+    let page = read(&services, &id, move |entry| {
         let (mut items, mut bytes) = (Vec::new(), 0);
         entry.contents.visit(&entry.summary, query.from, |shown| {
             let (key, value) = (&shown.record.key, &shown.record.value);
@@ -226,12 +230,12 @@ struct SegmentQuery {
 }
 
 async fn segment(
-    State(rooms): Visit,
+    State(services): WeakServices,
     Path(id): Path<String>,
     Query(query): Query<SegmentQuery>,
 ) -> Response {
     let max_bytes = query.max_bytes.unwrap_or(RAW_BYTES).min(RAW_BYTES);
-    let bytes = read(&rooms, &id, move |entry| {
+    let bytes = read(&services, &id, move |entry| {
         entry.contents.raw(query.from, max_bytes)
     });
     bytes.await
@@ -248,11 +252,11 @@ struct BatchQuery {
 /// Returns records as a producer batch whose base sequence is the first record's index. The body is
 /// empty past the last record.
 async fn batch(
-    State(rooms): Visit,
+    State(services): WeakServices,
     Path(id): Path<String>,
     Query(query): Query<BatchQuery>,
 ) -> Response {
-    let batch = read(&rooms, &id, move |entry| {
+    let batch = read(&services, &id, move |entry| {
         let max_bytes = query.max_bytes.min(RAW_BYTES);
         let producer_id = ProducerId(query.producer_id);
         let batch = batch_from(entry, query.from, max_bytes, producer_id)?;
@@ -269,17 +273,17 @@ struct ProducerQuery {
 
 /// Returns the leader's state for an idempotent producer in one partition.
 async fn producer(
-    State(rooms): Visit,
+    State(services): WeakServices,
     Path(producer_id): Path<i64>,
     Query(query): Query<ProducerQuery>,
 ) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    let Some(hosted) = rooms.replicas.get(query.topic_id, query.partition) else {
+    let Some(hosted) = services.replicas.get(query.topic_id, query.partition) else {
         return (StatusCode::NOT_FOUND, "no such replica\n").into_response();
     };
-    let report = rooms.replicas.with(&hosted, |partition, _| {
+    let report = services.replicas.with(&hosted, |partition, _| {
         if !partition.is_leader() {
             return None;
         }

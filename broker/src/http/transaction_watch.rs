@@ -23,8 +23,7 @@ use kuorum_protocol::{PartitionIndex, ProducerEpoch, ProducerId, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::context::Rooms;
-use crate::http::{Visit, going_down, is_of, reply, stranger, unhex};
+use crate::http::common::{HttpServices, WeakServices, going_down, is_of, reply, stranger, unhex};
 
 /// Maximum number of transactional ids per response.
 const MOST: usize = 1_001;
@@ -32,7 +31,7 @@ const MOST: usize = 1_001;
 const QUESTIONS_BYTES: usize = 8 * 1024 * 1024;
 
 /// Returns the transaction routes.
-pub fn routes() -> Router<Weak<Rooms>> {
+pub fn routes() -> Router<Weak<HttpServices>> {
     Router::new()
         .route("/internal/v1/transactions", get(list))
         .route("/internal/v1/transactions/describe", post(describe))
@@ -84,16 +83,16 @@ struct ListQuery {
 }
 
 /// Lists the transactional ids that this broker coordinates, sorted by id.
-async fn list(State(rooms): Visit, Query(query): Query<ListQuery>) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
     let Some(after) = unhex(&query.after) else {
         return (StatusCode::BAD_REQUEST, "after is not in hex\n").into_response();
     };
-    let now = rooms.clock.now().wall;
+    let now = services.clock.now().wall;
     let mut items = Vec::new();
-    let partitions = rooms.transactions.for_each_loaded(|shard| {
+    let partitions = services.transactions.for_each_loaded(|shard| {
         let later = shard.iter().filter(|(id, _)| **id > *after);
         let listed = later.map(|(id, known)| Listed::new(id, known, now));
         let wanted = listed.filter(|it| it.open_ms >= query.open_for_ms);
@@ -109,11 +108,11 @@ struct Named {
     id: String,
 }
 
-async fn describe(State(rooms): Visit, Json(Named { id }): Json<Named>) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn describe(State(services): WeakServices, Json(Named { id }): Json<Named>) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    let found = rooms
+    let found = services
         .transactions
         .act(&id, |shard, now, _| {
             let known = shard.get(&id).ok_or(ErrorCode::TransactionalIdNotFound)?;
@@ -129,19 +128,19 @@ async fn describe(State(rooms): Visit, Json(Named { id }): Json<Named>) -> Respo
 
 /// Aborts a transactional id's open transaction and fences its producer.
 async fn abort(
-    State(rooms): Visit,
+    State(services): WeakServices,
     headers: HeaderMap,
     Json(Named { id }): Json<Named>,
 ) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    if !is_of(&rooms, &headers) {
+    if !is_of(&services, &headers) {
         return stranger();
     }
-    let aborted = rooms
+    let aborted = services
         .transactions
-        .take(&id, Ask::Abort, &rooms.producer_ids)
+        .take(&id, Ask::Abort, &services.producer_ids)
         .await;
     reply(aborted.map(drop).map_err(|error| refused(&id, error)))
 }
@@ -188,13 +187,13 @@ struct Holder {
 }
 
 /// Looks up the transactional id of each producer. Results are in request order.
-async fn holders(State(rooms): Visit, Json(questions): Json<Vec<Question>>) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn holders(State(services): WeakServices, Json(questions): Json<Vec<Question>>) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    let now = rooms.clock.now().wall;
+    let now = services.clock.now().wall;
     let mut items: Vec<Option<Holder>> = vec![None; questions.len()];
-    let partitions = rooms.transactions.for_each_loaded(|shard| {
+    let partitions = services.transactions.for_each_loaded(|shard| {
         for (id, known) in shard.iter() {
             for (question, item) in questions.iter().zip(&mut items) {
                 if question.producer_id == known.producer.id {

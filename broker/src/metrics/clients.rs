@@ -9,12 +9,13 @@ use kuorum_protocol::messages::api_versions::ApiVersionsRequest;
 use parking_lot::Mutex;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
 
 /// Maximum number of distinct name and version pairs tracked at once.
-const MOST: usize = 100;
+const MAX_SOFTWARE_LABELS: usize = 100;
 /// Maximum length of a name or version.
-const LONGEST: usize = 40;
-/// The label for clients that do not identify themselves. `OTHER` is for clients beyond the `MOST`
+const MAX_LABEL_LEN: usize = 40;
+/// The label for clients that do not identify themselves. `OTHER` is for clients beyond the `MAX_SOFTWARE_LABELS`
 /// limit.
 const UNKNOWN: &str = "unknown";
 const OTHER: &str = "other";
@@ -27,7 +28,7 @@ type Labels = [(&'static str, String); 2];
 #[derive(Debug, Default)]
 pub struct Clients {
     open: Mutex<HashMap<Software, i64>>,
-    shown: Family<Labels, Gauge>,
+    gauges: Family<Labels, Gauge>,
 }
 
 /// A guard that counts a connection until it is dropped.
@@ -38,9 +39,12 @@ pub struct Counted {
 }
 
 impl Clients {
-    /// Returns the gauge family to register.
-    pub(super) fn shown(&self) -> Family<Labels, Gauge> {
-        self.shown.clone()
+    pub(super) fn register(&self, registry: &mut Registry) {
+        registry.register(
+            "kafka_server_socketservermetrics_connections",
+            "Open client connections, by the software name and version that the client reports",
+            self.gauges.clone(),
+        );
     }
 
     /// Counts a connection whose client has not identified itself yet.
@@ -58,13 +62,13 @@ impl Clients {
 
     fn count(self: &Arc<Self>, name: &str, version: &str) -> Counted {
         let mut open = self.open.lock();
-        let mut software = (plain(name), plain(version));
-        if open.len() >= MOST && !open.contains_key(&software) {
+        let mut software = (sanitize(name), sanitize(version));
+        if open.len() >= MAX_SOFTWARE_LABELS && !open.contains_key(&software) {
             software = (OTHER.to_owned(), OTHER.to_owned());
         }
         let count = open.entry(software.clone()).or_default();
         *count += 1;
-        self.shown.get_or_create(&labels(&software)).set(*count);
+        self.gauges.get_or_create(&labels(&software)).set(*count);
         Counted {
             clients: Arc::clone(self),
             software,
@@ -74,17 +78,17 @@ impl Clients {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        let Clients { open, shown } = &*self.clients;
+        let Clients { open, gauges } = &*self.clients;
         let mut open = open.lock();
         let Some(count) = open.get_mut(&self.software) else {
             return;
         };
         *count -= 1;
         if *count > 0 {
-            shown.get_or_create(&labels(&self.software)).set(*count);
+            gauges.get_or_create(&labels(&self.software)).set(*count);
         } else {
             open.remove(&self.software);
-            shown.remove(&labels(&self.software));
+            gauges.remove(&labels(&self.software));
         }
     }
 }
@@ -96,13 +100,17 @@ fn labels((name, version): &Software) -> Labels {
     ]
 }
 
-/// Keeps only the ASCII letters, digits, dots and hyphens of `word`, up to `LONGEST` characters.
-fn plain(word: &str) -> String {
-    let is_plain = |letter: &char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-');
-    let plain: String = word.chars().filter(is_plain).take(LONGEST).collect();
-    match plain.is_empty() {
+/// Keeps only the ASCII letters, digits, dots and hyphens of `word`, up to `MAX_LABEL_LEN` characters.
+fn sanitize(word: &str) -> String {
+    let is_allowed = |letter: &char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-');
+    let sanitize: String = word
+        .chars()
+        .filter(is_allowed)
+        .take(MAX_LABEL_LEN)
+        .collect();
+    match sanitize.is_empty() {
         true => UNKNOWN.to_owned(),
-        false => plain,
+        false => sanitize,
     }
 }
 
@@ -110,18 +118,18 @@ fn plain(word: &str) -> String {
 mod tests {
     use super::*;
 
-    fn told(clients: &Clients) -> Vec<(String, i64)> {
+    fn counts(clients: &Clients) -> Vec<(String, i64)> {
         let open = clients.open.lock();
-        let mut told: Vec<(String, i64)> = open
+        let mut counts: Vec<(String, i64)> = open
             .iter()
             .map(|((name, version), count)| (format!("{name} {version}"), *count))
             .collect();
-        told.sort();
+        counts.sort();
         for (software, count) in open.iter() {
-            let shown = clients.shown.get(&labels(software));
-            assert_eq!(shown.map(|gauge| gauge.get()), Some(*count));
+            let gauges = clients.gauges.get(&labels(software));
+            assert_eq!(gauges.map(|gauge| gauge.get()), Some(*count));
         }
-        told
+        counts
     }
 
     #[test]
@@ -130,7 +138,7 @@ mod tests {
         let mut first = clients.connected();
         let second = clients.count("librdkafka", "2.16.1");
         assert_eq!(
-            told(&clients),
+            counts(&clients),
             [
                 ("librdkafka 2.16.1".to_owned(), 1),
                 ("unknown unknown".to_owned(), 1)
@@ -141,9 +149,9 @@ mod tests {
             drop(first);
             introduced
         };
-        assert_eq!(told(&clients), [("librdkafka 2.16.1".to_owned(), 2)]);
+        assert_eq!(counts(&clients), [("librdkafka 2.16.1".to_owned(), 2)]);
         drop((first, second));
-        assert_eq!(told(&clients), []);
+        assert_eq!(counts(&clients), []);
     }
 
     #[test]
@@ -154,18 +162,18 @@ mod tests {
             ("ü", "unknown"),
             ("", "unknown"),
         ] {
-            assert_eq!(plain(word), expected, "{word:?}");
+            assert_eq!(sanitize(word), expected, "{word:?}");
         }
-        assert_eq!(plain(&"x".repeat(1_000)).len(), LONGEST);
+        assert_eq!(sanitize(&"x".repeat(1_000)).len(), MAX_LABEL_LEN);
 
         let clients = Arc::new(Clients::default());
-        let open: Vec<Counted> = (0..MOST + 50)
+        let open: Vec<Counted> = (0..MAX_SOFTWARE_LABELS + 50)
             .map(|version| clients.count("x", &version.to_string()))
             .collect();
-        let told_now = told(&clients);
-        assert_eq!(told_now.len(), MOST + 1);
-        assert_eq!(told_now[0], ("other other".to_owned(), 50));
+        let current = counts(&clients);
+        assert_eq!(current.len(), MAX_SOFTWARE_LABELS + 1);
+        assert_eq!(current[0], ("other other".to_owned(), 50));
         drop(open);
-        assert_eq!(told(&clients), []);
+        assert_eq!(counts(&clients), []);
     }
 }

@@ -28,19 +28,17 @@ pub(crate) struct ListenerReport {
 }
 
 impl Listeners {
-    pub(super) fn new(registry: &mut Registry) -> Self {
-        let listeners = Self::default();
+    pub(super) fn register(&self, registry: &mut Registry) {
         registry.register(
             "kuorum_broker_connections",
             "Open connections of a listener",
-            listeners.open_gauges.clone(),
+            self.open_gauges.clone(),
         );
         registry.register(
             "kuorum_broker_connections_limit",
             "How many connections a listener serves at once; further clients wait",
-            listeners.limit_gauges.clone(),
+            self.limit_gauges.clone(),
         );
-        listeners
     }
 
     /// Records that a listener has started accepting connections.

@@ -13,10 +13,10 @@ use prometheus_client::metrics::counter::Counter;
 /// The traffic of one topic.
 #[derive(Debug, Default)]
 pub struct Traffic {
-    pub(super) bytes_in: Counter,
-    pub(super) bytes_out: Counter,
-    pub(super) messages_in: Counter,
-    pub(super) messages_out: Counter,
+    pub(crate) bytes_in: Counter,
+    pub(crate) bytes_out: Counter,
+    pub(crate) messages_in: Counter,
+    pub(crate) messages_out: Counter,
 }
 
 /// The traffic of the topics that have a replica here.

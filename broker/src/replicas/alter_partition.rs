@@ -17,7 +17,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use crate::cluster::{ControllerClient, Membership};
-use crate::replica_manager::{Hosted, Key};
+use crate::replicas::hosted::Hosted;
+use kuorum_partition::replica_set::Key;
 
 /// How long a request is retried before its proposals count as unanswered.
 const PATIENCE: Duration = Duration::from_secs(5);

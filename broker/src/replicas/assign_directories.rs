@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use crate::cluster::{ControllerClient, Membership};
-use crate::replica_manager::ReplicaManager;
+use crate::replicas::replica_manager::ReplicaManager;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 const REST: Duration = Duration::from_millis(500);

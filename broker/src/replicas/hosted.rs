@@ -21,17 +21,17 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout_at};
 use tracing::{error, info, warn};
 
-use super::Key;
-use crate::alter_partition::IsrProposals;
 use crate::cluster::Membership;
-use crate::disk_threads::{DiskThreads, spare_a_worker};
-use crate::event_reporter::EventReports;
+use crate::cluster::event_reporter::EventReports;
 use crate::metrics::Metrics;
 use crate::metrics::traffic::Traffic;
-use crate::parked_fetch::ParkedFetch;
-use crate::partition::{Effects, Figures, Partition, Truncation};
-use crate::salvage::Salvage;
-use crate::throttle::{RateLimit, Throttle};
+use crate::replicas::alter_partition::IsrProposals;
+use crate::replicas::disk_threads::{DiskThreads, spare_a_worker};
+use crate::replicas::parked_fetch::ParkedFetch;
+use crate::replicas::salvage::Salvage;
+use crate::replicas::throttle::{RateLimit, Throttle};
+use kuorum_partition::replica_set::Key;
+use kuorum_partition::{Effects, Partition, ReplicaStats, Truncation};
 
 /// The lock timeout for `try_with`: longer than an append, and shorter than a wait for the disk.
 const A_MOMENT: Duration = Duration::from_millis(2);
@@ -75,12 +75,12 @@ pub struct Hosted {
     /// The blocking threads of its log directory.
     pub(super) disk_threads: Arc<DiskThreads>,
     pub(super) pulse: Arc<Pulse>,
-    pub(super) hands: Arc<Hands>,
+    pub(super) sinks: Arc<EffectSinks>,
 }
 
 /// The shared services needed to carry out effects.
 #[derive(Debug)]
-pub(super) struct Hands {
+pub(super) struct EffectSinks {
     pub(super) clock: Clock,
     pub(super) membership: Arc<Membership>,
     pub(super) metrics: Arc<Metrics>,
@@ -103,13 +103,13 @@ impl Hosted {
                 .leader()
                 .is_some_and(|leader| leader.isr().maximal().contains(&broker))
         });
-        (!in_sync).then_some(&self.hands.throttle.leader)
+        (!in_sync).then_some(&self.sinks.throttle.leader)
     }
 
     /// Returns the throttle for fetching this replica, if any.
     pub(crate) fn fetching_limit(&self) -> Option<&RateLimit> {
         let throttled = self.fetched_throttled.load(Ordering::Relaxed);
-        throttled.then_some(&self.hands.throttle.follower)
+        throttled.then_some(&self.sinks.throttle.follower)
     }
 
     /// Updates this replica's throttling and reassignment flags from the image.
@@ -191,8 +191,8 @@ impl Hosted {
     }
 
     /// Returns the replica's metrics, or `None` while its disk is hung.
-    pub(crate) fn figures(&self) -> Option<Figures> {
-        (!self.hangs()).then(|| spare_a_worker(|| self.state.lock().figures()))
+    pub(crate) fn stats(&self) -> Option<ReplicaStats> {
+        (!self.hangs()).then(|| spare_a_worker(|| self.state.lock().stats()))
     }
 
     /// Adds the fetches waiting on this partition to `fetches`. A set is needed because one fetch
@@ -250,7 +250,7 @@ impl Hosted {
 
     /// Passes the controllers' reply to an ISR proposal to the partition.
     pub fn isr_decided(self: &Arc<Self>, number: u64, reply: IsrReply) {
-        let now = self.hands.clock.now();
+        let now = self.sinks.clock.now();
         self.with(|partition, effects| partition.isr_decided(number, reply, now, effects));
     }
 
@@ -258,10 +258,10 @@ impl Hosted {
     pub(crate) fn count_isr_change(&self, size: std::cmp::Ordering) {
         match size {
             std::cmp::Ordering::Greater => {
-                self.hands.metrics.isr_expands.inc();
+                self.sinks.metrics.isr_expands.inc();
             }
             std::cmp::Ordering::Less => {
-                self.hands.metrics.isr_shrinks.inc();
+                self.sinks.metrics.isr_shrinks.inc();
             }
             std::cmp::Ordering::Equal => {}
         }
@@ -269,34 +269,34 @@ impl Hosted {
 
     /// Counts an ISR proposal that was rejected or got no response.
     pub(crate) fn count_failed_isr_update(&self) {
-        self.hands.metrics.failed_isr_updates.inc();
+        self.sinks.metrics.failed_isr_updates.inc();
     }
 
     /// Counts a rebalance of a group in this partition of `__consumer_offsets`.
     pub(crate) fn count_rebalance(&self) {
-        self.hands.metrics.rebalances.inc();
+        self.sinks.metrics.rebalances.inc();
     }
 
     /// Reports a rebalance to the controllers' event history.
     pub(crate) fn tell_rebalance(&self, rebalance: GroupRebalance) {
-        self.hands.reports.push_rebalance(rebalance);
+        self.sinks.reports.push_rebalance(rebalance);
     }
 
     /// Counts a transaction timeout in this partition of `__transaction_state`.
     pub(crate) fn count_transaction_timeout(&self) {
-        self.hands.metrics.transaction_timeouts.inc();
+        self.sinks.metrics.transaction_timeouts.inc();
     }
 
     /// Reports a fenced transactional producer to the controllers' event history.
     pub(crate) fn tell_fenced(&self, producer: FencedProducer) {
-        self.hands.reports.push_fenced(producer);
+        self.sinks.reports.push_fenced(producer);
     }
 
     /// Counts the bytes that this replica fetched from its leader.
     pub(crate) fn count_fetched(&self, bytes: usize) {
-        self.hands.metrics.replication_bytes_in.inc_by(bytes as u64);
+        self.sinks.metrics.replication_bytes_in.inc_by(bytes as u64);
         if self.arriving.load(Ordering::Relaxed) {
-            let arrived = &self.hands.metrics.reassignment_bytes_in;
+            let arrived = &self.sinks.metrics.reassignment_bytes_in;
             arrived.inc_by(bytes as u64);
         }
     }
@@ -316,11 +316,11 @@ impl Hosted {
         let Some(job) = begun else {
             return;
         };
-        let began = self.hands.clock.now().monotonic;
+        let began = self.sinks.clock.now().monotonic;
         let result = job.run();
-        let now = self.hands.clock.now();
+        let now = self.sinks.clock.now();
         let took = now.monotonic.since(began).as_secs_f64();
-        self.hands.metrics.flush_seconds.observe(took);
+        self.sinks.metrics.flush_seconds.observe(took);
         self.with(|partition, effects| partition.finish_flush(job, result, now, effects));
     }
 
@@ -381,10 +381,10 @@ impl Hosted {
             fetcher.notify_one();
         }
         if let Some(proposal) = propose_isr {
-            self.hands.proposals.push(self, proposal);
+            self.sinks.proposals.push(self, proposal);
         }
         for aside in set_aside {
-            self.hands
+            self.sinks
                 .salvage
                 .was_set_aside(self.topic_id, &self.topic, self.index, aside);
         }
@@ -393,7 +393,7 @@ impl Hosted {
         }
         if let Some(cause) = misfit {
             let leader_epoch = self.state.lock().leader_hint().leader_epoch.0;
-            let broker_epoch = self.hands.membership.epoch().map(|epoch| epoch.0);
+            let broker_epoch = self.sinks.membership.epoch().map(|epoch| epoch.0);
             warn!(topic = %self.topic, partition = self.index, leader_epoch, broker_epoch, %cause,
                   "what a leader sent does not fit this log; comparing histories again. That is normal after a change of leader. If it does not end, a disk has changed something here: stop this \
                     broker, move the partition's directory away and start it again, and all of it is fetched anew");
@@ -403,17 +403,17 @@ impl Hosted {
                    "a partition is offline because its log failed");
             if !failure.is_passing() {
                 // The receiver is gone only during shutdown.
-                drop(self.hands.failures.send((self.directory, failure)));
+                drop(self.sinks.failures.send((self.directory, failure)));
             }
         }
     }
 
     fn report_cut(&self, cut: &Truncation) {
-        let at = self.hands.clock.now().wall;
+        let at = self.sinks.clock.now().wall;
         let what = event_of(cut);
-        self.hands.reports.push(self.topic_id, self.index, at, what);
+        self.sinks.reports.push(self.topic_id, self.index, at, what);
         let leader_epoch = cut.leader_epoch.0;
-        let broker_epoch = self.hands.membership.epoch().map(|epoch| epoch.0);
+        let broker_epoch = self.sinks.membership.epoch().map(|epoch| epoch.0);
         let cause = cause_of(cut);
         if cut.to > cut.from {
             info!(topic = %self.topic, partition = self.index, leader_epoch, broker_epoch, from = cut.from.0, to = cut.to.0,

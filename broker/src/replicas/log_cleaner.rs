@@ -15,7 +15,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::cluster::MetadataCache;
-use crate::replica_manager::{Hosted, ReplicaManager};
+use crate::replicas::hosted::Hosted;
+use crate::replicas::replica_manager::ReplicaManager;
 
 /// The minimum sleep, both for I/O throttling and between passes.
 const SHORTEST_REST: Duration = Duration::from_millis(10);
@@ -206,7 +207,7 @@ impl LogCleaner {
     ) -> Result<bool, CompactionError> {
         let began = self.clock.now().monotonic;
         let mut pace = self.pace(settings, stop);
-        let size = || hosted.with(|partition, _| partition.figures().size_bytes);
+        let size = || hosted.with(|partition, _| partition.stats().size_bytes);
         let before = size();
         let mut rewriting = round.learn_keys(settings.keys_bytes, &mut pace)?;
         while let Some(compacted) = rewriting.next(&mut pace)? {

@@ -13,8 +13,8 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::event_reporter::EventReports;
-use crate::replica_manager::ReplicaManager;
+use crate::cluster::event_reporter::EventReports;
+use crate::replicas::replica_manager::ReplicaManager;
 
 /// The partition tick interval, which sets the precision of produce timeouts and ISR checks.
 const TICK: Duration = Duration::from_millis(100);

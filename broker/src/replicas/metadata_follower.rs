@@ -18,12 +18,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
-use super::controller_client::{
+use crate::cluster::controller_client::{
     ControllerClient, ControllerError, ControllerPeer, is_other_quorum,
 };
-use super::lifecycle::Membership;
-use super::metadata_cache::MetadataCache;
-use crate::replica_manager::ReplicaManager;
+use crate::cluster::lifecycle::Membership;
+use crate::cluster::metadata_cache::MetadataCache;
+use crate::replicas::replica_manager::ReplicaManager;
 
 /// A feed sends a line at least once a second. After this much silence it is abandoned.
 const SILENCE: Duration = Duration::from_secs(3);
@@ -47,14 +47,14 @@ pub struct MetadataFollower {
 
 /// The metadata received so far, and the changes that the broker has yet to act on.
 #[derive(Debug)]
-pub(super) struct Progress {
-    pub(super) image: MetadataImage,
+struct Progress {
+    image: MetadataImage,
     /// The last offset applied to `image`.
-    pub(super) offset: i64,
+    offset: i64,
     /// Whether a controller has reported the end of the metadata log.
-    pub(super) caught_up: bool,
+    caught_up: bool,
     /// Changes not yet passed to the replica manager. `None` means it must process the whole image.
-    pub(super) pending: Option<MetadataDelta>,
+    pending: Option<MetadataDelta>,
     /// Whether the image is known to come from the quorum that created this broker's logs.
     accepted: bool,
     /// Whether the log directories record that quorum's id.
@@ -288,7 +288,7 @@ impl MetadataFollower {
 
 impl Progress {
     /// Starts with an empty image.
-    pub(super) fn new() -> Self {
+    fn new() -> Self {
         Self {
             image: MetadataImage::default(),
             offset: -1,
@@ -300,7 +300,7 @@ impl Progress {
     }
 
     /// Applies every whole line of `buffer` and leaves the rest in it.
-    pub(super) fn take_lines(&mut self, buffer: &mut BytesMut) -> Result<(), String> {
+    fn take_lines(&mut self, buffer: &mut BytesMut) -> Result<(), String> {
         let mut scanned = 0;
         while let Some(length) = buffer[scanned..].iter().position(|byte| *byte == b'\n') {
             let line = buffer.split_to(scanned + length);
@@ -319,7 +319,7 @@ impl Progress {
         Ok(())
     }
 
-    pub(super) fn take(&mut self, line: FeedLine) {
+    fn take(&mut self, line: FeedLine) {
         match line {
             FeedLine::Snapshot { offset, records } => {
                 let mut image = MetadataImage::default();
@@ -348,5 +348,81 @@ impl Progress {
                 self.caught_up = true;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use kuorum_metadata::record::MetadataRecord;
+    use kuorum_metadata::rpc::FeedLine;
+    use kuorum_protocol::TopicId;
+    use uuid::Uuid;
+
+    use super::Progress;
+
+    fn topic(number: u128) -> MetadataRecord {
+        MetadataRecord::Topic {
+            name: format!("t{number}"),
+            topic_id: TopicId(Uuid::from_u128(number)),
+        }
+    }
+
+    fn entry(offset: i64, number: u128) -> FeedLine {
+        FeedLine::Entry {
+            offset,
+            records: vec![topic(number)],
+        }
+    }
+
+    fn bytes(lines: &[FeedLine]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for line in lines {
+            bytes.extend(serde_json::to_vec(line).expect("JSON"));
+            bytes.push(b'\n');
+        }
+        bytes
+    }
+
+    #[test]
+    fn lines_may_arrive_in_any_pieces() {
+        let bytes = bytes(&[entry(0, 1), entry(3, 2), FeedLine::Idle { offset: 5 }]);
+        for piece in [1, 7, bytes.len()] {
+            let mut progress = Progress::new();
+            let mut buffer = BytesMut::new();
+            for piece in bytes.chunks(piece) {
+                buffer.extend_from_slice(piece);
+                progress.take_lines(&mut buffer).expect("lines");
+            }
+            assert_eq!(progress.offset, 5);
+            assert_eq!(progress.image.topic_count(), 2);
+            assert!(progress.caught_up);
+            assert!(buffer.is_empty());
+        }
+    }
+
+    #[test]
+    fn an_entry_counts_once_and_a_snapshot_starts_over() {
+        let mut progress = Progress::new();
+        progress.pending = Some(Default::default());
+        progress.take(entry(4, 1));
+        progress.take(entry(4, 2));
+        progress.take(entry(2, 3));
+        assert_eq!(progress.image.topic_count(), 1);
+        let delta = progress.pending.as_ref().expect("a delta");
+        assert_eq!(delta.topics_created.len(), 1);
+        progress.take(FeedLine::Snapshot {
+            offset: 9,
+            records: vec![topic(5), topic(6)],
+        });
+        assert_eq!((progress.offset, progress.image.topic_count()), (9, 2));
+        assert!(progress.image.topic("t1").is_none());
+        assert!(progress.pending.is_none(), "everything is to be looked at");
+    }
+
+    #[test]
+    fn nonsense_ends_the_feed() {
+        let mut buffer = BytesMut::from(&b"{\"no\":1}\n"[..]);
+        assert!(Progress::new().take_lines(&mut buffer).is_err());
     }
 }

@@ -10,7 +10,7 @@
 //!            └── OffsetForLeaderEpoch, never held
 //! ```
 
-mod questions;
+mod session;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -40,10 +40,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::cluster::Membership;
-use crate::disk_threads::with_patience;
-use crate::partition::{Fetched, Partition};
-use crate::replica_manager::{Hosted, Key};
-use questions::Questions;
+use crate::replicas::disk_threads::with_patience;
+use crate::replicas::hosted::Hosted;
+use kuorum_partition::replica_set::Key;
+use kuorum_partition::{Fetched, Partition};
+use session::Questions;
 
 /// The task name reported if a fetcher ends.
 const FETCHER: &str = "fetcher of records from a leader";
@@ -713,10 +714,10 @@ impl LeaderFetcher {
     }
 
     fn take_partitions(&self, arrived: Vec<Arrived>) {
-        let hands = self.hands();
+        let handler = self.handler();
         if !self.limits.several_disks {
             for (hosted, ticket, data) in arrived {
-                hands.take_partition(&hosted, &ticket, data);
+                handler.take_partition(&hosted, &ticket, data);
             }
             return;
         }
@@ -728,11 +729,11 @@ impl LeaderFetcher {
         }
         drop(appending);
         for (_, arrived) in by_disk {
-            let (hands, appending) = (hands.clone(), Arc::clone(&self.appending));
+            let (handler, appending) = (handler.clone(), Arc::clone(&self.appending));
             let nudge = Arc::clone(&self.shared.nudge);
             self.supervisor.spawn_errand(FETCHER, async move {
                 for (hosted, ticket, data) in arrived {
-                    hands.take_partition(&hosted, &ticket, data);
+                    handler.take_partition(&hosted, &ticket, data);
                     appending.lock().remove(&hosted.key());
                 }
                 nudge.notify_one();
@@ -740,15 +741,15 @@ impl LeaderFetcher {
         }
     }
 
-    fn hands(&self) -> Hands {
-        Hands {
+    fn handler(&self) -> ResponseHandler {
+        ResponseHandler {
             clock: self.clock.clone(),
             leader: self.shared.leader,
         }
     }
 
     fn failed(&self, hosted: &Arc<Hosted>, ticket: &Ticket, failure: FetchFailure) {
-        self.hands().failed(hosted, ticket, failure);
+        self.handler().failed(hosted, ticket, failure);
     }
 
     fn take_epochs(&self, asked: &[Asked], response: &OffsetForLeaderEpochResponse) {
@@ -793,12 +794,12 @@ type Arrived = (Arc<Hosted>, Ticket, PartitionData);
 
 /// Applies a leader's responses to partitions.
 #[derive(Clone, Debug)]
-struct Hands {
+struct ResponseHandler {
     clock: Clock,
     leader: BrokerId,
 }
 
-impl Hands {
+impl ResponseHandler {
     fn take_partition(&self, hosted: &Arc<Hosted>, ticket: &Ticket, data: PartitionData) {
         let now = self.clock.now();
         if data.error_code != ErrorCode::None.code() {

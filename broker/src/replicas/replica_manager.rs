@@ -7,10 +7,9 @@
 //! Invariant: effects (flushes, ISR proposals, completions, wakeups) are carried out after the lock
 //! is released, and no lock is held across an await.
 
-mod hosted;
 mod hosts;
-mod news;
-mod placing;
+mod placement;
+mod reconcile;
 #[cfg(test)]
 mod tests;
 
@@ -29,23 +28,20 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-pub use hosted::Hosted;
-
-use crate::alter_partition::IsrProposals;
-use crate::assign_directories::{Placement, Placements};
 use crate::cluster::Membership;
-use crate::disk_watch::{self, DiskWatch};
-use crate::event_reporter::EventReports;
+use crate::cluster::event_reporter::EventReports;
 use crate::metrics::Metrics;
-use crate::partition::{Effects, Partition};
-use crate::replica_fetcher::Fetchers;
-pub use crate::replica_set::Key;
-use crate::replica_set::parallel::in_parallel;
-use crate::replica_set::{Defaults, Opened, ReplicaSet};
-use crate::salvage::Salvage;
-use crate::throttle::Throttle;
+use crate::replicas::alter_partition::IsrProposals;
+use crate::replicas::assign_directories::{Placement, Placements};
+use crate::replicas::disk_watch::{self, DiskWatch};
+use crate::replicas::hosted::{EffectSinks, Hosted};
+use crate::replicas::replica_fetcher::Fetchers;
+use crate::replicas::salvage::Salvage;
+use crate::replicas::throttle::Throttle;
+use kuorum_partition::replica_set::parallel::in_parallel;
+use kuorum_partition::replica_set::{Defaults, Key, Opened, ReplicaSet};
+use kuorum_partition::{Effects, Partition};
 
-use hosted::Hands;
 use hosts::Hosts;
 
 /// The number of logs that are opened, created or flushed in parallel.
@@ -53,7 +49,7 @@ const THREADS: usize = 8;
 
 /// The replica manager's dependencies.
 #[derive(Debug)]
-pub struct Tools {
+pub struct Dependencies {
     pub clock: Clock,
     pub metrics: Arc<Metrics>,
     pub flusher: Flusher,
@@ -81,31 +77,35 @@ pub struct ReplicaManager {
 impl ReplicaManager {
     /// Returns the leaders that have just become unreachable, and since when.
     pub fn just_lost(&self) -> Vec<(BrokerId, Instant)> {
-        self.hosts.tools.fetchers.just_lost()
+        self.hosts.dependencies.fetchers.just_lost()
     }
 
     /// See [`Fetchers::hears_from`].
     pub fn hears_from(&self, leader: BrokerId, within: Duration) -> bool {
-        self.hosts.tools.fetchers.hears_from(leader, within)
+        self.hosts.dependencies.fetchers.hears_from(leader, within)
     }
 
     /// Creates a manager with no replicas.
-    pub fn new(log_dirs: LogDirs<AnyDir>, defaults: Defaults, tools: Tools) -> Arc<Self> {
+    pub fn new(
+        log_dirs: LogDirs<AnyDir>,
+        defaults: Defaults,
+        dependencies: Dependencies,
+    ) -> Arc<Self> {
         let (failures, failed) = mpsc::unbounded_channel();
-        let hands = Arc::new(Hands {
-            clock: tools.clock.clone(),
-            membership: Arc::clone(&tools.membership),
-            metrics: Arc::clone(&tools.metrics),
-            proposals: Arc::clone(&tools.proposals),
+        let sinks = Arc::new(EffectSinks {
+            clock: dependencies.clock.clone(),
+            membership: Arc::clone(&dependencies.membership),
+            metrics: Arc::clone(&dependencies.metrics),
+            proposals: Arc::clone(&dependencies.proposals),
             throttle: Throttle::default(),
-            reports: Arc::clone(&tools.reports),
-            salvage: Arc::clone(&tools.salvage),
+            reports: Arc::clone(&dependencies.reports),
+            salvage: Arc::clone(&dependencies.salvage),
             failures,
         });
         let hosts = Hosts {
-            me: tools.membership.id,
-            tools,
-            hands,
+            me: dependencies.membership.id,
+            dependencies,
+            sinks,
             have_choice: log_dirs.directories().len() > 1,
             disk_threads: Mutex::default(),
         };
@@ -171,9 +171,9 @@ impl ReplicaManager {
             warn!("somebody still uses the logs; they will be checked at the next start");
             return;
         };
-        hosts.tools.fetchers.close();
-        hosts.tools.proposals.clear();
-        hosts.tools.flusher.shutdown();
+        hosts.dependencies.fetchers.close();
+        hosts.dependencies.proposals.clear();
+        hosts.dependencies.flusher.shutdown();
         set.close(&hosts);
     }
 
@@ -292,7 +292,7 @@ impl ReplicaManager {
             let mut roots = self.log_dirs().roots();
             let none_works =
                 roots.all(|(directory, dir)| dir.hangs() || offline.contains(&directory));
-            self.hosts.tools.membership.wish_fence(none_works);
+            self.hosts.dependencies.membership.wish_fence(none_works);
         }
     }
 
@@ -307,7 +307,10 @@ impl ReplicaManager {
             return;
         }
         // Notify the controllers first, because a partition may still be blocked on the disk.
-        self.hosts.tools.membership.directory_failed(directory);
+        self.hosts
+            .dependencies
+            .membership
+            .directory_failed(directory);
         let mut mine = self.all();
         mine.retain(|hosted| hosted.directory == directory);
         error!(%directory, partitions = mine.len(), cause = %failure, "a log directory has failed and is offline until the broker restarts");
@@ -318,7 +321,7 @@ impl ReplicaManager {
             );
         }
         for hosted in &mine {
-            self.hosts.tools.fetchers.leave(hosted);
+            self.hosts.dependencies.fetchers.leave(hosted);
         }
         let (failure, (_, threads)) = (failure.clone(), self.hosts.disk_threads(directory));
         tokio::spawn(async move {
@@ -363,7 +366,7 @@ impl ReplicaManager {
             }
             pulse.judge(hangs);
             self.hosts
-                .tools
+                .dependencies
                 .membership
                 .directory_hangs(directory, hangs);
             if !hangs {

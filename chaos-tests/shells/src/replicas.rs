@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kuorum_broker::context::Rooms;
+use kuorum_broker::api::services::BrokerServices;
 use kuorum_metadata::MetadataImage;
 use kuorum_protocol::record::{BatchView, DecompressLimit, RecordsReader, batches};
 use kuorum_protocol::{Offset, TopicId};
@@ -16,7 +16,7 @@ use crate::ledger::{Contents, PartitionKey};
 const READ: usize = 1 << 20;
 
 /// The rooms of each broker that runs.
-pub(crate) type Brokers = BTreeMap<i32, Arc<Rooms>>;
+pub(crate) type Brokers = BTreeMap<i32, Arc<BrokerServices>>;
 
 /// The end of every log that has come together, or what is still missing.
 pub(crate) fn ends(
@@ -37,8 +37,8 @@ pub(crate) fn ends(
         }
         let mut stands = Vec::new();
         for replica in &partition.replicas {
-            let rooms = brokers.get(&replica.0);
-            let hosted = rooms.and_then(|rooms| rooms.replicas.get(topic.id, index));
+            let services = brokers.get(&replica.0);
+            let hosted = services.and_then(|services| services.replicas.get(topic.id, index));
             let Some(hosted) = hosted else {
                 return Err(format!("broker {replica} has no log of {place:?}"));
             };
@@ -99,8 +99,8 @@ pub(crate) fn contents(
 }
 
 /// All of a replica's log.
-fn read(rooms: &Rooms, topic: TopicId, index: i32) -> Result<Bytes, String> {
-    let hosted = rooms
+fn read(services: &BrokerServices, topic: TopicId, index: i32) -> Result<Bytes, String> {
+    let hosted = services
         .replicas
         .get(topic, index)
         .ok_or("there is no log of it")?;

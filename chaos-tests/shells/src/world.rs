@@ -200,8 +200,8 @@ impl Cluster {
             let reached = match self.plan.kind {
                 Kind::Controllers => inner.followed.get(&id).map(|followed| followed.0),
                 Kind::Brokers => {
-                    let rooms = inner.brokers.get(&id).and_then(|b| b.rooms.upgrade());
-                    rooms.map(|rooms| rooms.metadata.offset())
+                    let services = inner.brokers.get(&id).and_then(|b| b.services.upgrade());
+                    services.map(|services| services.metadata.offset())
                 }
             };
             if reached.unwrap_or(-1) + 1 != ends[0] {
@@ -231,7 +231,7 @@ impl Cluster {
         let inner = self.inner.lock();
         let running = inner.brokers.iter();
         running
-            .filter_map(|(id, running)| Some((*id, running.rooms.upgrade()?)))
+            .filter_map(|(id, running)| Some((*id, running.services.upgrade()?)))
             .collect()
     }
 
@@ -271,15 +271,16 @@ impl Cluster {
         history.check()?;
         let image = history.image();
         let built = image.digest();
-        let rooms = self.brokers();
+        let services = self.brokers();
         let inner = self.inner.lock();
         let controllers = inner.running.iter();
         let controllers = controllers
             .map(|(id, running)| (controller_host(*id), running.quorum.image().digest()));
         let brokers = inner.followed.iter();
         let brokers = brokers.map(|(id, (_, image))| (broker_host(*id), image.digest()));
-        let real = rooms.iter();
-        let real = real.map(|(id, rooms)| (broker_host(*id), rooms.metadata.image().digest()));
+        let real = services.iter();
+        let real =
+            real.map(|(id, services)| (broker_host(*id), services.metadata.image().digest()));
         for (who, digest) in controllers.chain(brokers).chain(real) {
             if digest != built {
                 return Err(format!(
@@ -289,7 +290,7 @@ impl Cluster {
         }
         drop(inner);
         if self.plan.kind == Kind::Brokers {
-            let logs = replicas::contents(&image, &rooms)?;
+            let logs = replicas::contents(&image, &services)?;
             self.ledger.lock().check(&logs)?;
         }
         Ok(())
@@ -646,8 +647,8 @@ impl<'a> World<'a> {
                 let is_registered = {
                     let inner = self.cluster.inner.lock();
                     let running = inner.brokers.get(&id);
-                    let rooms = running.and_then(|running| running.rooms.upgrade());
-                    rooms.is_some_and(|rooms| rooms.membership.epoch().is_some())
+                    let services = running.and_then(|running| running.services.upgrade());
+                    services.is_some_and(|services| services.membership.epoch().is_some())
                 };
                 if is_registered {
                     self.cluster.disk(machine).simulated().fail_next_sync();

@@ -21,10 +21,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::random::Random;
-use kuorum_broker::partition::Truncation;
 use kuorum_metadata::record::{MetadataRecord, RecordBatch};
 use kuorum_metadata::rpc::{AlterPartition, AlterPartitionRequest};
 use kuorum_metadata::{LogState, MetadataImage, PartitionImage};
+use kuorum_partition::Truncation;
 use kuorum_protocol::{BrokerId, LeaderEpoch, Now, Offset, PartitionIndex, TopicId};
 use kuorum_replication::{Durability, Ticket};
 

@@ -10,7 +10,7 @@ use kuorum_replication::follower::{Cut, FetchFailure, LogView};
 use kuorum_replication::{FollowerStep, Ticket};
 use kuorum_storage::{AppendError, Dir, LogError};
 
-use super::salvager::{Loss, Why};
+use super::salvager::{Loss, SalvageReason};
 use super::{Effects, Partition, Role, Truncation};
 
 /// One partition's data from the leader's Fetch response.
@@ -166,7 +166,13 @@ impl<D: Dir, T> Partition<D, T> {
         now: Now,
         fx: &mut Effects<T>,
     ) -> Result<(), LogError> {
-        self.set_aside(view.log_start, view.latest_epoch, Why::Outrun, now, fx)?;
+        self.set_aside(
+            view.log_start,
+            view.latest_epoch,
+            SalvageReason::Outrun,
+            now,
+            fx,
+        )?;
         self.log.reset_to(start)?;
         self.high_watermark = self.high_watermark.max(start);
         Ok(())
@@ -260,8 +266,8 @@ impl<D: Dir, T> Partition<D, T> {
             matches!(cut, Cut::To(end) | Cut::Restart(end) if end < self.high_watermark);
         let unexplained = takes_committed && !unclean;
         let why = match unexplained {
-            true => Why::Unexplained,
-            false => Why::Cut,
+            true => SalvageReason::Unexplained,
+            false => SalvageReason::Cut,
         };
         let set_aside = self.set_aside(first_cut, epoch, why, now, fx);
         let done = set_aside.and_then(|()| match cut {
@@ -305,12 +311,12 @@ impl<D: Dir, T> Partition<D, T> {
         &mut self,
         first: Offset,
         latest_epoch: Option<LeaderEpoch>,
-        why: Why,
+        why: SalvageReason,
         now: Now,
         fx: &mut Effects<T>,
     ) -> Result<(), LogError> {
         let unclean_epoch = match self.known.last_unclean_epoch {
-            _ if why == Why::Unexplained => self.known.leader_epoch,
+            _ if why == SalvageReason::Unexplained => self.known.leader_epoch,
             Some(epoch) if latest_epoch < Some(epoch) => epoch,
             _ => return Ok(()),
         };

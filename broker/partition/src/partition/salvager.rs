@@ -32,7 +32,7 @@ impl fmt::Debug for Stopwatch {
 
 /// Why records are being salvaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Why {
+pub(super) enum SalvageReason {
     /// The log is truncated where it diverges from the leader's.
     Cut,
     /// Committed records are truncated without an unclean election. A disk has lost or changed
@@ -53,7 +53,7 @@ pub(super) struct Loss {
     pub(super) first: Offset,
     /// The epoch of the unclean election, or the current leader epoch if the loss is unexplained.
     pub(super) unclean_epoch: LeaderEpoch,
-    pub(super) why: Why,
+    pub(super) why: SalvageReason,
 }
 
 /// A topic's salvage settings.
@@ -102,15 +102,15 @@ impl<D: Dir> Salvager<D> {
         let unclean_epoch = loss.unclean_epoch;
         let election = format!("unclean election of leader epoch {unclean_epoch}");
         let words = match loss.why {
-            Why::Cut => election,
-            Why::Unexplained => format!(
+            SalvageReason::Cut => election,
+            SalvageReason::Unexplained => format!(
                 "the leader of epoch {unclean_epoch} lacks committed records, or has them in another epoch: a disk is damaged, there or here. \
                  See first whether they are in the topic"
             ),
-            Why::Outrun => format!(
+            SalvageReason::Outrun => format!(
                 "{election}; the new leader has deleted all up to the end of this log, so some of it may have been deleted by request"
             ),
-            Why::Leaves => format!(
+            SalvageReason::Leaves => format!(
                 "{election}; the replica was moved away before its history was compared, so some of it may not be lost"
             ),
         };

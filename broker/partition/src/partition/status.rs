@@ -24,7 +24,7 @@ pub struct Status {
 
 /// A replica's metrics. Cheap enough to collect from every partition at each scrape.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct ReplicaStats {
     /// The size of the log.
     pub size_bytes: u64,
     pub log_start: Offset,
@@ -57,7 +57,7 @@ pub struct FollowerStatus {
 impl<D: Dir, T> Partition<D, T> {
     /// Returns the replica's metrics.
     #[must_use]
-    pub fn figures(&self) -> Figures {
+    pub fn stats(&self) -> ReplicaStats {
         let view = self.log_view();
         let behind = |end: Offset, follower: Offset| (end.0 - follower.0).max(0).unsigned_abs();
         let lag = match (&self.role, self.leaders_high_watermark) {
@@ -80,7 +80,7 @@ impl<D: Dir, T> Partition<D, T> {
         let open = self
             .leader()
             .and_then(|_| self.log.producers().open_transactions().next());
-        Figures {
+        ReplicaStats {
             silent_since: open.map(|(_, _, producer)| producer.last_append),
             size_bytes,
             log_start: view.log_start,

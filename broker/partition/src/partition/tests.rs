@@ -104,8 +104,8 @@ impl Replica {
         self.step(|it, now, fx| {
             it.admit(Acks::All)?;
             let view = BatchView::parse(&batch).unwrap();
-            let question = it.to_verify(&view, false, now);
-            it.append_verified(&mut batch.to_vec(), question, now, fx)
+            let guard = it.to_verify(&view, false, now);
+            it.append_verified(&mut batch.to_vec(), guard, now, fx)
         })
     }
 
@@ -724,8 +724,8 @@ fn a_leader_that_hears_of_nobody_sends_away_who_has_read_all() {
     leader.seconds += 60;
     leader.step(|it, now, fx| it.tick(now, fx));
     assert_eq!(leader.code(consume(4)), None, "the question is on its way");
-    let asked = leader.proposals[0].number;
-    leader.step(|it, now, fx| it.isr_decided(asked, IsrReply::Unanswered, now, fx));
+    let pending = leader.proposals[0].number;
+    leader.step(|it, now, fx| it.isr_decided(pending, IsrReply::Unanswered, now, fx));
     let elsewhere = Some(ErrorCode::NotLeaderOrFollower);
     assert_eq!(leader.code(consume(4)), elsewhere);
     assert_eq!(leader.code(consume(0)), None, "what it has it gives");
@@ -736,7 +736,7 @@ fn a_leader_that_hears_of_nobody_sends_away_who_has_read_all() {
         isr: [BrokerId(1)].into(),
         elr: BTreeSet::new(),
     };
-    leader.step(|it, now, fx| it.isr_decided(asked, accepted, now, fx));
+    leader.step(|it, now, fx| it.isr_decided(pending, accepted, now, fx));
     assert_eq!(leader.code(consume(8)), None, "it leads after all");
 }
 
@@ -829,8 +829,8 @@ fn nothing_above_the_high_watermark_is_deleted() {
     leader.fetch_as(2, 5).unwrap();
     leader.append(5).unwrap();
     leader.flush();
-    let place = |one: &Replica| (one.it.high_watermark().0, one.it.log().end_offset().0);
-    assert_eq!(place(&leader), (5, 10));
+    let location = |one: &Replica| (one.it.high_watermark().0, one.it.log().end_offset().0);
+    assert_eq!(location(&leader), (5, 10));
     let beyond = leader.step(|it, _, fx| it.delete_records(Some(Offset(6)), fx));
     assert_eq!(
         beyond.err().map(|error| ErrorCode::from(&error)),
@@ -842,7 +842,7 @@ fn nothing_above_the_high_watermark_is_deleted() {
     assert_eq!(deleted, None);
     let all = leader.step(|it, _, fx| it.delete_records(None, fx));
     assert_eq!(all.unwrap(), Offset(5));
-    assert_eq!(place(&leader), (5, 10));
+    assert_eq!(location(&leader), (5, 10));
 }
 
 /// What is deleted is gone once no replica in service would serve it as the next leader (KIP-107).
@@ -947,8 +947,8 @@ fn a_batch_that_does_not_fit_sends_its_own_partition_back_to_comparing_histories
         for _ in 0..2 {
             exchange(&mut leader, &mut follower);
         }
-        let place = |one: &Replica| (one.it.log().end_offset().0, one.it.high_watermark().0);
-        assert_eq!(place(&follower), (3, 3), "{harm}");
+        let location = |one: &Replica| (one.it.log().end_offset().0, one.it.high_watermark().0);
+        assert_eq!(location(&follower), (3, 3), "{harm}");
         leader.append(2).unwrap();
         leader.flush();
 
@@ -969,11 +969,15 @@ fn a_batch_that_does_not_fit_sends_its_own_partition_back_to_comparing_histories
         assert!(done.misfit.is_some(), "{harm}: for the log");
         assert!(!done.appended && !done.high_watermark_advanced, "{harm}");
         assert!(done.truncated.is_none() && done.storage_failed.is_none());
-        assert_eq!(place(&follower), (3, 3), "{harm}");
+        assert_eq!(location(&follower), (3, 3), "{harm}");
 
         fetched.records = sound.records;
         follower.step(|it, now, fx| it.on_fetched(&ticket, &fetched, now, fx));
-        assert_eq!(place(&follower), (3, 3), "{harm}: that question is closed");
+        assert_eq!(
+            location(&follower),
+            (3, 3),
+            "{harm}: that question is closed"
+        );
         let next = follower.it.next_step(now(2));
         assert!(
             matches!(next, FollowerStep::EpochEnd { epoch, .. } if epoch == LeaderEpoch(1)),
@@ -983,7 +987,7 @@ fn a_batch_that_does_not_fit_sends_its_own_partition_back_to_comparing_histories
             follower.seconds += 1;
             exchange(&mut leader, &mut follower);
         }
-        assert_eq!(place(&follower), (5, 5), "{harm}: it goes on");
+        assert_eq!(location(&follower), (5, 5), "{harm}: it goes on");
     }
 }
 
@@ -1127,11 +1131,11 @@ fn committed_records_are_set_aside_although_no_election_was_unclean() {
     replica.lead(8, 4, &[1]);
     assert_eq!(replica.it.high_watermark(), Offset(9));
     replica.follow(2, 9, 5);
-    for (asked, answer, end) in [(8, (5, 9), 9), (5, (5, 5), 5)] {
+    for (pending, answer, end) in [(8, (5, 9), 9), (5, (5, 5), 5)] {
         let FollowerStep::EpochEnd { ticket, epoch, .. } = replica.it.next_step(now(2)) else {
             panic!("a new follower compares histories");
         };
-        assert_eq!(epoch, LeaderEpoch(asked));
+        assert_eq!(epoch, LeaderEpoch(pending));
         let answer = Some((LeaderEpoch(answer.0), Offset(answer.1)));
         replica.step(|it, now, fx| it.on_epoch_end(&ticket, answer, now, fx));
         assert_eq!(replica.it.log().end_offset(), Offset(end));

@@ -15,22 +15,22 @@ use super::{Appended, Effects, Partition, ProduceError};
 
 /// Maximum number of producers with a pending verification. An evicted producer must be verified
 /// again.
-const MOST: usize = 10_000;
+const MAX_PENDING: usize = 10_000;
 
 /// A token for one verification with the transaction coordinator, like Kafka's `VerificationGuard`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Question(u64);
+pub struct VerificationGuard(u64);
 
 /// Producers that have started a verification and have not appended since.
 #[derive(Debug, Default)]
 pub(super) struct Verifications {
-    asked: BTreeMap<ProducerId, Asked>,
-    questions: u64,
+    pending: BTreeMap<ProducerId, Pending>,
+    issued: u64,
 }
 
 #[derive(Debug)]
-struct Asked {
-    question: Question,
+struct Pending {
+    guard: VerificationGuard,
     epoch: ProducerEpoch,
     /// The lowest sequence among the waiting or rejected batches. No other batch may be appended
     /// before it (KAFKA-14920).
@@ -39,35 +39,35 @@ struct Asked {
 }
 
 impl Verifications {
-    fn ask(&mut self, batch: &BatchView<'_>, first: Sequence, now: Now) -> Question {
+    fn ask(&mut self, batch: &BatchView<'_>, first: Sequence, now: Now) -> VerificationGuard {
         let epoch = batch.producer_epoch();
-        if self.asked.len() >= MOST {
-            let oldest = self.asked.iter().min_by_key(|(_, asked)| asked.at);
+        if self.pending.len() >= MAX_PENDING {
+            let oldest = self.pending.iter().min_by_key(|(_, pending)| pending.at);
             let oldest = oldest.map(|(id, _)| *id);
-            oldest.map(|id| self.asked.remove(&id));
+            oldest.map(|id| self.pending.remove(&id));
         }
-        self.questions += 1;
-        let question = Question(self.questions);
-        let asked = self.asked.entry(batch.producer_id()).or_insert(Asked {
-            question,
+        self.issued += 1;
+        let guard = VerificationGuard(self.issued);
+        let pending = self.pending.entry(batch.producer_id()).or_insert(Pending {
+            guard,
             epoch,
             first,
             at: now.wall,
         });
-        if asked.epoch < epoch {
-            (asked.question, asked.epoch, asked.first) = (question, epoch, first);
+        if pending.epoch < epoch {
+            (pending.guard, pending.epoch, pending.first) = (guard, epoch, first);
         }
-        asked.first = asked.first.min(first);
-        asked.at = now.wall;
-        asked.question
+        pending.first = pending.first.min(first);
+        pending.at = now.wall;
+        pending.guard
     }
 
-    fn check(&self, batch: &BatchView<'_>, question: Question) -> Result<(), AppendError> {
-        let asked = self.asked.get(&batch.producer_id());
-        let Some(asked) = asked.filter(|asked| asked.question == question) else {
+    fn check(&self, batch: &BatchView<'_>, guard: VerificationGuard) -> Result<(), AppendError> {
+        let pending = self.pending.get(&batch.producer_id());
+        let Some(pending) = pending.filter(|pending| pending.guard == guard) else {
             return Err(AppendError::InvalidTransactionState);
         };
-        let (expected, found) = (asked.first, batch.base_sequence());
+        let (expected, found) = (pending.first, batch.base_sequence());
         match found > expected {
             true => Err(AppendError::OutOfOrderSequence { expected, found }),
             false => Ok(()),
@@ -77,26 +77,26 @@ impl Verifications {
     /// Invalidates all verifications when the leader epoch changes. Tokens are never reused, so an
     /// old one cannot match later.
     pub(super) fn forget_all(&mut self) {
-        self.asked.clear();
+        self.pending.clear();
     }
 
     /// Invalidates the pending verification of a transaction that has ended.
     pub(super) fn end(&mut self, end: &TransactionEnd) {
-        let asked = self.asked.get(&end.producer_id);
-        if asked.is_some_and(|asked| end.ends(end.producer_id, asked.epoch)) {
+        let pending = self.pending.get(&end.producer_id);
+        if pending.is_some_and(|pending| end.ends(end.producer_id, pending.epoch)) {
             self.forget(end.producer_id);
         }
     }
 
     /// Invalidates a producer's pending verification, for example after it has appended.
     pub(super) fn forget(&mut self, id: ProducerId) {
-        self.asked.remove(&id);
+        self.pending.remove(&id);
     }
 
     /// Drops verifications that have been idle for `expiration_ms`.
     pub(super) fn expire(&mut self, now: Now, expiration_ms: i64) {
-        self.asked
-            .retain(|_, asked| now.wall.millis_since(asked.at) < expiration_ms);
+        self.pending
+            .retain(|_, pending| now.wall.millis_since(pending.at) < expiration_ms);
     }
 }
 
@@ -110,7 +110,7 @@ impl<D: Dir, T> Partition<D, T> {
         batch: &BatchView<'_>,
         has_own_epoch: bool,
         now: Now,
-    ) -> Option<Question> {
+    ) -> Option<VerificationGuard> {
         if !self.is_leader() || !self.begins_transaction(batch) {
             return None;
         }
@@ -124,10 +124,10 @@ impl<D: Dir, T> Partition<D, T> {
     /// Returns a token for a batch outside an open transaction that the log will reject. Kafka
     /// still asks the coordinator first, so that a fenced producer gets a fencing error instead of
     /// a sequence error. The token permits no append.
-    pub fn to_verify_before_refusal(&self, batch: &BatchView<'_>) -> Option<Question> {
+    pub fn to_verify_before_refusal(&self, batch: &BatchView<'_>) -> Option<VerificationGuard> {
         let is_refused = self.log.producers().check(batch).is_err();
         (self.is_leader() && self.is_outside_transaction(batch) && is_refused)
-            .then_some(Question(0))
+            .then_some(VerificationGuard(0))
     }
 
     /// As [`Self::append`], for a batch whose transaction is known to its coordinator.
@@ -137,7 +137,7 @@ impl<D: Dir, T> Partition<D, T> {
     pub fn append_verified(
         &mut self,
         batch: &mut [u8],
-        question: Option<Question>,
+        guard: Option<VerificationGuard>,
         now: Now,
         fx: &mut Effects<T>,
     ) -> Result<Appended, ProduceError> {
@@ -146,8 +146,8 @@ impl<D: Dir, T> Partition<D, T> {
             && self.begins_transaction(&patched.view())
         {
             let unknown = AppendError::InvalidTransactionState;
-            let question = question.ok_or(ProduceError::Refused(unknown))?;
-            let checked = self.verifications.check(&patched.view(), question);
+            let guard = guard.ok_or(ProduceError::Refused(unknown))?;
+            let checked = self.verifications.check(&patched.view(), guard);
             checked.map_err(ProduceError::Refused)?;
             begins = Some(patched.view().producer_id());
         }

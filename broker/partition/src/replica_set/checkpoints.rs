@@ -12,10 +12,11 @@ use kuorum_storage::{LogError, RecoveryPoint};
 use tracing::warn;
 
 use super::{ReplicaSet, Shell};
+use crate::LOGGER;
 
 /// How long a round waits for the previous one. If that is stuck on a hung disk, this round is
 /// skipped.
-const PATIENCE: Duration = Duration::from_secs(5);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A line of a checkpoint.
 type Line = (String, PartitionIndex, Offset);
@@ -48,7 +49,7 @@ impl<S: Shell> ReplicaSet<S> {
         if !self.log_dirs.is_settled() {
             return;
         }
-        let Some(_round) = self.checkpoints.try_lock_for(PATIENCE) else {
+        let Some(_round) = self.checkpoints.try_lock_for(LOCK_TIMEOUT) else {
             return;
         };
         // Include directories without replicas, so that their stale entries are cleared.
@@ -57,12 +58,12 @@ impl<S: Shell> ReplicaSet<S> {
         let mut directories: BTreeMap<DirectoryId, Checkpoints<S::Hosted>> = working
             .map(|(directory, _)| (directory, Checkpoints::default()))
             .collect();
-        for ((_, index), (place, hosted)) in self.chosen(|_, _| true) {
-            let Some(checkpoints) = directories.get_mut(&place.directory) else {
+        for ((_, index), (location, hosted)) in self.chosen(|_, _| true) {
+            let Some(checkpoints) = directories.get_mut(&location.directory) else {
                 continue;
             };
             let says = shell.with(&hosted, |replica, fx| replica.begin_checkpoint(fx));
-            let line = |offset| (place.topic.to_string(), index, offset);
+            let line = |offset| (location.topic.to_string(), index, offset);
             checkpoints.high_watermarks.push(line(says.high_watermark));
             checkpoints.recovery_points.push(line(says.recovery_point));
             checkpoints.log_starts.push(line(says.log_start));
@@ -72,7 +73,7 @@ impl<S: Shell> ReplicaSet<S> {
         }
         for (directory, checkpoints) in directories {
             if let Err(error) = self.write(directory, &checkpoints) {
-                warn!(%directory, cause = %error, "a directory's checkpoints could not be written");
+                warn!(target: LOGGER, %directory, cause = %error, "a directory's checkpoints could not be written");
                 continue;
             }
             for (hosted, point) in checkpoints.prepared {

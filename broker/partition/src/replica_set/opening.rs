@@ -16,6 +16,7 @@ use tracing::{error, info, warn};
 
 use super::parallel::in_parallel;
 use super::{Held, Key, ReplicaSet, Shell};
+use crate::LOGGER;
 use crate::partition::Partition;
 
 /// The findings for each log opened at startup, with its topic name.
@@ -72,7 +73,7 @@ impl<S: Shell> ReplicaSet<S> {
             .filter_map(|found| match found.topic_id {
                 Some(topic_id) => Some((found, topic_id)),
                 None => {
-                    warn!(topic = %found.topic, partition = found.partition,
+                    warn!(target: LOGGER, topic = %found.topic, partition = found.partition,
                           "a log without a topic id is left alone: nobody can say whose it is");
                     None
                 }
@@ -89,8 +90,7 @@ impl<S: Shell> ReplicaSet<S> {
                 Some((key, (Arc::from(log.topic.as_str()), found?)))
             })
             .collect();
-        info!(
-            logs = found.len(),
+        info!(target: LOGGER, logs = found.len(),
             damaged = opened.values().filter(|(_, found)| found.is_short).count(),
             "opened the logs"
         );
@@ -117,22 +117,22 @@ impl<S: Shell> ReplicaSet<S> {
                 );
             }
             Err(error) => {
-                error!(topic = %found.topic, partition = found.partition, directory = %found.directory,
+                error!(target: LOGGER, topic = %found.topic, partition = found.partition, directory = %found.directory,
                        cause = %error, "a log could not be opened");
                 return None;
             }
         };
         if let Some(torn) = &recovery.torn {
-            info!(topic = %found.topic, partition = found.partition, end = torn.at.0, bytes = recovery.truncated_bytes,
+            info!(target: LOGGER, topic = %found.topic, partition = found.partition, end = torn.at.0, bytes = recovery.truncated_bytes,
                   reason = %torn.reason, "cut away the torn end of a log; nothing that was acknowledged is in it");
         }
         if let Some(corruption) = &recovery.corruption {
-            error!(topic = %found.topic, partition = found.partition, offset = corruption.at.0,
+            error!(target: LOGGER, topic = %found.topic, partition = found.partition, offset = corruption.at.0,
                    reason = %corruption.reason, "a log is damaged below its flushed end; its leader will be asked for the records");
         }
         let high_watermark = recovery.high_watermark(found.known.high_watermark);
         if log.end_offset() < high_watermark {
-            error!(topic = %found.topic, partition = found.partition, end = log.end_offset().0,
+            error!(target: LOGGER, topic = %found.topic, partition = found.partition, end = log.end_offset().0,
                    high_watermark = high_watermark.0, "a log ends before its high watermark");
         }
         self.forget_uncut(found, topic_id, &log);
@@ -154,11 +154,11 @@ impl<S: Shell> ReplicaSet<S> {
         match salvage::forget_uncut(&root.subdirectory(SALVAGE), topic_id, partition, log) {
             Ok(forgotten) => {
                 for item in forgotten {
-                    info!(id = %item.id(), topic, partition, "what was set aside had not been cut; it is in its log still");
+                    info!(target: LOGGER, id = %item.id(), topic, partition, "what was set aside had not been cut; it is in its log still");
                 }
             }
             Err(cause) => {
-                warn!(topic, partition, %cause, "salvaged items could not be looked at");
+                warn!(target: LOGGER, topic, partition, %cause, "salvaged items could not be looked at");
             }
         }
     }
@@ -187,7 +187,7 @@ impl<S: Shell> ReplicaSet<S> {
                 // The log is missing from its directory, or was perhaps in one that failed before
                 // its placement was reported.
                 Some(_) | None => {
-                    error!(topic = %topic.name, partition = index, "a replica's log is gone; its leader will be asked for all of it");
+                    error!(target: LOGGER, topic = %topic.name, partition = index, "a replica's log is gone; its leader will be asked for all of it");
                     LogState::Empty
                 }
             };
@@ -212,24 +212,22 @@ impl<S: Shell> ReplicaSet<S> {
             held.lock().take().is_some_and(close_one::<S>)
         });
         if closed.contains(&false) {
-            warn!(
-                "some logs could not be closed in an orderly way; they will be checked at the next start"
+            warn!(target: LOGGER, "some logs could not be closed in an orderly way; they will be checked at the next start"
             );
             return false;
         }
         let marked = log_dirs.close();
         if let Err(error) = &marked {
-            warn!(cause = %error, "the log directories could not be marked as cleanly shut down");
+            warn!(target: LOGGER, cause = %error, "the log directories could not be marked as cleanly shut down");
         }
         marked.is_ok()
     }
 }
 
-fn close_one<S: Shell>(((_, index), (place, hosted)): (Key, Held<S>)) -> bool {
-    let topic = &*place.topic;
+fn close_one<S: Shell>(((_, index), (location, hosted)): (Key, Held<S>)) -> bool {
+    let topic = &*location.topic;
     let Some(hosted) = Arc::into_inner(hosted) else {
-        warn!(
-            topic,
+        warn!(target: LOGGER, topic,
             partition = index,
             "somebody still uses a log that is being closed"
         );
@@ -238,7 +236,7 @@ fn close_one<S: Shell>(((_, index), (place, hosted)): (Key, Held<S>)) -> bool {
     match S::take_back(hosted).into_log().close() {
         Ok(_) => true,
         Err(error) => {
-            warn!(topic, partition = index, cause = %error, "a log could not be closed");
+            warn!(target: LOGGER, topic, partition = index, cause = %error, "a log could not be closed");
             false
         }
     }

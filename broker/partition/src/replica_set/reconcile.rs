@@ -15,7 +15,8 @@ use kuorum_storage::{Log, LogError, PutAside};
 use tracing::{error, info, warn};
 
 use super::parallel::in_parallel;
-use super::{Key, Place, ReplicaSet, Shell};
+use super::{Key, Location, ReplicaSet, Shell};
+use crate::LOGGER;
 use crate::partition::Partition;
 use crate::topic_settings::TopicSettings;
 
@@ -25,7 +26,7 @@ pub type Assigned = (Key, Arc<str>, Arc<PartitionImage>);
 /// The work that remains for the shell after a metadata change has been applied.
 #[must_use]
 #[derive(Debug)]
-pub struct Left<H> {
+pub struct RemainingWork<H> {
     /// Logs that were renamed for deletion. Their files may be many and large, so remove them in
     /// the background (`LogDirs::remove_aside`).
     pub deleted: Vec<PutAside>,
@@ -51,12 +52,12 @@ impl<S: Shell> ReplicaSet<S> {
         shell: &S,
         image: &MetadataImage,
         delta: Option<&MetadataDelta>,
-    ) -> Left<S::Hosted> {
+    ) -> RemainingWork<S::Hosted> {
         // The image contains this process's registration, so the controllers know the state of the
         // logs.
         self.log_dirs.settle();
         let gone = self.gone(shell, image, delta);
-        Left {
+        RemainingWork {
             deleted: self.let_go(shell, image, &gone),
             made: self.make(shell, image, &self.missing(image, delta)),
             untold: self.tell(shell, image, delta),
@@ -75,8 +76,8 @@ impl<S: Shell> ReplicaSet<S> {
             partition.is_none_or(|partition| !partition.replicas.contains(&self.me))
         };
         let mut gone = self.chosen(|key, _| is_touched(key) && is_elsewhere(key));
-        gone.retain(|(key, (place, hosted))| {
-            !self.hangs(place.directory)
+        gone.retain(|(key, (location, hosted))| {
+            !self.hangs(location.directory)
                 && image.partition(key.0, key.1).is_none_or(|partition| {
                     // Removing a replica bumps the leader epoch. If the replica knows a later
                     // epoch, this image is stale, so keep it.
@@ -97,7 +98,7 @@ impl<S: Shell> ReplicaSet<S> {
         let now = shell.now();
         let mut nameless = Vec::with_capacity(gone.len());
         for key in gone {
-            let Some((place, hosted)) = self.held.write().remove(key) else {
+            let Some((location, hosted)) = self.held.write().remove(key) else {
                 continue;
             };
             let moved = image.partition(key.0, key.1);
@@ -109,7 +110,7 @@ impl<S: Shell> ReplicaSet<S> {
                 replica.go_offline(&nobody, fx);
                 moved.is_none_or(|moved| {
                     // A replica that was just opened does not have its topic's salvage policy yet.
-                    replica.set_salvage_policy(self.settings(image, &place.topic).salvage);
+                    replica.set_salvage_policy(self.settings(image, &location.topic).salvage);
                     replica.leave_for_good(moved.last_unclean_epoch, now, fx)
                 })
             });
@@ -123,7 +124,7 @@ impl<S: Shell> ReplicaSet<S> {
                 ),
                 Unassigned::Unknown => Disposal::Keep("the controllers have no record of it"),
             };
-            nameless.push((*key, place, disposal));
+            nameless.push((*key, location, disposal));
         }
         // Clear these logs' checkpoint entries, which would be wrong for a later topic of the same
         // name. If this fails, `LogDirs::create_log` clears them when the name is reused.
@@ -131,30 +132,35 @@ impl<S: Shell> ReplicaSet<S> {
         // Free the directory names now, because the next change may bring a replica back.
         nameless
             .into_iter()
-            .filter_map(|(key, place, disposal)| self.take_name(key, &place, disposal))
+            .filter_map(|(key, location, disposal)| self.take_name(key, &location, disposal))
             .collect()
     }
 
-    fn take_name(&self, (id, index): Key, place: &Place, disposal: Disposal) -> Option<PutAside> {
-        let (log_dirs, topic) = (&self.log_dirs, &*place.topic);
-        let directory = place.directory;
+    fn take_name(
+        &self,
+        (id, index): Key,
+        location: &Location,
+        disposal: Disposal,
+    ) -> Option<PutAside> {
+        let (log_dirs, topic) = (&self.log_dirs, &*location.topic);
+        let directory = location.directory;
         let taken = match disposal {
             Disposal::Delete(cause) => {
-                info!(topic, partition = index, topic_id = %id, %directory, cause, "deleting a log");
+                info!(target: LOGGER, topic, partition = index, topic_id = %id, %directory, cause, "deleting a log");
                 log_dirs.put_aside(topic, index, id, directory)
             }
             Disposal::Keep(cause) => {
                 log_dirs
                     .put_astray(topic, index, id, directory)
                     .map(|stray| {
-                        warn!(topic, partition = index, topic_id = %id, %directory, stray, cause,
+                        warn!(target: LOGGER, topic, partition = index, topic_id = %id, %directory, stray, cause,
                       "a log is kept as a stray: delete it when its records are not needed");
                         None
                     })
             }
         };
         taken.unwrap_or_else(|error| {
-            warn!(topic, partition = index, cause = %error, "a log could not be deleted");
+            warn!(target: LOGGER, topic, partition = index, cause = %error, "a log could not be deleted");
             None
         })
     }
@@ -198,7 +204,7 @@ impl<S: Shell> ReplicaSet<S> {
             if let Some(directory) = partition.directory(self.me)
                 && self.log_dirs.may_be_offline(directory)
             {
-                warn!(%topic, partition = key.1, %directory, "a replica stays offline with its directory");
+                warn!(target: LOGGER, %topic, partition = key.1, %directory, "a replica stays offline with its directory");
                 return None;
             }
             let settings = self.settings(image, topic);
@@ -210,14 +216,14 @@ impl<S: Shell> ReplicaSet<S> {
                     Some(self.hold(shell, replica, directory, Some(partition)))
                 }
                 Err(error) => {
-                    error!(%topic, partition = key.1, cause = %error, "a log could not be made");
+                    error!(target: LOGGER, %topic, partition = key.1, cause = %error, "a log could not be made");
                     None
                 }
             }
         });
         let made: Vec<_> = made.into_iter().flatten().collect();
         if !made.is_empty() {
-            info!(logs = made.len(), "made new logs");
+            info!(target: LOGGER, logs = made.len(), "made new logs");
         }
         made
     }
@@ -238,7 +244,7 @@ impl<S: Shell> ReplicaSet<S> {
             let fails_no_more = || log_dirs.failed().len() == failed;
             match made {
                 Err(error) if fails_no_more() => return Err(error),
-                Err(error) => warn!(%topic, partition = index, cause = %error,
+                Err(error) => warn!(target: LOGGER, %topic, partition = index, cause = %error,
                     "a log could not be made in a directory that has failed; trying the next"),
                 Ok(made) => return Ok(made),
             }
@@ -255,24 +261,24 @@ impl<S: Shell> ReplicaSet<S> {
         let configured = Configured::of(delta, self.me);
         let mut settings: BTreeMap<Arc<str>, TopicSettings> = BTreeMap::new();
         let mut untold = Vec::new();
-        let concerned = self.chosen(|key, place| {
-            is_changed(key) || brokers_changed || configured.contains(&place.topic)
+        let concerned = self.chosen(|key, location| {
+            is_changed(key) || brokers_changed || configured.contains(&location.topic)
         });
-        for (key, (place, hosted)) in concerned {
+        for (key, (location, hosted)) in concerned {
             let partition = image.partition(key.0, key.1);
             if partition.is_none_or(|partition| !partition.replicas.contains(&self.me)) {
                 // The image does not assign this replica here, but it was not dropped. Leave it
                 // untouched.
                 continue;
             }
-            if self.hangs(place.directory) {
+            if self.hangs(location.directory) {
                 untold.extend(is_changed(&key).then_some(key));
                 continue;
             }
-            if configured.contains(&place.topic) {
+            if configured.contains(&location.topic) {
                 let wanted = settings
-                    .entry(Arc::clone(&place.topic))
-                    .or_insert_with(|| self.settings(image, &place.topic))
+                    .entry(Arc::clone(&location.topic))
+                    .or_insert_with(|| self.settings(image, &location.topic))
                     .clone();
                 let now = shell.now();
                 shell.with(&hosted, |replica, fx| {
@@ -306,8 +312,7 @@ impl<S: Shell> ReplicaSet<S> {
             (before, (replica.is_leader(), replica.leader_hint()))
         });
         if before != after {
-            info!(
-                topic = image.topic_by_id(key.0).map(|topic| topic.name.as_str()),
+            info!(target: LOGGER, topic = image.topic_by_id(key.0).map(|topic| topic.name.as_str()),
                 partition = key.1,
                 leader = partition.leader.map(|leader| leader.0),
                 leader_epoch = partition.leader_epoch.0,

@@ -5,6 +5,9 @@ use uuid::Uuid;
 
 use crate::message::message;
 
+/// The session id of a request or response that belongs to no fetch session (KIP-227).
+pub const NO_SESSION: i32 = 0;
+
 message! {
     /// A Fetch request.
     FetchRequest (Fetch) {

@@ -24,8 +24,8 @@ use kuorum_transport::{Connection, Instant, Peer, Service};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Dispatch, PATIENCE_WITH_OFFSETS};
-use crate::context::CLIENT;
-use crate::testing::{Desk, Topic, batch, fetch_request, topic_id};
+use crate::config::CLIENT;
+use crate::testing::{TestBroker, Topic, batch, fetch_request, topic_id};
 
 fn no_topics() -> MetadataRequest {
     MetadataRequest {
@@ -35,14 +35,14 @@ fn no_topics() -> MetadataRequest {
 }
 
 struct Door {
-    desk: Desk,
+    broker: TestBroker,
     address: String,
 }
 
 async fn door() -> Door {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let address = desk.listen(CLIENT).await;
-    Door { desk, address }
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let address = broker.listen(CLIENT).await;
+    Door { broker, address }
 }
 
 fn soon() -> Instant {
@@ -156,8 +156,8 @@ async fn what_cannot_be_understood_closes_the_connection() {
 
 #[tokio::test]
 async fn a_client_is_not_silent_for_long_between_adding_offsets_and_ending_its_transaction() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let dispatch = Dispatch::new(Arc::clone(&desk.rooms));
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let dispatch = Dispatch::new(Arc::clone(&broker.services));
     let mut session = dispatch.connected(&Peer {
         address: ([127, 0, 0, 1], 9).into(),
         listener: CLIENT.into(),
@@ -182,14 +182,14 @@ async fn a_client_is_not_silent_for_long_between_adding_offsets_and_ending_its_t
 
 #[tokio::test]
 async fn an_idle_librdkafka_admin_client_is_disconnected_when_a_broker_leaves() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let dispatch = Dispatch::new(Arc::clone(&desk.rooms));
-    let image = desk.rooms.metadata.image();
-    let broker = image.broker(BrokerId(2)).expect("registered");
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let dispatch = Dispatch::new(Arc::clone(&broker.services));
+    let image = broker.services.metadata.image();
+    let registered = image.broker(BrokerId(2)).expect("registered");
     let fence = |fenced| {
-        desk.learn(vec![MetadataRecord::BrokerRegistrationChange {
-            broker_id: broker.id,
-            broker_epoch: broker.epoch,
+        broker.learn(vec![MetadataRecord::BrokerRegistrationChange {
+            broker_id: registered.id,
+            broker_epoch: registered.epoch,
             fenced: Some(fenced),
             in_controlled_shutdown: None,
             online_directories: None,
@@ -288,7 +288,7 @@ async fn a_client_from_the_future_learns_what_is_spoken_here() {
         .await
         .expect("sent on the same connection");
     assert!(answer(&mut stream).await.is_some());
-    let scraped = door.desk.rooms.metrics.scrape(&door.desk.rooms, Prometheus);
+    let scraped = crate::http::metrics::scrape(&door.broker.services, Prometheus);
     let counted = "{clientSoftwareName=\"test\",clientSoftwareVersion=\"1.0\"} 1";
     assert!(scraped.contains(counted), "{scraped}");
 }
@@ -349,7 +349,7 @@ async fn produces_overlap_and_are_answered_in_order() {
     };
     stream.write_all(&encoded(12, &fetch)).await.expect("sent");
     answer(&mut stream).await.expect("answered");
-    let scraped = door.desk.rooms.metrics.scrape(&door.desk.rooms, Prometheus);
+    let scraped = crate::http::metrics::scrape(&door.broker.services, Prometheus);
     for line in [
         "kafka_server_socketservermetrics_connections{clientSoftwareName=\"unknown\",clientSoftwareVersion=\"unknown\"} 1",
         "kafka_network_requestmetrics_requests_total{request=\"Produce\"} 6",
@@ -379,8 +379,12 @@ async fn produces_overlap_and_are_answered_in_order() {
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
         assert!(value > Some(0.0), "{name} is {value:?} in\n{scraped}");
     }
-    let by_partition =
-        crate::metrics::partitions::scrape(&door.desk.rooms, Some("orders"), None, Prometheus);
+    let by_partition = crate::http::metrics::partitions::scrape(
+        &door.broker.services,
+        Some("orders"),
+        None,
+        Prometheus,
+    );
     let of = "{topic=\"orders\",partition=\"0\"}";
     for line in [
         "kafka_server_brokertopicmetrics_messagesin_total{topic=\"orders\"} 5".to_owned(),
@@ -398,8 +402,12 @@ async fn produces_overlap_and_are_answered_in_order() {
         assert!(by_partition.contains(&line), "{line} in\n{by_partition}");
     }
     assert!(by_partition.contains(&format!("kafka_log_log_size{of} ")));
-    let none =
-        crate::metrics::partitions::scrape(&door.desk.rooms, Some("nowhere"), None, Prometheus);
+    let none = crate::http::metrics::partitions::scrape(
+        &door.broker.services,
+        Some("nowhere"),
+        None,
+        Prometheus,
+    );
     assert!(
         !none.contains("nowhere") && !none.contains("orders"),
         "{none}"
@@ -410,12 +418,12 @@ async fn produces_overlap_and_are_answered_in_order() {
 #[tokio::test]
 async fn records_from_files_and_from_memory_arrive_in_their_places() {
     let sizes = [900_000, 10, 40_000, 5_000, 900_000];
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         partitions: 5,
         ..Topic::default()
     }])
     .await;
-    let address = desk.listen(CLIENT).await;
+    let address = broker.listen(CLIENT).await;
     let connection = Connection::connect(&address, None, soon())
         .await
         .expect("connected");

@@ -14,8 +14,8 @@ use kuorum_protocol::error_code::ErrorCode;
 use tracing::{debug, warn};
 use uuid::Uuid;
 
+use crate::api::context::Context;
 use crate::cluster::ControllerError;
-use crate::context::Context;
 
 /// Minimum timeout of a forwarded request, regardless of the client's.
 const LEAST_PATIENCE: Duration = Duration::from_secs(1);

@@ -17,16 +17,12 @@ pub mod sync_group;
 mod tests;
 pub mod txn_offset_commit;
 
-use std::time::Duration;
-
 use kuorum_protocol::error_code::ErrorCode;
 use tracing::warn;
 
-use crate::authorizer::{Operation, Resource};
-use crate::context::Context;
-
-/// `offsets.commit.timeout.ms`: how long what a group writes may wait for its replicas.
-pub(crate) const WRITE_PATIENCE: Duration = Duration::from_secs(5);
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
+use crate::coordinators::groups::WRITE_PATIENCE;
 
 /// Everything that may be done with a group: read, delete, describe, describe and alter configs.
 const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;

@@ -15,9 +15,9 @@ use kuorum_protocol::api_key::ApiKey;
 use kuorum_protocol::messages::Request;
 use kuorum_transport::Outcome;
 
-use crate::authorizer::{Needs, Operation};
-use crate::context::Context;
-use crate::dispatch::encode;
+use crate::api::authorizer::{Needs, Operation};
+use crate::api::context::Context;
+use crate::api::reply::encode;
 
 /// An API that this broker serves, in all the versions listed in `kuorum_protocol::api_key`.
 #[derive(Clone, Copy, Debug)]
@@ -33,20 +33,18 @@ macro_rules! api_table {
             $(Row { api: ApiKey::$api, needs: $needs },)+
         ];
 
-        /// Calls the handler of `request` and encodes its response. `place` is the API's index in
-        /// the table.
+        /// Calls the handler of `request` and encodes its response.
         pub async fn call(
             cx: &Context,
-            place: usize,
             request: Request,
             version: i16,
             correlation_id: i32,
         ) -> Outcome {
             match request {
                 $(Request::$api(request) => {
-                    let answer = $handler(cx, request, version).await;
-                    let errors = cx.metrics.errors(place);
-                    encode(ApiKey::$api, version, correlation_id, errors, answer)
+                    let reply = $handler(cx, request, version).await;
+                    let errors = cx.metrics.errors(ApiKey::$api);
+                    encode(ApiKey::$api, version, correlation_id, errors, reply)
                 })+
                 // Reached only if the protocol crate decodes an API that has no row here.
                 #[allow(unreachable_patterns)]
@@ -56,9 +54,9 @@ macro_rules! api_table {
     };
 }
 
-/// Returns an API's index in the table, and its row.
-pub fn row(api: ApiKey) -> Option<(usize, &'static Row)> {
-    TABLE.iter().enumerate().find(|(_, row)| row.api == api)
+/// Returns an API's row in the table.
+pub fn row(api: ApiKey) -> Option<&'static Row> {
+    TABLE.iter().find(|row| row.api == api)
 }
 
 use Operation::{

@@ -12,8 +12,8 @@ mod tests;
 
 use kuorum_protocol::error_code::ErrorCode;
 
-use crate::authorizer::{Operation, Resource};
-use crate::context::Context;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
 
 /// Whether the one who asks may do that with the transactional id.
 fn allowed(cx: &Context, operation: Operation, id: &str) -> Result<(), ErrorCode> {

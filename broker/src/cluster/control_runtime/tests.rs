@@ -16,7 +16,7 @@ use kuorum_transport::{Clock, tcp};
 use tempfile::TempDir;
 use tokio::runtime::Builder;
 
-use crate::broker::{self, Broker, Outside};
+use crate::broker::{self, Broker, Environment};
 
 /// A controller whose log grows for ever, and which reports the offset in each heartbeat.
 fn controller(offsets: mpsc::Sender<i64>) -> Router {
@@ -73,8 +73,10 @@ fn heartbeats_and_metadata_do_not_wait_for_the_runtime_that_serves_requests() {
     broker::format(&values, "cluster").unwrap();
     // Its tasks run only inside `block_on`.
     let requests = Builder::new_current_thread().enable_all().build().unwrap();
-    let outside = Outside::machine(&values, Clock::system()).unwrap();
-    let broker = requests.block_on(Broker::start(values, outside)).unwrap();
+    let environment = Environment::system(&values, Clock::system()).unwrap();
+    let broker = requests
+        .block_on(Broker::start(values, environment))
+        .unwrap();
 
     let next = || {
         heartbeats

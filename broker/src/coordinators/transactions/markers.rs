@@ -25,8 +25,8 @@ use tracing::debug;
 
 use super::Transactions;
 use crate::cluster::MetadataCache;
+use crate::cluster::peers::Peers;
 use crate::coordinators::Coordinators;
-use crate::peers::Peers;
 
 const VERSION: i16 = 2;
 /// Maximum number of requests in flight to one broker, so that one waiting on a slow partition does

@@ -19,9 +19,9 @@ use tracing::debug;
 
 use super::{PATIENCE, Transactions};
 use crate::cluster::MetadataCache;
+use crate::cluster::peers::Peers;
+use crate::cluster::producer_ids::ProducerIds;
 use crate::coordinators::Coordinators;
-use crate::peers::Peers;
-use crate::producer_ids::ProducerIds;
 
 const VERSION: i16 = 5;
 

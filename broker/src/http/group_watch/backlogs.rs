@@ -14,7 +14,8 @@ use kuorum_transport::Clock;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::replica_manager::{self, Hosted};
+use crate::replicas::hosted::Hosted;
+use kuorum_partition::replica_set;
 
 /// How long one request counts in each log directory.
 const COUNT_TIME: Duration = Duration::from_millis(200);
@@ -29,7 +30,7 @@ const MAX_BATCHES: usize = 10_000;
 const GENERATION: (usize, Duration) = (100_000, Duration::from_secs(10 * 60));
 
 /// A partition, its leader epoch, and a committed offset.
-pub(super) type Key = (replica_manager::Key, LeaderEpoch, Offset);
+pub(super) type Key = (replica_set::Key, LeaderEpoch, Offset);
 
 /// A count that has not reached `until`.
 #[derive(Debug)]

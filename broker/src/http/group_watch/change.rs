@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::leaders::{Place, Question};
 use super::{GroupWatch, elsewhere, no_group, report};
-use crate::handlers::group::WRITE_PATIENCE;
+use crate::coordinators::groups::WRITE_PATIENCE;
 
 /// Maximum number of members listed in an error.
 const NAMED: usize = 10;

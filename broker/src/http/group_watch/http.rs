@@ -17,8 +17,7 @@ use serde_json::json;
 use super::change::Reset;
 use super::leaders::{self, Question};
 use super::report::Report;
-use crate::context::Rooms;
-use crate::http::{Visit, going_down, is_of, reply, stranger, unhex};
+use crate::http::common::{HttpServices, WeakServices, going_down, is_of, reply, stranger, unhex};
 
 /// Maximum number of groups per response.
 const GROUPS: usize = 1_001;
@@ -26,7 +25,7 @@ const GROUPS: usize = 1_001;
 const QUESTIONS_BYTES: usize = 8 * 1024 * 1024;
 
 /// Returns the consumer group routes.
-pub fn routes() -> Router<Weak<Rooms>> {
+pub fn routes() -> Router<Weak<HttpServices>> {
     Router::new()
         .route("/internal/v1/groups", get(list))
         .route("/internal/v1/groups/describe", post(describe))
@@ -36,12 +35,12 @@ pub fn routes() -> Router<Weak<Rooms>> {
         .layer(DefaultBodyLimit::max(QUESTIONS_BYTES))
 }
 
-async fn places(State(rooms): Visit, Json(questions): Json<Vec<Question>>) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn places(State(services): WeakServices, Json(questions): Json<Vec<Question>>) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
     let questions: Vec<&Question> = questions.iter().collect();
-    Json(rooms.group_watch.leaders.answer(&questions).await).into_response()
+    Json(services.group_watch.leaders.answer(&questions).await).into_response()
 }
 
 #[derive(Debug, Deserialize)]
@@ -56,11 +55,11 @@ struct ListQuery {
 }
 
 /// Lists the groups that this broker coordinates, sorted by name.
-async fn list(State(rooms): Visit, Query(query): Query<ListQuery>) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    let Some(survey) = rooms.group_watch.survey().await else {
+    let Some(survey) = services.group_watch.survey().await else {
         return (StatusCode::SERVICE_UNAVAILABLE, "looking took too long\n").into_response();
     };
     let Some(after) = unhex(&query.after) else {
@@ -85,29 +84,37 @@ struct Named {
     group: String,
 }
 
-async fn describe(State(rooms): Visit, Json(named): Json<Named>) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn describe(State(services): WeakServices, Json(named): Json<Named>) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    reply(rooms.group_watch.describe(&named.group).await)
+    reply(services.group_watch.describe(&named.group).await)
 }
 
-async fn reset(State(rooms): Visit, headers: HeaderMap, Json(asked): Json<Reset>) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn reset(
+    State(services): WeakServices,
+    headers: HeaderMap,
+    Json(asked): Json<Reset>,
+) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    match is_of(&rooms, &headers) {
-        true => reply(rooms.group_watch.reset(&asked).await),
+    match is_of(&services, &headers) {
+        true => reply(services.group_watch.reset(&asked).await),
         false => stranger(),
     }
 }
 
-async fn delete(State(rooms): Visit, headers: HeaderMap, Json(named): Json<Named>) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn delete(
+    State(services): WeakServices,
+    headers: HeaderMap,
+    Json(named): Json<Named>,
+) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    match is_of(&rooms, &headers) {
-        true => reply(rooms.group_watch.delete(&named.group).await),
+    match is_of(&services, &headers) {
+        true => reply(services.group_watch.delete(&named.group).await),
         false => stranger(),
     }
 }

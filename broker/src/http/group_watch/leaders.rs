@@ -20,8 +20,8 @@ use tokio::time::timeout;
 use super::backlogs::{Backlogs, Pending};
 use crate::cluster::MetadataCache;
 use crate::cluster::carrier::Carrier;
-use crate::partition::{Isolation, OffsetQuery, Reader};
-use crate::replica_manager::ReplicaManager;
+use crate::replicas::replica_manager::ReplicaManager;
+use kuorum_partition::{Isolation, OffsetQuery, Reader};
 
 /// The HTTP path for queries to leaders.
 pub(super) const PATH: &str = "/internal/v1/places";

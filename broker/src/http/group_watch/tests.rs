@@ -13,8 +13,8 @@ use kuorum_protocol::{LeaderEpoch, Offset};
 use super::change::{Chosen, Reset, To};
 use super::*;
 use crate::cluster::carrier::{Body, Cause};
-use crate::handlers::group::WRITE_PATIENCE;
-use crate::testing::{Desk, ME, Topic, batch_at, topic_id};
+use crate::coordinators::groups::WRITE_PATIENCE;
+use crate::testing::{ME, TestBroker, Topic, batch_at, topic_id};
 
 const GROUP: &str = "billing";
 
@@ -35,7 +35,7 @@ impl Carrier for Silence {
 }
 
 struct Office {
-    desk: Desk,
+    broker: TestBroker,
     watch: Arc<GroupWatch>,
     silence: Arc<Silence>,
     stop: CancellationToken,
@@ -59,28 +59,31 @@ impl Office {
             replicas: &[2],
             ..Topic::default()
         };
-        let desk = Desk::with(&[Topic::default(), internal, far]).await;
-        let rooms = &desk.rooms;
+        let broker = TestBroker::with(&[Topic::default(), internal, far]).await;
+        let services = &broker.services;
         let silence = Arc::new(Silence::default());
         let watch = Arc::new(GroupWatch::new(
             ME,
-            rooms.clock.clone(),
-            Arc::clone(&rooms.metadata),
-            Arc::clone(&rooms.replicas),
-            Arc::clone(&rooms.coordinators),
+            services.clock.clone(),
+            Arc::clone(&services.metadata),
+            Arc::clone(&services.replicas),
+            Arc::clone(&services.coordinators),
             Arc::clone(&silence) as Arc<dyn Carrier>,
         ));
         let stop = CancellationToken::new();
-        tokio::spawn(Arc::clone(&rooms.coordinators).run(stop.clone()));
+        tokio::spawn(Arc::clone(&services.coordinators).run(stop.clone()));
         tokio::spawn(Arc::clone(&watch).run(stop.clone()));
-        let now = rooms.clock.now();
-        let orders = rooms.replicas.get(topic_id("orders"), 0).expect("hosted");
+        let now = services.clock.now();
+        let orders = services
+            .replicas
+            .get(topic_id("orders"), 0)
+            .expect("hosted");
         let mut records = BytesMut::from(&batch_at(now.wall.0 - 60_000, &["a", "b"])[..]);
         orders
             .with(|partition, fx| partition.append(&mut records, now, fx).map(drop))
             .expect("appended");
         let written = async {
-            while orders.with(|partition, _| partition.figures().high_watermark) < Offset(2) {
+            while orders.with(|partition, _| partition.stats().high_watermark) < Offset(2) {
                 tokio::task::yield_now().await;
             }
         };
@@ -88,7 +91,7 @@ impl Office {
             .await
             .expect("flushed");
         Self {
-            desk,
+            broker,
             watch,
             silence,
             stop,
@@ -113,7 +116,7 @@ impl Office {
             metadata: String::new(),
             retention_ms: None,
         };
-        let coordinators = &self.desk.rooms.coordinators;
+        let coordinators = &self.broker.services.coordinators;
         let committed = async {
             loop {
                 let commits = (0..partitions).map(commit).collect();
@@ -188,7 +191,7 @@ async fn a_group_goes_on_elsewhere_unless_somebody_is_in_it() {
     let planned = planned.expect("it can be done");
     assert_eq!((planned[0].new_offset, planned[0].lag), (Some(0), Some(2)));
     assert_eq!(office.committed().await, Some(1), "it was only shown");
-    let now = office.desk.rooms.clock.now().wall;
+    let now = office.broker.services.clock.now().wall;
     for (to, value, expected) in [
         (To::Earliest, 0, 0),
         (To::Shift, 1, 1),
@@ -219,8 +222,8 @@ async fn a_group_goes_on_elsewhere_unless_somebody_is_in_it() {
         unique: "5f0c".to_owned(),
         ..Join::default()
     };
-    let rooms = &office.desk.rooms;
-    let joined = rooms
+    let services = &office.broker.services;
+    let joined = services
         .coordinators
         .ask(GROUP, None, |shard, token, now, fx| {
             shard.join(GROUP, join, token, now, fx);

@@ -15,25 +15,26 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::Standing;
-use super::traffic::Traffic;
-use crate::context::Rooms;
-use crate::group_watch::Survey;
+use super::IsrHealth;
+use crate::api::services::BrokerServices;
+use crate::http::group_watch::Survey;
+use crate::metrics::metric_table;
+use crate::metrics::traffic::Traffic;
 
 /// Topic and partition.
-type OfPartition = [(&'static str, String); 2];
+type PartitionLabels = [(&'static str, String); 2];
 /// A topic.
-type OfTopic = [(&'static str, String); 1];
+type TopicLabels = [(&'static str, String); 1];
 
 /// Families of gauges, registered on first use.
 #[derive(Default)]
 struct Page {
     registry: Registry,
-    of_partitions: HashMap<&'static str, Family<OfPartition, Gauge>>,
+    of_partitions: HashMap<&'static str, Family<PartitionLabels, Gauge>>,
 }
 
 impl Page {
-    fn set(&mut self, labels: &OfPartition, name: &'static str, help: &str, value: i64) {
+    fn set(&mut self, labels: &PartitionLabels, name: &'static str, help: &str, value: i64) {
         let Self {
             registry,
             of_partitions,
@@ -50,37 +51,42 @@ impl Page {
 /// Builds the page for the local replicas of one topic or all, plus the lag of the groups that this
 /// broker coordinates.
 pub fn scrape(
-    rooms: &Rooms,
+    services: &BrokerServices,
     topic: Option<&str>,
     groups: Option<&Survey>,
     format: MetricsFormat,
 ) -> String {
-    let image = rooms.metadata.image();
-    let me = rooms.membership.id;
+    let image = services.metadata.image();
+    let me = services.membership.id;
     let mut page = Page::default();
-    let partitions_of = Family::<OfTopic, Gauge>::default();
+    let partitions_of = Family::<TopicLabels, Gauge>::default();
     page.registry.register(
         "kafka_topic_partitions",
-        "Partitions of the topic; the leader of the first says it",
+        "Partitions of the topic, reported by the leader of partition 0",
         partitions_of.clone(),
     );
     let mut topics = HashMap::new();
-    for hosted in rooms.replicas.all() {
+    for hosted in services.replicas.all() {
         if topic.is_some_and(|topic| topic != &*hosted.topic) {
             continue;
         }
         topics
             .entry(hosted.topic_id)
             .or_insert_with(|| (hosted.topic.to_string(), Arc::clone(&hosted.traffic)));
-        let Some(figures) = hosted.figures() else {
+        let Some(stats) = hosted.stats() else {
             continue;
         };
         let labels = [
             ("topic", hosted.topic.to_string()),
             ("partition", hosted.index.to_string()),
         ];
-        let size = figures.size_bytes.cast_signed();
-        page.set(&labels, "kafka_log_log_size", "Bytes of the log here", size);
+        let size = stats.size_bytes.cast_signed();
+        page.set(
+            &labels,
+            "kafka_log_log_size",
+            "Size of this replica's log, in bytes",
+            size,
+        );
         let Some(of_topic) = image.topic_by_id(hosted.topic_id) else {
             continue;
         };
@@ -95,26 +101,26 @@ pub fn scrape(
                 .get_or_create(&[("topic", hosted.topic.to_string())])
                 .set(of_topic.partitions.len() as i64);
         }
-        let standing = Standing::of(partition, image.min_insync_replicas(&of_topic.name));
+        let health = IsrHealth::of(partition, image.min_insync_replicas(&of_topic.name));
         let rows = [
             (
                 "kafka_topic_partition_current_offset",
-                "Where consumers may read up to",
-                figures.high_watermark.0,
+                "The high watermark",
+                stats.high_watermark.0,
             ),
             (
                 "kafka_topic_partition_oldest_offset",
-                "Where the log begins",
-                figures.log_start.0,
+                "The log start offset",
+                stats.log_start.0,
             ),
             (
                 "kafka_topic_partition_leader",
-                "The broker that leads",
+                "The id of the leader",
                 i64::from(me.0),
             ),
             (
                 "kafka_topic_partition_leader_is_preferred",
-                "1 while the first replica leads",
+                "1 while the preferred replica is the leader",
                 i64::from(partition.preferred_leader() == Some(me)),
             ),
             (
@@ -130,56 +136,60 @@ pub fn scrape(
             (
                 "kafka_topic_partition_under_replicated_partition",
                 "1 while not all replicas are in sync",
-                i64::from(standing.under_replicated),
+                i64::from(health.under_replicated),
             ),
             (
                 "kafka_cluster_partition_underreplicated",
                 "1 while not all replicas are in sync",
-                i64::from(standing.under_replicated),
+                i64::from(health.under_replicated),
             ),
             (
                 "kafka_cluster_partition_underminisr",
-                "1 while fewer are in sync than acks=all needs",
-                i64::from(standing.under_min_isr),
+                "1 while the ISR is smaller than min.insync.replicas",
+                i64::from(health.under_min_isr),
             ),
             (
                 "kafka_cluster_partition_atminisr",
-                "1 while exactly as many are in sync as acks=all needs",
-                i64::from(standing.at_min_isr),
+                "1 while the ISR size equals min.insync.replicas",
+                i64::from(health.at_min_isr),
             ),
         ];
         for (name, help, value) in rows {
             page.set(&labels, name, help, value);
         }
     }
-    tell_traffic(&mut page.registry, topics.into_values());
+    register_traffic(&mut page.registry, topics.into_values());
     if let Some(groups) = groups {
-        super::groups::tell(&mut page.registry, groups, topic);
+        super::groups::register_series(&mut page.registry, groups, topic);
     }
     format.encode(&page.registry)
 }
 
+metric_table! {
+    /// The per-topic counters of one scrape.
+    struct TrafficSeries {
+        bytes_in: Family<TopicLabels, Counter> = "kafka_server_brokertopicmetrics_bytesin", "Bytes produced by clients";
+        bytes_out: Family<TopicLabels, Counter> = "kafka_server_brokertopicmetrics_bytesout", "Bytes fetched by consumers";
+        messages_in: Family<TopicLabels, Counter> = "kafka_server_brokertopicmetrics_messagesin",
+            "Records produced by clients";
+        messages_out: Family<TopicLabels, Counter> = "kafka_server_brokertopicmetrics_messagesout",
+            "Records fetched by consumers";
+    }
+}
+
 /// Registers the produce and consume counters of these topics.
-fn tell_traffic(registry: &mut Registry, topics: impl Iterator<Item = (String, Arc<Traffic>)>) {
-    let mut family = |name: &str, help: &str| {
-        let family = Family::<OfTopic, Counter>::default();
-        let name = format!("kafka_server_brokertopicmetrics_{name}");
-        registry.register(name, help, family.clone());
-        family
-    };
-    let bytes_in = family("bytesin", "Bytes produced by clients");
-    let bytes_out = family("bytesout", "Bytes fetched by consumers");
-    let messages_in = family("messagesin", "Records produced by clients");
-    let messages_out = family("messagesout", "Records fetched by consumers");
+fn register_traffic(registry: &mut Registry, topics: impl Iterator<Item = (String, Arc<Traffic>)>) {
+    let series = TrafficSeries::default();
+    series.register(registry);
     for (topic, traffic) in topics {
         for (family, counted) in [
-            (&bytes_in, &traffic.bytes_in),
-            (&bytes_out, &traffic.bytes_out),
-            (&messages_in, &traffic.messages_in),
-            (&messages_out, &traffic.messages_out),
+            (&series.bytes_in, &traffic.bytes_in),
+            (&series.bytes_out, &traffic.bytes_out),
+            (&series.messages_in, &traffic.messages_in),
+            (&series.messages_out, &traffic.messages_out),
         ] {
-            let told = family.get_or_create(&[("topic", topic.clone())]);
-            told.inc_by(counted.get());
+            let counter = family.get_or_create(&[("topic", topic.clone())]);
+            counter.inc_by(counted.get());
         }
     }
 }

@@ -17,10 +17,12 @@ use kuorum_protocol::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Timesta
 use kuorum_storage::ProducerStates;
 use serde::{Deserialize, Serialize};
 
-use crate::context::{ANONYMOUS, Context, INTERNAL, Rooms};
-use crate::dispatch::Answer;
-use crate::handlers::log::write_txn_markers::write_txn_markers;
-use crate::http::{Visit, going_down, is_of, reply, stranger};
+use crate::api::context::{ANONYMOUS, Context};
+use crate::api::handlers::log::write_txn_markers::write_txn_markers;
+use crate::api::reply::Reply;
+use crate::api::services::BrokerServices;
+use crate::config::INTERNAL;
+use crate::http::common::{HttpServices, WeakServices, going_down, is_of, reply, stranger};
 
 /// Maximum number of producers per response.
 const MOST: usize = 1_001;
@@ -29,7 +31,7 @@ const SILENT_MS: i64 = 60_000;
 /// Maximum number of silent transactions reported per partition.
 const MOST_SILENT: usize = 1_000;
 
-pub(super) fn routes() -> Router<Weak<Rooms>> {
+pub(super) fn routes() -> Router<Weak<HttpServices>> {
     Router::new()
         .route("/internal/v1/producers", get(producers))
         .route("/internal/v1/producers/abort", post(abort))
@@ -105,14 +107,14 @@ fn listed(known: &ProducerStates, query: &ProducersQuery, now: Timestamp) -> Vec
 }
 
 /// Lists a partition's producers, sorted by id.
-async fn producers(State(rooms): Visit, Query(query): Query<ProducersQuery>) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn producers(State(services): WeakServices, Query(query): Query<ProducersQuery>) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    let now = rooms.clock.now().wall;
-    let hosted = rooms.replicas.get(query.topic_id, query.partition);
+    let now = services.clock.now().wall;
+    let hosted = services.replicas.get(query.topic_id, query.partition);
     let producers = hosted.and_then(|hosted| {
-        rooms.replicas.with(&hosted, |partition, _| {
+        services.replicas.with(&hosted, |partition, _| {
             let is_leader = partition.is_leader();
             is_leader.then(|| listed(partition.log().producers(), &query, now))
         })
@@ -129,20 +131,24 @@ struct Hanging {
 
 /// Aborts the transaction that starts at an offset, in this partition only. The controllers have
 /// already checked whether a coordinator still tracks it.
-async fn abort(State(rooms): Visit, headers: HeaderMap, Json(hanging): Json<Hanging>) -> Response {
-    let Some(rooms) = rooms.upgrade() else {
+async fn abort(
+    State(services): WeakServices,
+    headers: HeaderMap,
+    Json(hanging): Json<Hanging>,
+) -> Response {
+    let Some(services) = services.upgrade() else {
         return going_down();
     };
-    match is_of(&rooms, &headers) {
-        true => reply(end(rooms, hanging).await),
+    match is_of(&services, &headers) {
+        true => reply(end(Arc::clone(&services.broker), hanging).await),
         false => stranger(),
     }
 }
 
-async fn end(rooms: Arc<Rooms>, hanging: Hanging) -> Result<(), RpcError> {
-    let hosted = rooms.replicas.get(hanging.topic_id, hanging.partition);
+async fn end(services: Arc<BrokerServices>, hanging: Hanging) -> Result<(), RpcError> {
+    let hosted = services.replicas.get(hanging.topic_id, hanging.partition);
     let hosted = hosted.ok_or_else(not_the_leader)?;
-    let found = rooms.replicas.with(&hosted, |partition, _| {
+    let found = services.replicas.with(&hosted, |partition, _| {
         let mut producers = partition.log().producers().iter();
         let start = Some(Offset(hanging.start_offset));
         let found = producers.find(|(_, producer)| producer.open_transaction == start);
@@ -166,11 +172,11 @@ async fn end(rooms: Arc<Rooms>, hanging: Hanging) -> Result<(), RpcError> {
             transaction_version: 0,
         }],
     };
-    let asks = Context::new(rooms, ANONYMOUS.into(), INTERNAL.into(), None, "".into());
+    let asks = Context::new(services, ANONYMOUS.into(), INTERNAL.into(), None, "".into());
     let answer = match write_txn_markers(&asks, request, 1).await {
-        Answer::Now(answer) => answer,
-        Answer::Later(answer) => answer.await,
-        Answer::WithRanges(..) | Answer::Silent | Answer::Close(_) => {
+        Reply::Now(answer) => answer,
+        Reply::Later(answer) => answer.await,
+        Reply::WithRanges(..) | Reply::Silent | Reply::Close(_) => {
             WriteTxnMarkersResponse::default()
         }
     };

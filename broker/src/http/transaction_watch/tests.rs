@@ -8,22 +8,21 @@ use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, Reply};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::{BatchBuilder, BatchView, Codec};
 use kuorum_protocol::{Offset, ProducerEpoch, ProducerId, Sequence};
-use kuorum_transport::tcp;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use crate::testing::{CLUSTER, Desk, Topic, topic_id};
-use crate::transactions::producer_of;
+use crate::coordinators::transactions::producer_of;
+use crate::testing::{CLUSTER, TestBroker, Topic, topic_id};
 
 const ID: &str = "shop";
 
-async fn take(desk: &Desk, ask: Ask) -> Answer {
-    let rooms = &desk.rooms;
+async fn take(broker: &TestBroker, ask: Ask) -> Answer {
+    let services = &broker.services;
     let taken = async {
         loop {
-            let answer = rooms
+            let answer = services
                 .transactions
-                .take(ID, ask.clone(), &rooms.producer_ids)
+                .take(ID, ask.clone(), &services.producer_ids)
                 .await;
             if answer != Err(ErrorCode::CoordinatorLoadInProgress) {
                 return answer.unwrap();
@@ -36,29 +35,25 @@ async fn take(desk: &Desk, ask: Ask) -> Answer {
 }
 
 /// `shop` has an open transaction that has written to `orders-0`.
-async fn open_transaction(desk: &Desk) -> i64 {
+async fn open_transaction(broker: &TestBroker) -> i64 {
     let init = Ask::Init(Init {
         timeout_ms: 60_000,
         expected: None,
         fresh: Some(ProducerId(7)),
     });
-    let producer = producer_of(take(desk, init).await).unwrap();
+    let producer = producer_of(take(broker, init).await).unwrap();
     let add = Ask::Add(Add {
         producer,
         partitions: [("orders".to_owned(), [0].into())].into(),
         version: 2,
     });
-    assert_eq!(take(desk, add).await, Answer::Added);
+    assert_eq!(take(broker, add).await, Answer::Added);
     producer.id.0
 }
 
 /// Where controllers ask this broker.
-async fn serve(desk: &Desk, stop: &CancellationToken) -> String {
-    let socket = tcp::listen("127.0.0.1:0").await.unwrap();
-    let address = socket.local_addr().unwrap();
-    let rooms = Arc::downgrade(&desk.rooms);
-    tokio::spawn(crate::http::serve(socket, rooms, stop.clone()));
-    format!("http://{address}/internal/v1")
+async fn serve(broker: &TestBroker) -> String {
+    format!("http://{}/internal/v1", broker.listen_http().await)
 }
 
 #[tokio::test]
@@ -67,12 +62,12 @@ async fn a_transaction_is_seen_and_aborted_by_controllers_of_this_cluster() {
         name: "__transaction_state",
         ..Topic::default()
     };
-    let desk = Desk::with(&[Topic::default(), state]).await;
+    let broker = TestBroker::with(&[Topic::default(), state]).await;
     let stop = CancellationToken::new();
-    tokio::spawn(Arc::clone(&desk.rooms.transactions).run(stop.clone()));
+    tokio::spawn(Arc::clone(&broker.services.transactions).run(stop.clone()));
     let _stop = stop.clone().drop_guard();
-    let producer = open_transaction(&desk).await;
-    let base = format!("{}/transactions", serve(&desk, &stop).await);
+    let producer = open_transaction(&broker).await;
+    let base = format!("{}/transactions", serve(&broker).await);
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
 
     for (query, found) in [
@@ -136,9 +131,9 @@ async fn a_transaction_is_seen_and_aborted_by_controllers_of_this_cluster() {
 
 #[tokio::test]
 async fn a_hanging_transaction_is_ended_in_its_partition() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let orders = desk.rooms.replicas.get(topic_id("orders"), 0).unwrap();
-    let now = desk.rooms.clock.now();
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let orders = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
+    let now = broker.services.clock.now();
     let batch = BatchBuilder::new(Codec::None)
         .producer(ProducerId(7), ProducerEpoch(3), Sequence(0))
         .transactional()
@@ -154,7 +149,7 @@ async fn a_hanging_transaction_is_ended_in_its_partition() {
     written.unwrap();
     let stop = CancellationToken::new();
     let _stop = stop.clone().drop_guard();
-    let base = format!("{}/producers", serve(&desk, &stop).await);
+    let base = format!("{}/producers", serve(&broker).await);
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
     let end = async |start_offset: i64| {
         let hanging =

@@ -9,8 +9,8 @@ use std::collections::{BTreeSet, HashMap};
 use kuorum_protocol::LeaderEpoch;
 use kuorum_replication::Ticket;
 
-use crate::fetch_session::NO_SESSION;
-use crate::replica_manager::Key;
+use kuorum_partition::replica_set::Key;
+use kuorum_protocol::messages::fetch::NO_SESSION;
 
 /// The replicas `R` that follow one leader.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use kuorum_protocol::record::batch::BatchMut;
 use kuorum_transport::SystemNetwork;
 
 use super::*;
-use crate::testing::{Desk, Topic, batch, topic_id};
+use crate::testing::{TestBroker, Topic, batch, topic_id};
 
 const LIMITS: FetchLimits = FetchLimits {
     wait_max: Duration::from_millis(500),
@@ -19,10 +19,10 @@ const LIMITS: FetchLimits = FetchLimits {
 };
 
 /// The hands of the partitions of `orders`, which broker 2 leads.
-fn fetcher(desk: &Desk, partitions: i32) -> LeaderFetcher {
+fn fetcher(broker: &TestBroker, partitions: i32) -> LeaderFetcher {
     let fetchers = Fetchers::new(
-        desk.rooms.clock.clone(),
-        Arc::clone(&desk.rooms.membership),
+        broker.services.clock.clone(),
+        Arc::clone(&broker.services.membership),
         LIMITS,
         Arc::new(SystemNetwork),
         (Supervisor::new(), Handle::current()),
@@ -31,10 +31,10 @@ fn fetcher(desk: &Desk, partitions: i32) -> LeaderFetcher {
     let nudge = Arc::new(Notify::new());
     let mut questions = Questions::default();
     for index in 0..partitions {
-        let hosted = desk.rooms.replicas.get(topic_id("orders"), index);
+        let hosted = broker.services.replicas.get(topic_id("orders"), index);
         let hosted = hosted.expect("it is hosted");
         // The broker's own fetcher would ask as well.
-        desk.fetchers.leave(&hosted);
+        broker.fetchers.leave(&hosted);
         hosted.set_fetcher(Some(Arc::clone(&nudge)));
         questions.follow(hosted.key(), hosted, LeaderEpoch(0));
     }
@@ -125,8 +125,8 @@ fn told(
 }
 
 /// The log's end and the high watermark of each partition of `orders`.
-fn places(desk: &Desk) -> Vec<(i64, i64)> {
-    let hosted = (0..3).map(|index| desk.rooms.replicas.get(topic_id("orders"), index));
+fn places(broker: &TestBroker) -> Vec<(i64, i64)> {
+    let hosted = (0..3).map(|index| broker.services.replicas.get(topic_id("orders"), index));
     let place = |hosted: Arc<Hosted>| {
         hosted.with(|partition, _| {
             let log = partition.log_view();
@@ -143,13 +143,13 @@ fn places(desk: &Desk) -> Vec<(i64, i64)> {
 #[tokio::test]
 async fn one_bad_partition_of_an_answer_holds_up_no_other() {
     for bad in 0..3 {
-        let desk = Desk::with(&[Topic {
+        let broker = TestBroker::with(&[Topic {
             partitions: 3,
             replicas: &[2, 1],
             ..Topic::default()
         }])
         .await;
-        let mut fetcher = fetcher(&desk, 3);
+        let mut fetcher = fetcher(&broker, 3);
         let with_bad = |bad_ones, others| {
             let mut all = [others; 3];
             all[bad] = bad_ones;
@@ -158,7 +158,7 @@ async fn one_bad_partition_of_an_answer_holds_up_no_other() {
         let asked = wishes(&mut fetcher).await.fetches;
         assert_eq!(indexes(&asked), [0, 1, 2]);
         answered(&mut fetcher, &asked, vec![record_at(0); 3]);
-        assert_eq!(places(&desk), [(1, 1); 3]);
+        assert_eq!(places(&broker), [(1, 1); 3]);
 
         let mut asked = wishes(&mut fetcher).await.fetches;
         asked.sort_unstable_by_key(|one| one.hosted.index);
@@ -167,7 +167,7 @@ async fn one_bad_partition_of_an_answer_holds_up_no_other() {
         *records[bad].last_mut().expect("it has bytes") ^= 1;
         answered(&mut fetcher, &asked, records);
         let expected = with_bad((1, 1), (2, 2));
-        assert_eq!(places(&desk), expected, "partition {bad} is bad");
+        assert_eq!(places(&broker), expected, "partition {bad} is bad");
 
         // The others go on fetching while it compares histories.
         let next = wishes(&mut fetcher).await;
@@ -177,19 +177,19 @@ async fn one_bad_partition_of_an_answer_holds_up_no_other() {
         assert_eq!(indexes(&next.epochs), [bad_index]);
         answered(&mut fetcher, &next.fetches, vec![record_at(2); 3]);
         let expected = with_bad((1, 1), (3, 3));
-        assert_eq!(places(&desk), expected, "partition {bad} is bad");
+        assert_eq!(places(&broker), expected, "partition {bad} is bad");
     }
 }
 
 /// Somebody may be waiting for the replica to say that it has deleted, too.
 #[tokio::test]
 async fn who_has_heard_of_a_deletion_says_so_at_once() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         replicas: &[2, 1],
         ..Topic::default()
     }])
     .await;
-    let mut fetcher = fetcher(&desk, 1);
+    let mut fetcher = fetcher(&broker, 1);
     let asked = wishes(&mut fetcher).await.fetches;
     answered(&mut fetcher, &asked, vec![record_at(0)]);
     let asked = wishes(&mut fetcher).await.fetches;
@@ -208,14 +208,14 @@ async fn who_has_heard_of_a_deletion_says_so_at_once() {
 /// A leader that keeps questions names the session. An older one has forgotten them.
 #[tokio::test]
 async fn who_got_no_answer_asks_again_unless_the_leader_keeps_questions() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         partitions: 3,
         replicas: &[2, 1],
         ..Topic::default()
     }])
     .await;
     for (session_id, asks_again) in [(0, &[0, 1, 2][..]), (1, &[])] {
-        let mut fetcher = fetcher(&desk, 3);
+        let mut fetcher = fetcher(&broker, 3);
         let asked = wishes(&mut fetcher).await.fetches;
         let response = FetchResponse {
             session_id,
@@ -264,21 +264,21 @@ async fn a_leader_is_lost_from_sight_when_its_connection_breaks() {
 /// Without its fetcher a replica would follow nobody, and nobody would be told.
 #[tokio::test]
 async fn a_fetcher_that_panics_is_reported() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         replicas: &[2, 1],
         ..Topic::default()
     }])
     .await;
     let supervisor = Supervisor::dooming(Some(FETCHER.to_owned()));
     let fetchers = Fetchers::new(
-        desk.rooms.clock.clone(),
-        Arc::clone(&desk.rooms.membership),
+        broker.services.clock.clone(),
+        Arc::clone(&broker.services.membership),
         LIMITS,
         Arc::new(SystemNetwork),
         (supervisor.clone(), Handle::current()),
         CancellationToken::new(),
     );
-    let hosted = desk.rooms.replicas.get(topic_id("orders"), 0);
+    let hosted = broker.services.replicas.get(topic_id("orders"), 0);
     let hosted = hosted.expect("it is hosted");
     fetchers.follow(&hosted, BrokerId(2), LeaderEpoch(0));
     let ended = supervisor.reported().await;

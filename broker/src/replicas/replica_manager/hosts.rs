@@ -13,18 +13,18 @@ use kuorum_storage::AnyDir;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::Tools;
-use super::hosted::{FlushTarget, Hands, Hosted};
-use crate::disk_threads::DiskThreads;
-use crate::partition::{Effects, Partition, ProduceToken};
-use crate::replica_set::Shell;
+use super::Dependencies;
+use crate::replicas::disk_threads::DiskThreads;
+use crate::replicas::hosted::{EffectSinks, FlushTarget, Hosted};
+use kuorum_partition::replica_set::Shell;
+use kuorum_partition::{Effects, Partition, ProduceToken};
 
 /// Hosts the replicas of a `ReplicaSet`.
 #[derive(Debug)]
 pub(super) struct Hosts {
     pub(super) me: BrokerId,
-    pub(super) tools: Tools,
-    pub(super) hands: Arc<Hands>,
+    pub(super) dependencies: Dependencies,
+    pub(super) sinks: Arc<EffectSinks>,
     /// Whether the broker has several log directories to place a replica in.
     pub(super) have_choice: bool,
     /// The blocking threads of each log directory.
@@ -50,7 +50,7 @@ impl Shell for Hosts {
     type Hosted = Hosted;
 
     fn now(&self) -> Now {
-        self.tools.clock.now()
+        self.dependencies.clock.now()
     }
 
     fn host(
@@ -63,7 +63,7 @@ impl Shell for Hosts {
         let pulse = Arc::clone(replica.log().dir().pulse());
         let (number, disk_threads) = self.disk_threads(directory);
         let comes = new.is_some_and(|partition| partition.adding_replicas.contains(&self.me));
-        let replica = replica.with_salvager(self.tools.salvage.salvager(directory));
+        let replica = replica.with_salvager(self.dependencies.salvage.salvager(directory));
         let hosted = Arc::new(Hosted {
             topic: identity.topic,
             topic_id: identity.topic_id,
@@ -81,14 +81,14 @@ impl Shell for Hosts {
             served_throttled: AtomicBool::new(false),
             fetched_throttled: AtomicBool::new(false),
             arriving: AtomicBool::new(false),
-            traffic: self.hands.metrics.topics.of(identity.topic_id),
+            traffic: self.sinks.metrics.topics.of(identity.topic_id),
             awaits_wish: AtomicBool::new(comes && self.have_choice),
             disk_threads,
             pulse,
-            hands: Arc::clone(&self.hands),
+            sinks: Arc::clone(&self.sinks),
         });
         let target = Arc::new(FlushTarget(Arc::downgrade(&hosted)));
-        let flusher = &self.tools.flusher;
+        let flusher = &self.dependencies.flusher;
         let background = flusher.register_background(target.clone(), number);
         let handle = flusher.register(target, number);
         assert!(
@@ -116,19 +116,19 @@ impl Shell for Hosts {
             // Do not fetch yet. This is called again when the wait for AlterReplicaLogDirs ends.
             Some(leader) if leader != self.me && hosted.awaits_wish.load(Ordering::Relaxed) => {}
             Some(leader) if leader != self.me => {
-                let fetchers = &self.tools.fetchers;
+                let fetchers = &self.dependencies.fetchers;
                 fetchers.follow(hosted, leader, partition.leader_epoch);
             }
-            _ => self.tools.fetchers.leave(hosted),
+            _ => self.dependencies.fetchers.leave(hosted),
         }
         if partition.directory(self.me) != Some(hosted.directory) {
-            let placements = &self.tools.placements;
+            let placements = &self.dependencies.placements;
             placements.push(hosted.topic_id, hosted.index, hosted.directory);
         }
     }
 
     fn leaves(&self, hosted: &Arc<Hosted>) {
-        self.tools.fetchers.leave(hosted);
+        self.dependencies.fetchers.leave(hosted);
         hosted.removed.store(true, Ordering::Release);
         // Wait for a running flush, which writes by path. No new one starts after this.
         drop(hosted.flushing.lock());

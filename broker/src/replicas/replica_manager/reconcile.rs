@@ -10,7 +10,7 @@ use kuorum_storage::PutAside;
 use tracing::warn;
 
 use super::ReplicaManager;
-use crate::replica_set::Key;
+use kuorum_partition::replica_set::Key;
 
 impl ReplicaManager {
     /// Applies a metadata change: creates logs, updates roles and settings, and deletes removed
@@ -42,7 +42,7 @@ impl ReplicaManager {
 
     fn tell(self: &Arc<Self>, image: &Arc<MetadataImage>, delta: Option<&MetadataDelta>) {
         self.tell_addresses(image);
-        self.hosts.hands.throttle.configure(image, self.hosts.me);
+        self.hosts.sinks.throttle.configure(image, self.hosts.me);
         let left = self.set.apply(&self.hosts, image, delta);
         self.remove(left.deleted);
         self.await_wishes(&left.made);
@@ -54,10 +54,10 @@ impl ReplicaManager {
     fn tell_addresses(&self, image: &MetadataImage) {
         let others = image.brokers().filter(|broker| broker.id != self.hosts.me);
         let addresses = others.filter_map(|broker| {
-            let address = broker.listener(crate::context::INTERNAL)?;
+            let address = broker.listener(crate::config::INTERNAL)?;
             Some((broker.id, format!("{}:{}", address.host, address.port)))
         });
-        self.hosts.tools.fetchers.know(addresses);
+        self.hosts.dependencies.fetchers.know(addresses);
     }
 
     /// Applies the image to a replica on a hung disk in the background, so that other replicas do

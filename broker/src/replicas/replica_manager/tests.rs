@@ -11,16 +11,16 @@ use kuorum_protocol::{
 use kuorum_replication::Assignment;
 use uuid::Uuid;
 
-use super::hosted::event_of;
-use crate::partition::Truncation;
-use crate::replica_set::parallel::in_parallel;
-use crate::testing::{Desk, Topic, topic_id};
+use crate::replicas::hosted::event_of;
+use crate::testing::{TestBroker, Topic, topic_id};
+use kuorum_partition::Truncation;
+use kuorum_partition::replica_set::parallel::in_parallel;
 
 fn directory(number: u128) -> DirectoryId {
     DirectoryId(Uuid::from_u128(number))
 }
 
-fn broker(id: i32, online: &[u128], fenced: bool, leaving: bool) -> MetadataRecord {
+fn registration(id: i32, online: &[u128], fenced: bool, leaving: bool) -> MetadataRecord {
     MetadataRecord::RegisterBroker(RegisterBroker {
         broker_id: BrokerId(id),
         incarnation_id: IncarnationId(Uuid::nil()),
@@ -40,49 +40,50 @@ fn broker(id: i32, online: &[u128], fenced: bool, leaving: bool) -> MetadataReco
 
 #[tokio::test]
 async fn the_checkpoints_forget_a_topic_before_its_name_is_free() {
-    let desk = Desk::with(&[Topic::default()]).await;
+    let broker = TestBroker::with(&[Topic::default()]).await;
     let log_starts = || {
-        let dir = &desk.rooms.config.log_dirs[0];
+        let dir = &broker.services.config.log_dirs[0];
         let path = std::path::Path::new(dir).join("log-start-offset-checkpoint");
         std::fs::read_to_string(path).expect("a checkpoint")
     };
-    desk.rooms.replicas.checkpoint();
+    broker.services.replicas.checkpoint();
     assert_eq!(log_starts(), "0\n1\norders 0 0\n");
     let topic_id = topic_id("orders");
-    desk.learn(vec![MetadataRecord::RemoveTopic { topic_id }])
+    broker
+        .learn(vec![MetadataRecord::RemoveTopic { topic_id }])
         .await;
     assert_eq!(log_starts(), "0\n0\n");
 }
 
 #[tokio::test]
 async fn what_a_start_found_is_found_again_until_the_controllers_know() {
-    let mut desk = Desk::with(&[Topic::default()]).await;
-    let hosted = desk.rooms.replicas.get(topic_id("orders"), 0).unwrap();
+    let mut broker = TestBroker::with(&[Topic::default()]).await;
+    let hosted = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
     for value in ["a", "b"] {
-        let now = desk.rooms.clock.now();
+        let now = broker.services.clock.now();
         let mut batch = crate::testing::batch(&[value]).to_vec();
         let appended = hosted.with(|partition, effects| partition.append(&mut batch, now, effects));
         appended.expect("it leads");
     }
     hosted.flush_now();
     drop(hosted);
-    desk.rooms.replicas.checkpoint();
+    broker.services.replicas.checkpoint();
     let lose_the_end = |data: &std::path::Path| {
         let log = data.join("orders-0/00000000000000000000.log");
         let file = std::fs::File::options().write(true).open(log).unwrap();
         file.set_len(70).unwrap();
     };
-    desk = desk.killed(lose_the_end);
+    broker = broker.killed(lose_the_end);
     for start in 1..=3 {
-        let opened = desk.rooms.replicas.open_found();
-        let states = desk
-            .rooms
+        let opened = broker.services.replicas.open_found();
+        let states = broker
+            .services
             .replicas
             .log_states(&opened, &MetadataImage::default());
         let state = states.get(topic_id("orders"), 0);
         assert_eq!(state, LogState::Behind, "start {start}");
-        desk.rooms.replicas.checkpoint();
-        desk = desk.killed(|_| {});
+        broker.services.replicas.checkpoint();
+        broker = broker.killed(|_| {});
     }
 }
 
@@ -101,15 +102,15 @@ async fn what_a_power_cut_left_of_a_log() {
     ];
     for (durability, records, left, expected) in rows {
         let configs = [("acks.durability", durability)];
-        let desk = Desk::with(&[Topic {
+        let broker = TestBroker::with(&[Topic {
             configs: &configs,
             ..Topic::default()
         }])
         .await;
-        let image = desk.rooms.metadata.image();
-        let hosted = desk.rooms.replicas.get(topic_id("orders"), 0).unwrap();
+        let image = broker.services.metadata.image();
+        let hosted = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
         for _ in 0..records {
-            let now = desk.rooms.clock.now();
+            let now = broker.services.clock.now();
             let mut batch = crate::testing::batch(&["a"]).to_vec();
             let appended =
                 hosted.with(|partition, effects| partition.append(&mut batch, now, effects));
@@ -119,8 +120,8 @@ async fn what_a_power_cut_left_of_a_log() {
             hosted.flush_now();
         }
         drop(hosted);
-        desk.rooms.replicas.checkpoint();
-        let desk = desk.killed(|data| {
+        broker.services.replicas.checkpoint();
+        let broker = broker.killed(|data| {
             std::fs::write(data.join(".boot-id"), "another").unwrap();
             let log = data.join("orders-0/00000000000000000000.log");
             let file = std::fs::File::options().write(true).open(log).unwrap();
@@ -128,8 +129,8 @@ async fn what_a_power_cut_left_of_a_log() {
                 file.set_len(left).unwrap();
             }
         });
-        let opened = desk.rooms.replicas.open_found();
-        let states = desk.rooms.replicas.log_states(&opened, &image);
+        let opened = broker.services.replicas.open_found();
+        let states = broker.services.replicas.log_states(&opened, &image);
         let state = states.get(topic_id("orders"), 0);
         assert_eq!(
             state, expected,
@@ -141,22 +142,22 @@ async fn what_a_power_cut_left_of_a_log() {
 #[tokio::test]
 async fn nothing_is_too_old_before_its_topic_has_said_so() {
     let for_ever = [("retention.ms", "-1")];
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         configs: &for_ever,
         ..Topic::default()
     }])
     .await;
-    let hosted = desk.rooms.replicas.get(topic_id("orders"), 0).unwrap();
-    let now = desk.rooms.clock.now();
+    let hosted = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
+    let now = broker.services.clock.now();
     let mut batch = crate::testing::batch_at(1, &["of 1970"]).to_vec();
     let appended = hosted.with(|partition, effects| partition.append(&mut batch, now, effects));
     appended.expect("it leads");
     hosted.flush_now();
     drop(hosted);
-    desk.rooms.replicas.checkpoint();
-    let desk = desk.killed(|_| {});
-    desk.rooms.replicas.open_found();
-    let hosted = desk.rooms.replicas.get(topic_id("orders"), 0).unwrap();
+    broker.services.replicas.checkpoint();
+    let broker = broker.killed(|_| {});
+    broker.services.replicas.open_found();
+    let hosted = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
     for _ in 0..2 {
         let deleted = hosted.with(|partition, effects| partition.delete_expired(now, effects));
         assert_eq!(deleted, None);
@@ -179,14 +180,14 @@ async fn only_what_is_known_to_be_gone_is_made_anew() {
     image.apply_records(1, &[topic, MetadataRecord::Partition(elsewhere)]);
     let image = Arc::new(image);
     for some_unread in [false, true] {
-        let desk = Desk::with(&[]).await.killed(|data| {
+        let broker = TestBroker::with(&[]).await.killed(|data| {
             if some_unread {
                 // The description of the second directory cannot be read.
                 let description = data.with_file_name("gone").join("meta.properties");
                 std::fs::create_dir_all(description).expect("a folder");
             }
         });
-        let replicas = &desk.rooms.replicas;
+        let replicas = &broker.services.replicas;
         let opened = replicas.open_found();
         let state = replicas
             .log_states(&opened, &image)
@@ -220,9 +221,9 @@ fn replicas(brokers: &[i32], leader: i32, epoch: i32) -> MetadataRecord {
 
 #[tokio::test]
 async fn a_replica_that_left_has_no_log_and_one_that_comes_back_begins_anew() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let manager = &desk.rooms.replicas;
-    let data = std::path::PathBuf::from(&desk.rooms.config.log_dirs[0]);
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let manager = &broker.services.replicas;
+    let data = std::path::PathBuf::from(&broker.services.config.log_dirs[0]);
     let found = || std::fs::exists(data.join("orders-0")).expect("a directory to look into");
     let end = || {
         let hosted = manager.get(topic_id("orders"), 0).expect("it is hosted");
@@ -231,7 +232,7 @@ async fn a_replica_that_left_has_no_log_and_one_that_comes_back_begins_anew() {
     for round in 0..3 {
         // Written in the epoch it leads in.
         let hosted = manager.get(topic_id("orders"), 0).expect("it is hosted");
-        let now = desk.rooms.clock.now();
+        let now = broker.services.clock.now();
         let appended = manager.with(&hosted, |partition, effects| {
             let mut batch = crate::testing::batch(&["a", "b"]).to_vec();
             partition.append(&mut batch, now, effects)
@@ -241,26 +242,26 @@ async fn a_replica_that_left_has_no_log_and_one_that_comes_back_begins_anew() {
         assert!(found() && end() == 2);
         // On the way it is still one of them; then it is not, and at once it is again.
         let epoch = 3 * round + 1;
-        desk.learn(vec![replicas(&[2, 1], 2, epoch)]).await;
+        broker.learn(vec![replicas(&[2, 1], 2, epoch)]).await;
         assert!(found(), "round {round}: it is still a replica");
-        desk.learn(vec![replicas(&[2], 2, epoch + 1)]).await;
+        broker.learn(vec![replicas(&[2], 2, epoch + 1)]).await;
         assert!(
             manager.is_empty() && !found(),
             "round {round}: its files are gone"
         );
-        desk.learn(vec![replicas(&[1, 2], 1, epoch + 2)]).await;
+        broker.learn(vec![replicas(&[1, 2], 1, epoch + 2)]).await;
         assert!(found() && end() == 0, "round {round}: a new log");
     }
 }
 
 #[tokio::test]
 async fn metadata_older_than_the_log_removes_nothing() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    desk.learn(vec![replicas(&[1], 1, 7)]).await;
-    desk.learn(vec![replicas(&[2], 2, 6)]).await;
-    assert!(!desk.rooms.replicas.is_empty());
-    desk.learn(vec![replicas(&[2], 2, 8)]).await;
-    assert!(desk.rooms.replicas.is_empty());
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    broker.learn(vec![replicas(&[1], 1, 7)]).await;
+    broker.learn(vec![replicas(&[2], 2, 6)]).await;
+    assert!(!broker.services.replicas.is_empty());
+    broker.learn(vec![replicas(&[2], 2, 8)]).await;
+    assert!(broker.services.replicas.is_empty());
 }
 
 #[tokio::test]
@@ -269,11 +270,11 @@ async fn a_log_that_the_metadata_does_not_mention_is_kept() {
         topic_id: topic_id("orders"),
     };
     for (records, kept) in [(vec![], 1), (vec![deletion], 0)] {
-        let desk = Desk::with(&[Topic::default()]).await;
-        let manager = &desk.rooms.replicas;
+        let broker = TestBroker::with(&[Topic::default()]).await;
+        let manager = &broker.services.replicas;
         let hosted = manager.get(topic_id("orders"), 0).expect("it is hosted");
         let mut batch = crate::testing::batch(&["a"]).to_vec();
-        let now = desk.rooms.clock.now();
+        let now = broker.services.clock.now();
         let appended = hosted.with(|partition, effects| partition.append(&mut batch, now, effects));
         appended.expect("it leads");
         hosted.flush_now();
@@ -286,9 +287,9 @@ async fn a_log_that_the_metadata_does_not_mention_is_kept() {
 
 #[tokio::test]
 async fn a_cut_is_reported() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let hosted = desk.rooms.replicas.get(topic_id("orders"), 0).unwrap();
-    let reports = &desk.rooms.replicas.hosts.tools.reports;
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let hosted = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
+    let reports = &broker.services.replicas.hosts.dependencies.reports;
     assert!(reports.oldest().is_empty());
     hosted.with(|_, effects| {
         effects.truncated = Some(Truncation {
@@ -351,15 +352,15 @@ fn what_is_remembered_of_a_cut() {
 fn who_may_join_an_isr() {
     let topic_id = TopicId(Uuid::from_u128(1));
     let rows = [
-        ("active", broker(2, &[7], false, false), Some(true)),
-        ("fenced", broker(2, &[7], true, false), Some(false)),
-        ("leaving", broker(2, &[7], false, true), Some(false)),
+        ("active", registration(2, &[7], false, false), Some(true)),
+        ("fenced", registration(2, &[7], true, false), Some(false)),
+        ("leaving", registration(2, &[7], false, true), Some(false)),
         (
             "its directory is offline",
-            broker(2, &[8], false, false),
+            registration(2, &[8], false, false),
             Some(false),
         ),
-        ("not registered", broker(3, &[7], false, false), None),
+        ("not registered", registration(3, &[7], false, false), None),
     ];
     for (name, record, may_join) in rows {
         let mut image = MetadataImage::default();
@@ -401,15 +402,15 @@ async fn a_replica_is_made_where_it_is_wanted_and_stays_where_it_is() {
         let dir = kuorum_storage::RealDir::new(data.with_file_name("gone"));
         kuorum_storage::LogDirs::format(&dir, crate::testing::CLUSTER, 1, directory(78)).unwrap();
     };
-    let desk = Desk::with(&[]).await.killed(second_disk);
-    let paths = &desk.rooms.config.log_dirs;
+    let broker = TestBroker::with(&[]).await.killed(second_disk);
+    let paths = &broker.services.config.log_dirs;
     let [first, second] = [0, 1].map(|place: usize| paths[place].display().to_string());
     let place = async |topic: &str, path: &str| {
         let wish = (topic.to_owned(), 0, path.to_owned());
-        desk.rooms.replicas.place(vec![wish]).await.remove(0)
+        broker.services.replicas.place(vec![wish]).await.remove(0)
     };
     let lies_in = |topic: &str| {
-        let hosted = desk.rooms.replicas.get(topic_id(topic), 0).unwrap();
+        let hosted = broker.services.replicas.get(topic_id(topic), 0).unwrap();
         let path = paths[usize::from(hosted.directory == directory(78))].join(format!("{topic}-0"));
         assert!(path.exists(), "{path:?}");
         path.parent().unwrap().display().to_string()
@@ -427,7 +428,7 @@ async fn a_replica_is_made_where_it_is_wanted_and_stays_where_it_is() {
             adding_replicas,
             ..PartitionRecord::of(topic_id(topic), 0, replicas)
         });
-        desk.learn(vec![name, partition]).await;
+        broker.learn(vec![name, partition]).await;
     };
     assert_eq!(place("new", "/nowhere").await, Err(LogDirNotFound));
     // Wanted before there is any: it waits, in memory, for its replica.
@@ -458,7 +459,7 @@ async fn a_replica_is_made_where_it_is_wanted_and_stays_where_it_is() {
     assert_eq!(place("comes", here).await, Err(InvalidRequest));
     // It does not fetch before somebody has had the time to say where it is wanted.
     let waits = |topic: &str| {
-        let hosted = desk.rooms.replicas.get(topic_id(topic), 0).unwrap();
+        let hosted = broker.services.replicas.get(topic_id(topic), 0).unwrap();
         hosted
             .awaits_wish
             .load(std::sync::atomic::Ordering::Relaxed)
@@ -468,6 +469,9 @@ async fn a_replica_is_made_where_it_is_wanted_and_stays_where_it_is() {
     assert_eq!(place("early", &lies_in("early")).await, Ok(()));
     let seen = ["follows", "comes", "early", "late"].map(waits);
     assert_eq!(seen, [false, false, false, true]);
-    desk.rooms.replicas.wait_no_longer(&[(topic_id("late"), 0)]);
+    broker
+        .services
+        .replicas
+        .wait_no_longer(&[(topic_id("late"), 0)]);
     assert!(!waits("late"));
 }

@@ -5,7 +5,6 @@
 //! Items are deleted only on request or by retention, oldest first, and every deletion is reported.
 
 pub mod catalogue;
-pub mod http;
 #[cfg(test)]
 mod tests;
 
@@ -30,9 +29,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use crate::cluster::MetadataCache;
-use crate::event_reporter::EventReports;
-use crate::partition::{Salvager, Stopwatch};
+use crate::cluster::event_reporter::EventReports;
 use catalogue::Catalogue;
+use kuorum_partition::{Salvager, Stopwatch};
 
 /// Maximum number of items kept, however small they are.
 const MAX_ITEMS: usize = 10_000;
@@ -88,7 +87,7 @@ pub struct Salvage {
     catalogue: Mutex<Option<Catalogue>>,
     wake: Notify,
     /// Limits concurrent reads of item contents.
-    readers: Semaphore,
+    pub(crate) readers: Semaphore,
 }
 
 impl Salvage {

@@ -1,38 +1,36 @@
 //! Stories of a broker whose replica cut off what an unclean election took from it.
 
 use std::fs::{self, File};
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use kuorum_metadata::record::{ConfigResource, MetadataRecord, PartitionChange};
 use kuorum_protocol::record::{BatchView, DecompressLimit, RecordsReader};
 use kuorum_protocol::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, Timestamp};
 use kuorum_replication::FollowerStep;
-use kuorum_transport::tcp;
 use serde_json::Value;
 
 use super::*;
-use crate::partition::Effects;
-use crate::testing::{Desk, Topic, batch_at, topic_id};
+use crate::testing::{TestBroker, Topic, batch_at, topic_id};
+use kuorum_partition::Effects;
 
 const TOPIC: &str = "telemetry-logs";
 
 /// A broker that led in epoch 0, and wrote records of which the unclean leader of epoch 1 knows
 /// `known`.
-async fn after_an_unclean_election(records: usize, known: i64) -> Desk {
-    let desk = Desk::with(&[Topic {
+async fn after_an_unclean_election(records: usize, known: i64) -> TestBroker {
+    let broker = TestBroker::with(&[Topic {
         name: TOPIC,
         replicas: &[1, 2],
         ..Topic::default()
     }])
     .await;
-    lose(&desk, records, known, 1).await;
-    desk
+    lose(&broker, records, known, 1).await;
+    broker
 }
 
-async fn lose(desk: &Desk, records: usize, known: i64, epoch: i32) {
-    let hosted = desk.rooms.replicas.get(topic_id(TOPIC), 0).unwrap();
-    let now = desk.rooms.clock.now();
+async fn lose(broker: &TestBroker, records: usize, known: i64, epoch: i32) {
+    let hosted = broker.services.replicas.get(topic_id(TOPIC), 0).unwrap();
+    let now = broker.services.clock.now();
     for at in 0..records {
         let value = format!("value {at}");
         let mut bytes = batch_at(1_000 + at as i64, &[&value]).to_vec();
@@ -44,7 +42,8 @@ async fn lose(desk: &Desk, records: usize, known: i64, epoch: i32) {
     change.leader = Some(Some(BrokerId(2)));
     change.leader_epoch = Some(LeaderEpoch(epoch));
     change.last_unclean_epoch = Some(LeaderEpoch(epoch));
-    desk.learn(vec![MetadataRecord::PartitionChange(change)])
+    broker
+        .learn(vec![MetadataRecord::PartitionChange(change)])
         .await;
     hosted.with(|partition, effects: &mut Effects| {
         let FollowerStep::EpochEnd { ticket, epoch, .. } = partition.next_step(now) else {
@@ -55,21 +54,21 @@ async fn lose(desk: &Desk, records: usize, known: i64, epoch: i32) {
     });
 }
 
-fn only_item(desk: &Desk) -> Entry {
-    let items = desk.rooms.salvage.list("", 10);
+fn only_item(broker: &TestBroker) -> Entry {
+    let items = broker.services.salvage.list("", 10);
     assert_eq!(items.len(), 1, "{items:?}");
     items.into_iter().next().unwrap()
 }
 
-fn data(desk: &Desk) -> PathBuf {
-    desk.rooms.config.log_dirs[0].clone()
+fn data(broker: &TestBroker) -> PathBuf {
+    broker.services.config.log_dirs[0].clone()
 }
 
 #[tokio::test]
 async fn what_was_cut_is_one_item_and_comes_back_as_a_producers_batches() {
-    let desk = after_an_unclean_election(50, 20).await;
-    desk.rooms.salvage.look(None);
-    let entry = only_item(&desk);
+    let broker = after_an_unclean_election(50, 20).await;
+    broker.services.salvage.look(None);
+    let entry = only_item(&broker);
     let item = entry.item();
     assert_eq!((item.first_offset.0, item.end_offset.0), (20, 50));
     assert_eq!((item.topic.as_str(), item.unclean_epoch.0), (TOPIC, 1));
@@ -97,17 +96,17 @@ async fn what_was_cut_is_one_item_and_comes_back_as_a_producers_batches() {
 
 #[tokio::test]
 async fn an_ordinary_cut_keeps_nothing_and_so_does_a_topic_that_does_not_want_it() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         name: TOPIC,
         replicas: &[1, 2],
         configs: &[("salvage.enable", "false")],
         ..Topic::default()
     }])
     .await;
-    lose(&desk, 10, 5, 1).await;
-    desk.rooms.salvage.look(None);
-    assert!(desk.rooms.salvage.list("", 10).is_empty());
-    assert!(!data(&desk).join("salvage").exists());
+    lose(&broker, 10, 5, 1).await;
+    broker.services.salvage.look(None);
+    assert!(broker.services.salvage.list("", 10).is_empty());
+    assert!(!data(&broker).join("salvage").exists());
 }
 
 /// sled lets one in at a time, and threads of its own may be in for a moment longer than who opened
@@ -120,26 +119,26 @@ fn await_release(path: &Path) {
 
 #[tokio::test]
 async fn the_catalogue_is_made_again_from_the_files() {
-    let desk = after_an_unclean_election(50, 20).await;
-    desk.rooms.salvage.look(None);
-    let counted = only_item(&desk).summary;
-    let path = data(&desk).join("salvage").join(catalogue::DIRECTORY);
+    let broker = after_an_unclean_election(50, 20).await;
+    broker.services.salvage.look(None);
+    let counted = only_item(&broker).summary;
+    let path = data(&broker).join("salvage").join(catalogue::DIRECTORY);
     let reopened = || {
         await_release(&path);
         let salvage = Salvage::open(
-            desk.rooms.replicas.log_dirs(),
+            broker.services.replicas.log_dirs(),
             SalvageLimits::default(),
-            desk.rooms.clock.clone(),
+            broker.services.clock.clone(),
             Arc::default(),
         );
         salvage.look(None);
         salvage
     };
-    *desk.rooms.salvage.catalogue.lock() = None;
+    *broker.services.salvage.catalogue.lock() = None;
     {
         await_release(&path);
         let catalogue = Catalogue::open(&path).unwrap();
-        let item = only_item(&desk).item().clone();
+        let item = only_item(&broker).item().clone();
         assert_eq!(catalogue.get(&item).as_ref(), Some(&*counted));
         let other = Item {
             bytes: item.bytes + 1,
@@ -172,12 +171,12 @@ async fn the_catalogue_is_made_again_from_the_files() {
 
 #[tokio::test]
 async fn what_could_not_be_set_aside_is_told() {
-    let desk = Desk::with(&[]).await;
+    let broker = TestBroker::with(&[]).await;
     let reports = Arc::new(EventReports::default());
     let salvage = Salvage::open(
-        desk.rooms.replicas.log_dirs(),
+        broker.services.replicas.log_dirs(),
         SalvageLimits::default(),
-        desk.rooms.clock.clone(),
+        broker.services.clock.clone(),
         Arc::clone(&reports),
     );
     let long = "é".repeat(1_000);
@@ -202,10 +201,10 @@ async fn what_could_not_be_set_aside_is_told() {
 
 #[tokio::test]
 async fn the_oldest_goes_first() {
-    let desk = after_an_unclean_election(50, 20).await;
-    let salvage = &desk.rooms.salvage;
+    let broker = after_an_unclean_election(50, 20).await;
+    let salvage = &broker.services.salvage;
     salvage.look(None);
-    let item = only_item(&desk);
+    let item = only_item(&broker);
     let bytes = item.item().bytes;
     let set = |name: &str, value: String| MetadataRecord::Config {
         resource: ConfigResource::Topic(TOPIC.to_owned()),
@@ -213,8 +212,8 @@ async fn the_oldest_goes_first() {
         value: Some(value),
     };
     let keeps = async |records: Vec<MetadataRecord>| {
-        desk.learn(records).await;
-        salvage.look(Some(&desk.rooms.metadata.image()));
+        broker.learn(records).await;
+        salvage.look(Some(&broker.services.metadata.image()));
         salvage.list("", 10).len()
     };
     assert_eq!(
@@ -233,16 +232,16 @@ async fn the_oldest_goes_first() {
     // A store that holds one such item holds the newest one.
     let item_bytes = bytes;
     let small = Salvage::open(
-        desk.rooms.replicas.log_dirs(),
+        broker.services.replicas.log_dirs(),
         SalvageLimits {
             total_bytes: item_bytes + 10,
             ..SalvageLimits::default()
         },
-        desk.rooms.clock.clone(),
+        broker.services.clock.clone(),
         Arc::default(),
     );
     let made = |epoch: i32, created_at: i64| {
-        let dir = data(&desk).join("salvage");
+        let dir = data(&broker).join("salvage");
         let mut renamed = item.item().clone();
         renamed.unclean_epoch = LeaderEpoch(epoch);
         renamed.created_at = Timestamp(created_at);
@@ -259,7 +258,7 @@ async fn the_oldest_goes_first() {
         )
         .unwrap();
     };
-    let now = desk.rooms.clock.now().wall.0;
+    let now = broker.services.clock.now().wall.0;
     made(3, now - 1);
     made(2, now);
     made(9, now - 2);
@@ -272,20 +271,12 @@ async fn the_oldest_goes_first() {
     assert_eq!(kept, [2]);
 }
 
-async fn serve(desk: &Desk) -> SocketAddr {
-    let socket = tcp::listen("127.0.0.1:0").await.unwrap();
-    let address = socket.local_addr().unwrap();
-    let rooms = Arc::downgrade(&desk.rooms);
-    tokio::spawn(crate::http::serve(socket, rooms, CancellationToken::new()));
-    address
-}
-
 #[tokio::test]
 async fn controllers_are_told_and_may_delete() {
-    let desk = after_an_unclean_election(50, 20).await;
-    desk.rooms.salvage.look(None);
-    let id = only_item(&desk).item().id().to_string();
-    let base = format!("http://{}/internal/v1/salvage", serve(&desk).await);
+    let broker = after_an_unclean_election(50, 20).await;
+    broker.services.salvage.look(None);
+    let id = only_item(&broker).item().id().to_string();
+    let base = format!("http://{}/internal/v1/salvage", broker.listen_http().await);
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
     let ask = async |path: &str| {
         let response = client.get(format!("{base}{path}")).send().await.unwrap();
@@ -314,7 +305,7 @@ async fn controllers_are_told_and_may_delete() {
         (1, &Value::Null)
     );
     let (_, raw) = ask(&format!("/{id}/segment")).await;
-    assert_eq!(raw.len() as u64, only_item(&desk).item().bytes);
+    assert_eq!(raw.len() as u64, only_item(&broker).item().bytes);
     assert_eq!(
         ask(&format!("/{id}/segment?from=5&max_bytes=3")).await.1,
         raw[5..8]
@@ -333,8 +324,8 @@ async fn controllers_are_told_and_may_delete() {
         request.send().await.unwrap().status().as_u16()
     };
     assert_eq!(delete("another").await, 403);
-    assert_eq!(desk.rooms.salvage.list("", 10).len(), 1);
+    assert_eq!(broker.services.salvage.list("", 10).len(), 1);
     assert_eq!(delete("test-cluster").await, 204);
     assert_eq!(delete("test-cluster").await, 404);
-    assert!(desk.rooms.salvage.list("", 10).is_empty());
+    assert!(broker.services.salvage.list("", 10).is_empty());
 }

@@ -4,9 +4,9 @@ use std::future::pending;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use kuorum_broker::broker::{Broker, Outside};
-use kuorum_broker::context::Rooms;
-use kuorum_broker::control_runtime::ControlRuntime;
+use kuorum_broker::api::services::BrokerServices;
+use kuorum_broker::broker::{Broker, Environment};
+use kuorum_broker::cluster::control_runtime::ControlRuntime;
 use kuorum_broker::loggers::Loggers;
 use kuorum_metadata::config_def::{BrokerConfig, parse_properties};
 use kuorum_protocol::DirectoryId;
@@ -31,7 +31,7 @@ const DIRECTORIES: [&str; 2] = ["one", "two"];
 /// What the world sees of a process that runs.
 pub(crate) struct Running {
     /// Gone when the process has closed its logs.
-    pub(crate) rooms: Weak<Rooms>,
+    pub(crate) services: Weak<BrokerServices>,
     pub(crate) clock: Clock,
     /// Makes it go down in good order.
     pub(crate) leave: CancellationToken,
@@ -58,7 +58,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, id: i32) -> turmoil::Result {
         Ok(broker) => {
             let leave = CancellationToken::new();
             let running = Running {
-                rooms: Arc::downgrade(broker.rooms()),
+                services: Arc::downgrade(broker.services()),
                 clock,
                 leave: leave.clone(),
             };
@@ -89,7 +89,7 @@ async fn start(
         cluster.plan.slowest_write.as_millis() as u64,
     ));
     let roads = Roads::default();
-    let outside = Outside {
+    let environment = Environment {
         clock: clock.clone(),
         disks: DIRECTORIES
             .iter()
@@ -103,7 +103,7 @@ async fn start(
         supervisor: Supervisor::new(),
         loggers: Loggers::shared(),
     };
-    Ok(Broker::start(values, outside).await?)
+    Ok(Broker::start(values, environment).await?)
 }
 
 /// Shorter times than the defaults, so that what they are for happens within a run.

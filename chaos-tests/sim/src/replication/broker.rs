@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_broker::partition::Appended;
-use kuorum_broker::replica_set::{Key, Opened, ReplicaSet};
 use kuorum_metadata::{MetadataDelta, MetadataImage};
+use kuorum_partition::Appended;
+use kuorum_partition::replica_set::{Key, Opened, ReplicaSet};
 use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, ErrorCode, IncarnationId};
 use kuorum_storage::{LogDirs, SimDir};
 

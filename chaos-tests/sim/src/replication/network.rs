@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::random::Random;
 use bytes::Bytes;
-use kuorum_broker::partition::Fetched;
 use kuorum_metadata::rpc::{AssignDirectoriesRequest, HeartbeatRequest, RegisterRequest};
+use kuorum_partition::Fetched;
 use kuorum_protocol::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Offset};
 use kuorum_replication::acks::Acks;
 use kuorum_replication::{IsrProposal, IsrReply, Ticket};

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use kuorum_broker::partition::Truncation;
 use kuorum_metadata::image::PartitionImage;
+use kuorum_partition::Truncation;
 use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 
 use super::Tally;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kuorum_broker::replica_set::Key;
+use kuorum_partition::replica_set::Key;
 use kuorum_protocol::{BrokerId, Offset, PartitionIndex, TopicId};
 use kuorum_replication::Durability;
 

@@ -115,27 +115,27 @@ fn nobody_begins_a_transaction_that_its_coordinator_does_not_know_of() {
     for (name, steps) in stories {
         let mut leader = Replica::new(1, terms(1));
         leader.lead(5, 1, &[1]);
-        let mut questions = Vec::new();
+        let mut issued = Vec::new();
         for step in steps {
             match step {
                 Ask(epoch, sequence, expected) => {
                     let batch = batch(epoch, sequence);
                     let view = BatchView::parse(&batch).unwrap();
-                    let question = leader.step(|it, now, _| it.to_verify(&view, false, now));
-                    let place = question.map(|question| {
-                        let known = questions.iter().position(|known| *known == question);
+                    let guard = leader.step(|it, now, _| it.to_verify(&view, false, now));
+                    let location = guard.map(|guard| {
+                        let known = issued.iter().position(|known| *known == guard);
                         known.unwrap_or_else(|| {
-                            questions.push(question);
-                            questions.len() - 1
+                            issued.push(guard);
+                            issued.len() - 1
                         })
                     });
-                    assert_eq!(place, expected, "{name}: {epoch}/{sequence}");
+                    assert_eq!(location, expected, "{name}: {epoch}/{sequence}");
                 }
-                Write(epoch, sequence, question, expected) => {
-                    let question = question.map(|place| questions[place]);
+                Write(epoch, sequence, guard, expected) => {
+                    let guard = guard.map(|location| issued[location]);
                     let mut batch = batch(epoch, sequence);
-                    let written = leader
-                        .step(|it, now, fx| it.append_verified(&mut batch, question, now, fx));
+                    let written =
+                        leader.step(|it, now, fx| it.append_verified(&mut batch, guard, now, fx));
                     let found = written.as_ref().err().map(ErrorCode::from);
                     assert_eq!(found, expected, "{name}: {epoch}/{sequence}");
                 }
@@ -167,8 +167,8 @@ fn a_transaction_with_an_epoch_of_its_own_begins_with_sequence_0() {
     for (sequence, expected) in [(3, Some(ErrorCode::OutOfOrderSequenceNumber)), (0, None)] {
         let mut batch = batch(0, sequence);
         let view = BatchView::parse(&batch).unwrap();
-        let question = leader.step(|it, now, _| it.to_verify(&view, true, now));
-        let written = leader.step(|it, now, fx| it.append_verified(&mut batch, question, now, fx));
+        let guard = leader.step(|it, now, _| it.to_verify(&view, true, now));
+        let written = leader.step(|it, now, fx| it.append_verified(&mut batch, guard, now, fx));
         assert_eq!(written.as_ref().err().map(ErrorCode::from), expected);
     }
 }

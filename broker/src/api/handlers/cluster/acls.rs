@@ -10,7 +10,7 @@ use kuorum_protocol::messages::delete_acls::{
 };
 use kuorum_protocol::messages::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
 
-use crate::context::Context;
+use crate::api::context::Context;
 
 const WHY: &str = "there is no authorizer here: everybody may do everything";
 

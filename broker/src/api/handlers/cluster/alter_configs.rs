@@ -11,7 +11,7 @@ use kuorum_protocol::messages::alter_configs::{
 };
 
 use super::config_changes::{Asked, change, check_keys, shows_value, target};
-use crate::context::Context;
+use crate::api::context::Context;
 use crate::coordinators::group_configs;
 
 /// Forwards the valid resources to the controller and returns a result for each resource.
@@ -64,7 +64,8 @@ fn within_limits(cx: &Context, wanted: Wanted) -> Result<Wanted, Outcome> {
     if let ConfigResource::Group(_) = &wanted.resource {
         let values = wanted.values.iter();
         let values = values.map(|(name, value)| (name.as_str(), value.as_deref()));
-        group_configs::check_limits(cx, GroupOverrides::default(), values)?;
+        let settings = &cx.coordinators.what().settings.consumer;
+        group_configs::check_limits(settings, GroupOverrides::default(), values)?;
     }
     Ok(wanted)
 }

@@ -11,8 +11,8 @@ use kuorum_protocol::messages::alter_partition_reassignments::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 
-use crate::context::Context;
-use crate::handlers::forward;
+use crate::api::context::Context;
+use crate::api::handlers::forward;
 
 /// Forwards the request, and waits until this broker's metadata shows the started or cancelled
 /// reassignments.

@@ -7,7 +7,7 @@ use kuorum_protocol::messages::alter_replica_log_dirs::{
     AlterReplicaLogDirsResponse,
 };
 
-use crate::context::Context;
+use crate::api::context::Context;
 
 /// Passes the placements to the replica manager. The response has no message field, so reasons
 /// appear only in the broker's log.

@@ -7,8 +7,8 @@ use kuorum_protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 
-use crate::context::Context;
-use crate::handlers::TABLE;
+use crate::api::context::Context;
+use crate::api::handlers::TABLE;
 
 /// The first version in which a client introduces its software (KIP-511).
 const INTRODUCES_ITSELF: i16 = 3;

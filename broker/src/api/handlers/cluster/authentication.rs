@@ -30,7 +30,7 @@ use kuorum_protocol::messages::sasl_authenticate::{
 };
 use kuorum_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 
-use crate::context::Context;
+use crate::api::context::Context;
 
 /// Tokens are only for clients that have authenticated.
 const NOT_ALLOWED: ErrorCode = ErrorCode::DelegationTokenRequestNotAllowed;

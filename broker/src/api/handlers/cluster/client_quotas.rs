@@ -9,7 +9,7 @@ use kuorum_protocol::messages::describe_client_quotas::{
     DescribeClientQuotasRequest, DescribeClientQuotasResponse,
 };
 
-use crate::context::Context;
+use crate::api::context::Context;
 
 /// Lists no quotas, whatever the filter.
 pub async fn describe_client_quotas(

@@ -16,8 +16,8 @@ use kuorum_protocol::error_code::ErrorCode;
 
 use super::describe_configs::resource_type;
 use super::view;
-use crate::context::Context;
-use crate::handlers::forward;
+use crate::api::context::Context;
+use crate::api::handlers::forward;
 
 /// The requests carry no timeout; Kafka's clients wait this long by default.
 const PATIENCE: Duration = Duration::from_secs(30);

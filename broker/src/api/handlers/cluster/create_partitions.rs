@@ -14,8 +14,8 @@ use kuorum_protocol::messages::create_partitions::{
 };
 
 use super::create_topics::named_twice;
-use crate::context::Context;
-use crate::handlers::forward;
+use crate::api::context::Context;
+use crate::api::handlers::forward;
 
 /// Forwards the request and waits for the local image. Returns a result for every topic.
 pub async fn create_partitions(

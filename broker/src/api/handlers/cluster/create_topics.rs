@@ -16,8 +16,8 @@ use kuorum_protocol::messages::create_topics::{
 };
 
 use super::describe_configs;
-use crate::context::Context;
-use crate::handlers::forward;
+use crate::api::context::Context;
+use crate::api::handlers::forward;
 
 /// Forwards the request, waits for the local image, and returns a result for every topic.
 pub async fn create_topics(

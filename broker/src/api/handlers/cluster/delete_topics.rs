@@ -12,8 +12,8 @@ use kuorum_protocol::messages::delete_topics::{
 use kuorum_protocol::{ErrorCode, TopicId};
 
 use super::config_changes::refusal;
-use crate::context::Context;
-use crate::handlers::forward;
+use crate::api::context::Context;
+use crate::api::handlers::forward;
 
 /// Forwards the request and waits for the local image.
 pub async fn delete_topics(

@@ -8,7 +8,7 @@ use kuorum_protocol::messages::describe_cluster::{
 
 use super::metadata::who_answers;
 use super::view;
-use crate::context::Context;
+use crate::api::context::Context;
 
 /// `endpoint_type` of brokers; 2 would be controllers, which clients never see.
 const BROKERS: i8 = 1;

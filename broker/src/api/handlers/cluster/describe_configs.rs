@@ -17,7 +17,7 @@ use kuorum_protocol::messages::describe_configs::{
 };
 
 use super::view;
-use crate::context::Context;
+use crate::api::context::Context;
 use crate::loggers::Loggers;
 
 /// Config resource types in the Kafka protocol.

@@ -10,7 +10,7 @@ use kuorum_protocol::messages::describe_log_dirs::{
     DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 
-use crate::context::Context;
+use crate::api::context::Context;
 
 /// Responds with the current sizes of the local replicas.
 pub async fn describe_log_dirs(
@@ -103,13 +103,13 @@ fn room(path: &Path) -> (i64, i64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{Desk, Topic};
+    use crate::testing::{TestBroker, Topic};
 
     #[tokio::test]
     async fn a_directory_that_did_not_open_is_told_of_as_offline() {
-        let desk = Desk::with(&[Topic::default()]).await;
+        let broker = TestBroker::with(&[Topic::default()]).await;
         let request = DescribeLogDirsRequest { topics: None };
-        let response = describe_log_dirs(&desk.client(), request, 4).await;
+        let response = describe_log_dirs(&broker.client(), request, 4).await;
         let [data, gone] = response.results.as_slice() else {
             panic!("{response:?}");
         };

@@ -13,8 +13,8 @@ use kuorum_protocol::messages::describe_quorum::{
 };
 use uuid::Uuid;
 
-use crate::context::Context;
-use crate::handlers::forward;
+use crate::api::context::Context;
+use crate::api::handlers::forward;
 
 /// The topic name of the metadata log, which has one partition.
 const CLUSTER_METADATA: &str = "__cluster_metadata";

@@ -13,7 +13,7 @@ use kuorum_protocol::messages::describe_topic_partitions::{
 };
 
 use super::view;
-use crate::context::Context;
+use crate::api::context::Context;
 
 /// Maximum partitions per response, regardless of the request's limit.
 const PARTITIONS_MOST: usize = 2000;

@@ -10,8 +10,8 @@ use kuorum_protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
 
-use crate::context::Context;
-use crate::handlers::forward;
+use crate::api::context::Context;
+use crate::api::handlers::forward;
 
 /// Forwards the request. Version 0 supports only preferred elections.
 pub async fn elect_leaders(

@@ -14,7 +14,7 @@ use kuorum_protocol::messages::incremental_alter_configs::{
 
 use super::config_changes::{Asked, change, check_keys, refusal, shows_value, target};
 use super::describe_configs::resource_type;
-use crate::context::Context;
+use crate::api::context::Context;
 use crate::coordinators::group_configs;
 
 /// Forwards the valid resources to the controller and returns a result for each resource.
@@ -131,7 +131,8 @@ fn within_limits(cx: &Context, wanted: Wanted) -> Result<Wanted, Outcome> {
             let value = op.value.as_deref().filter(|_| op.kind == ConfigOpKind::Set);
             (op.name.as_str(), value)
         });
-        group_configs::check_limits(cx, stored, changes)?;
+        let settings = &cx.coordinators.what().settings.consumer;
+        group_configs::check_limits(settings, stored, changes)?;
     }
     Ok(wanted)
 }

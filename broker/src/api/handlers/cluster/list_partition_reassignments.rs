@@ -10,7 +10,7 @@ use kuorum_protocol::messages::list_partition_reassignments::{
 };
 
 use super::view;
-use crate::context::Context;
+use crate::api::context::Context;
 
 /// Responds from the latest metadata image.
 pub async fn list_partition_reassignments(

@@ -17,10 +17,10 @@ use kuorum_protocol::{BrokerId, TopicId};
 use tokio::time::Instant;
 
 use super::view;
+use crate::api::context::Context;
+use crate::api::handlers::forward;
+use crate::api::reply::Reply;
 use crate::cluster::MetadataCache;
-use crate::context::Context;
-use crate::dispatch::Answer;
-use crate::handlers::forward;
 
 /// How long to wait for auto-created topics before returning a retriable error.
 const CREATION_PATIENCE: Duration = Duration::from_millis(1500);
@@ -38,7 +38,7 @@ pub async fn metadata(
     cx: &Context,
     request: MetadataRequest,
     version: i16,
-) -> Answer<MetadataResponse> {
+) -> Reply<MetadataResponse> {
     let question = Question::read(&request, version);
     let image = cx.metadata.image();
     let mut refused = BTreeMap::new();
@@ -56,10 +56,10 @@ pub async fn metadata(
         .doubted(&cx.metadata.image(), &cx.replicas.just_lost())
         .is_none()
     {
-        return Answer::Now(answer(cx, &question, &refused, version));
+        return Reply::Now(answer(cx, &question, &refused, version));
     }
     let cx = cx.clone();
-    Answer::Later(Box::pin(async move {
+    Reply::Later(Box::pin(async move {
         wait_for_word(&cx.metadata, &question, || cx.replicas.just_lost()).await;
         answer(&cx, &question, &refused, version)
     }))

@@ -8,8 +8,8 @@ use kuorum_protocol::messages::unregister_broker::{
     UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
 
-use crate::context::Context;
-use crate::handlers::forward;
+use crate::api::context::Context;
+use crate::api::handlers::forward;
 
 /// The forwarding timeout, since the request has none.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -6,8 +6,8 @@ use kuorum_protocol::messages::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 
-use crate::context::Context;
-use crate::handlers::forward;
+use crate::api::context::Context;
+use crate::api::handlers::forward;
 
 /// The upgrade type that raises a level.
 const UPGRADE: i8 = 1;

@@ -10,8 +10,8 @@ use kuorum_protocol::messages::consumer_group_describe::{
 };
 
 use super::{GROUP_OPERATIONS, allowed_in_named};
-use crate::authorizer::Operation;
-use crate::context::Context;
+use crate::api::authorizer::Operation;
+use crate::api::context::Context;
 
 /// The types of members (KIP-1099).
 const CLASSIC: i8 = 0;

@@ -10,8 +10,8 @@ use kuorum_protocol::messages::consumer_group_heartbeat::{
 use uuid::Uuid;
 
 use super::{WRITE_PATIENCE, allowed};
-use crate::authorizer::{Operation, Resource};
-use crate::context::Context;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
 use crate::coordinators::group_configs;
 
 /// From this version on members make their ids themselves.

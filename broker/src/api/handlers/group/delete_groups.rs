@@ -7,8 +7,8 @@ use kuorum_protocol::messages::delete_groups::{
 };
 
 use super::{WRITE_PATIENCE, allowed, code};
-use crate::authorizer::Operation;
-use crate::context::Context;
+use crate::api::authorizer::Operation;
+use crate::api::context::Context;
 
 /// Deletes each group that can be deleted.
 pub async fn delete_groups(

@@ -7,8 +7,8 @@ use kuorum_protocol::messages::describe_groups::{
 };
 
 use super::{GROUP_OPERATIONS, allowed};
-use crate::authorizer::Operation;
-use crate::context::Context;
+use crate::api::authorizer::Operation;
+use crate::api::context::Context;
 
 /// From this version on, an unknown group is an error. Earlier versions report it as `Dead`.
 const KNOWS_UNKNOWN: i16 = 6;

@@ -10,10 +10,10 @@ use kuorum_protocol::messages::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
 
-use crate::authorizer::{Operation, Resource};
-use crate::context::Context;
-use crate::handlers::cluster::view::{self, Node};
-use crate::handlers::forward;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
+use crate::api::handlers::cluster::view::{self, Node};
+use crate::api::handlers::forward;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;

@@ -5,8 +5,8 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
 use super::{allowed_in_named, code};
-use crate::authorizer::Operation;
-use crate::context::Context;
+use crate::api::authorizer::Operation;
+use crate::api::context::Context;
 
 /// Handles a classic member's heartbeat.
 pub async fn heartbeat(

@@ -10,8 +10,8 @@ use kuorum_protocol::messages::join_group::{
 use uuid::Uuid;
 
 use super::allowed;
-use crate::authorizer::Operation;
-use crate::context::Context;
+use crate::api::authorizer::Operation;
+use crate::api::context::Context;
 
 /// From this version on a new member is to come back with the id that it is given (KIP-394).
 const ID_REQUIRED: i16 = 4;

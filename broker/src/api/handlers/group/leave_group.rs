@@ -7,8 +7,8 @@ use kuorum_protocol::messages::leave_group::{
 };
 
 use super::allowed_in_named;
-use crate::authorizer::Operation;
-use crate::context::Context;
+use crate::api::authorizer::Operation;
+use crate::api::context::Context;
 
 /// From this version on several members may be named.
 const SEVERAL: i16 = 3;

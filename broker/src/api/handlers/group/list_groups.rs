@@ -2,8 +2,8 @@
 
 use kuorum_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
-use crate::authorizer::{Operation, Resource};
-use crate::context::Context;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
 
 /// Lists groups, by state and type if asked.
 pub async fn list_groups(

@@ -9,8 +9,8 @@ use kuorum_protocol::messages::offset_commit::{
 use kuorum_protocol::{LeaderEpoch, Offset, TopicId};
 
 use super::{WRITE_PATIENCE, allowed};
-use crate::authorizer::{Operation, Resource};
-use crate::context::Context;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
 
 /// From this version on the generation may be a member epoch of KIP-848.
 const MEMBER_EPOCHS: i16 = 9;

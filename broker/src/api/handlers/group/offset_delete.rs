@@ -7,8 +7,8 @@ use kuorum_protocol::messages::offset_delete::{
 };
 
 use super::{WRITE_PATIENCE, allowed_in_named, code};
-use crate::authorizer::Operation;
-use crate::context::Context;
+use crate::api::authorizer::Operation;
+use crate::api::context::Context;
 
 /// Deletes committed offsets.
 pub async fn offset_delete(

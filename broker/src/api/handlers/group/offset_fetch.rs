@@ -17,8 +17,8 @@ use uuid::Uuid;
 
 use super::offset_commit::BY_ID;
 use super::{WRITE_PATIENCE, allowed};
-use crate::authorizer::Operation;
-use crate::context::Context;
+use crate::api::authorizer::Operation;
+use crate::api::context::Context;
 
 /// From this version on several groups may be named.
 const SEVERAL: i16 = 8;

@@ -5,8 +5,8 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
 use super::allowed_in_named;
-use crate::authorizer::Operation;
-use crate::context::Context;
+use crate::api::authorizer::Operation;
+use crate::api::context::Context;
 
 /// From this version on, the request must include the protocol type and name.
 const SAYS_PROTOCOL: i16 = 5;

@@ -40,15 +40,15 @@ use super::offset_commit::offset_commit;
 use super::offset_delete::offset_delete;
 use super::offset_fetch::offset_fetch;
 use super::sync_group::sync_group;
-use crate::context::Context;
-use crate::testing::{Desk, ME, Topic, topic_id};
+use crate::api::context::Context;
+use crate::testing::{ME, TestBroker, Topic, topic_id};
 
 const GROUP: &str = "billing";
 const OFFSETS: &str = "__consumer_offsets";
 
 /// A broker that coordinates groups until it is dropped.
 struct Office {
-    desk: Desk,
+    broker: TestBroker,
     stop: CancellationToken,
     coordinates: JoinHandle<()>,
 }
@@ -70,18 +70,18 @@ impl Office {
             internal(OFFSETS),
             internal("__transaction_state"),
         ];
-        let desk = Desk::with(&topics).await;
-        let (stop, coordinates) = Self::coordinate(&desk);
+        let broker = TestBroker::with(&topics).await;
+        let (stop, coordinates) = Self::coordinate(&broker);
         Self {
-            desk,
+            broker,
             stop,
             coordinates,
         }
     }
 
-    fn coordinate(desk: &Desk) -> (CancellationToken, JoinHandle<()>) {
+    fn coordinate(broker: &TestBroker) -> (CancellationToken, JoinHandle<()>) {
         let stop = CancellationToken::new();
-        let coordinators = Arc::clone(&desk.client().coordinators);
+        let coordinators = Arc::clone(&broker.client().coordinators);
         (stop.clone(), tokio::spawn(coordinators.run(stop)))
     }
 
@@ -89,12 +89,12 @@ impl Office {
     async fn miss(&mut self, records: Vec<MetadataRecord>) {
         self.stop.cancel();
         (&mut self.coordinates).await.expect("it ended");
-        self.desk.learn(records).await;
-        (self.stop, self.coordinates) = Self::coordinate(&self.desk);
+        self.broker.learn(records).await;
+        (self.stop, self.coordinates) = Self::coordinate(&self.broker);
     }
 
     fn client(&self) -> Context {
-        self.desk.client()
+        self.broker.client()
     }
 
     /// Joins until the groups are loaded, as clients do.
@@ -208,7 +208,7 @@ async fn a_member_commits_and_a_new_leader_epoch_knows_it() {
         ..PartitionChange::of(topic_id(OFFSETS), 0, PartitionEpoch(1), "a test")
     };
     office
-        .desk
+        .broker
         .learn(vec![MetadataRecord::PartitionChange(change)])
         .await;
     let beat = || HeartbeatRequest {

@@ -15,12 +15,12 @@ use kuorum_protocol::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use super::allowed;
 use super::find_coordinator::create_if_missing;
 use super::offset_commit::{check, reaches_group};
-use crate::authorizer::{Operation, Resource};
-use crate::context::Context;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
+use crate::api::handlers::transaction::is_verified;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
-use crate::handlers::transaction::is_verified;
-use crate::transactions::verifier::Wish;
+use crate::coordinators::transactions::verifier::Wish;
 
 /// From this version on clients leave it to the coordinator to add the offsets to the transaction
 /// (KIP-890).

@@ -15,9 +15,9 @@ use kuorum_protocol::messages::delete_records::{
 use kuorum_protocol::{Offset, TopicId};
 
 use super::leaders;
-use super::visibility::await_own_writes;
-use crate::authorizer::{Operation, Resource};
-use crate::context::Context;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
+use crate::api::pending_writes::await_own_writes;
 
 /// "Up to the high watermark".
 const TO_THE_HIGH_WATERMARK: i64 = -1;

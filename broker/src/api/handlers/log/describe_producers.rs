@@ -11,9 +11,9 @@ use kuorum_protocol::{Offset, PartitionIndex, ProducerId, Sequence, TopicId};
 use kuorum_storage::producer_state::Producer;
 
 use super::leaders;
-use crate::authorizer::{Operation, Resource};
-use crate::context::Context;
-use crate::handlers::cluster::view::is_valid_topic_name;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
+use crate::api::handlers::cluster::view::is_valid_topic_name;
 
 /// Returns the producer state of each requested partition.
 pub async fn describe_producers(

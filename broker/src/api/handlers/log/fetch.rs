@@ -15,12 +15,13 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use kuorum_protocol::{BrokerEpoch, BrokerId, TopicId};
 
-use super::visibility::await_own_writes;
-use crate::context::Context;
-use crate::dispatch::Answer;
-use crate::fetch_memory::Share;
-use crate::fetch_session::{FINAL_EPOCH, FetchPlan, NO_SESSION, SessionAsk, TopicKey, Wanted};
-use crate::partition::{Isolation, ReadOutcome, Reader};
+use crate::api::context::Context;
+use crate::api::fetch_memory::Share;
+use crate::api::fetch_session::{FINAL_EPOCH, FetchPlan, SessionAsk, TopicKey, Wanted};
+use crate::api::pending_writes::await_own_writes;
+use crate::api::reply::Reply;
+use kuorum_partition::{Isolation, ReadOutcome, Reader};
+use kuorum_protocol::messages::fetch::NO_SESSION;
 use response::{answer, refused};
 use turn::{Read, Reading};
 
@@ -38,7 +39,7 @@ const MAX_WAIT: Duration = Duration::from_secs(300);
 const READ_COMMITTED: i8 = 1;
 
 /// Reads what there is, waiting for `min_bytes` up to `max_wait_ms`.
-pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Answer<FetchResponse> {
+pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<FetchResponse> {
     let asker = Asker::read(cx, &request, version);
     cx.metrics.fetch_requests.inc();
     if asker.is_replica() && !cx.is_internal() {

@@ -10,9 +10,9 @@ use kuorum_metadata::image::{MetadataImage, TopicImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 
-use crate::context::Context;
-use crate::partition::LeaderHint;
-use crate::replica_manager::Hosted;
+use crate::api::context::Context;
+use crate::replicas::hosted::Hosted;
+use kuorum_partition::LeaderHint;
 
 /// Why this broker cannot serve a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,10 +15,10 @@ use kuorum_protocol::messages::list_offsets::{
 use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Timestamp, TopicId};
 
 use super::leaders;
-use super::visibility::await_own_writes;
-use crate::authorizer::{Operation, Resource};
-use crate::context::Context;
-use crate::partition::{FoundOffset, Isolation, OffsetQuery, ReadError, Reader};
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
+use crate::api::pending_writes::await_own_writes;
+use kuorum_partition::{FoundOffset, Isolation, OffsetQuery, ReadError, Reader};
 
 /// OFFSET_NOT_AVAILABLE is known to clients from this version on.
 const KNOWS_NOT_AVAILABLE: i16 = 5;

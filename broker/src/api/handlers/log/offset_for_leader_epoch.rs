@@ -12,8 +12,8 @@ use kuorum_protocol::messages::offset_for_leader_epoch::{
 use kuorum_protocol::{LeaderEpoch, Offset, TopicId};
 
 use super::leaders;
-use crate::authorizer::{Operation, Resource};
-use crate::context::Context;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
 
 /// Looks up the epoch's end offset in each requested partition.
 pub async fn offset_for_leader_epoch(

@@ -27,12 +27,12 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::leaders::{self, Elsewhere, Endpoints};
-use super::visibility;
-use crate::authorizer::{Operation, Resource};
-use crate::context::Context;
-use crate::disk_threads::with_patience;
-use crate::dispatch::Answer;
-use crate::partition::{Appended, LeaderHint, ProduceError, Question};
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
+use crate::api::pending_writes;
+use crate::api::reply::Reply;
+use crate::replicas::disk_threads::with_patience;
+use kuorum_partition::{Appended, LeaderHint, ProduceError, VerificationGuard};
 
 /// Topics have ids on the wire from this version on.
 const BY_ID: i16 = 13;
@@ -48,13 +48,13 @@ const ADDS_PARTITIONS: i16 = 12;
 const ADMIN_CLIENT: &str = "__admin_client";
 
 /// The largest batch that is compressed or decompressed inline.
-const LIGHT: usize = 16 * 1024;
+const MAX_INLINE_BATCH_BYTES: usize = 16 * 1024;
 
 /// Total decompressed bytes allowed per request inline.
-const ROOM_HERE: usize = 1024 * 1024;
+const INLINE_DECOMPRESS_BYTES: usize = 1024 * 1024;
 
 /// Total decompressed bytes allowed per request outside the shared request threads.
-const ROOM: usize = DecompressLimit::PRODUCED.max_bytes;
+const MAX_DECOMPRESS_BYTES: usize = DecompressLimit::PRODUCED.max_bytes;
 
 /// Upper bound on the request's timeout.
 const MAX_WAIT: Duration = Duration::from_secs(600);
@@ -64,47 +64,47 @@ pub async fn produce(
     cx: &Context,
     request: ProduceRequest,
     version: i16,
-) -> Answer<ProduceResponse> {
+) -> Reply<ProduceResponse> {
     let acks = Acks::from_wire(request.acks);
     cx.metrics.produce_requests.inc();
     let patience = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let terms = Terms {
+    let options = AppendOptions {
         acks,
         version,
         deadline: cx.clock.now().monotonic + patience.min(MAX_WAIT),
     };
     let transactional_id = request.transactional_id.clone();
-    let mut outcome = Progress::new(request, cx.clock.instant(terms.deadline));
+    let mut outcome = Progress::new(request, cx.clock.instant(options.deadline));
     if outcome.is_transactional() && !may_write_as(cx, transactional_id.as_deref()) {
         outcome.refuse_transaction();
     }
-    outcome.append(cx, terms, Place::Here);
+    outcome.append(cx, options, RunOn::RequestThread);
     if let Some(id) = transactional_id.filter(|_| outcome.is_to_verify()) {
-        outcome.verify(cx, &id, terms).await;
-        outcome.append(cx, terms, Place::Here);
+        outcome.verify(cx, &id, options).await;
+        outcome.append(cx, options, RunOn::RequestThread);
     }
     if outcome.is_to_do() {
         // Limit concurrent compression work, which could starve other tasks.
         let turn = cx.unpacking.acquire().await;
         let turn = turn.expect("nobody closes it");
-        with_patience(|| outcome.append(cx, terms, Place::Beside));
+        with_patience(|| outcome.append(cx, options, RunOn::BlockingThread));
         drop(turn);
     }
     match acks {
         Some(Acks::None) => match outcome.first_error() {
             // With `acks=0` there is no response, so closing the connection is the only error
             // signal.
-            Some(error) => Answer::Close(format!("a produce with acks=0 failed: {error}")),
-            None => Answer::Silent,
+            Some(error) => Reply::Close(format!("a produce with acks=0 failed: {error}")),
+            None => Reply::Silent,
         },
         _ if outcome.waits() => {
             let cx = cx.clone();
-            Answer::Later(Box::pin(async move {
+            Reply::Later(Box::pin(async move {
                 let settled = outcome.settle().await;
                 settled.answer(&cx)
             }))
         }
-        _ => Answer::Now(outcome.settled().answer(cx)),
+        _ => Reply::Now(outcome.settled().answer(cx)),
     }
 }
 
@@ -127,16 +127,16 @@ struct Progress {
 
 /// The final result of every partition.
 struct Settled {
-    topics: Vec<PerTopic<Result<Appended, Refusal>>>,
+    topics: Vec<PerTopic<Result<Appended, PartitionError>>>,
 }
 
 enum State {
     /// Not appended yet. For a transaction's first batch, holds the check that its coordinator has
     /// verified.
-    ToDo(Bytes, Option<Question>),
+    ToDo(Bytes, Option<VerificationGuard>),
     /// The transaction coordinator must verify the batch first.
     ToVerify(verification::Unverified),
-    Done(Result<Appended, Refusal>),
+    Done(Result<Appended, PartitionError>),
     /// Appended, and waiting for replication.
     Waiting(Appended, Parked),
     /// Appended with `acks=1`, and waiting until the deadline for the flush that makes it visible.
@@ -148,7 +148,7 @@ enum State {
 type Parked = oneshot::Receiver<Result<(), ProduceError>>;
 
 /// Why a partition did not take its batch.
-enum Refusal {
+enum PartitionError {
     Acks,
     Denied,
     /// The topic is internal.
@@ -164,7 +164,7 @@ enum Refusal {
 
 /// Parameters that apply to the whole request.
 #[derive(Clone, Copy)]
-struct Terms {
+struct AppendOptions {
     acks: Option<Acks>,
     version: i16,
     deadline: Monotonic,
@@ -172,68 +172,70 @@ struct Terms {
 
 /// Where batches are decompressed and compressed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum RunOn {
     /// Inline on a shared request thread. Expensive batches are deferred.
-    Here,
+    RequestThread,
     /// In a context that may block.
-    Beside,
+    BlockingThread,
 }
 
 /// Validates a batch, recompresses it if the topic requires, and appends it. Defers the batch if it
-/// is too expensive for `place`.
+/// is too expensive for `run_on`.
 fn append_one(
     cx: &Context,
     image: &MetadataImage,
     (topic, index): (&TopicImage, PartitionIndex),
-    (records, question): (Bytes, Option<Question>),
-    terms: Terms,
-    (place, room): (Place, &mut usize),
-) -> Result<State, Refusal> {
+    (records, guard): (Bytes, Option<VerificationGuard>),
+    options: AppendOptions,
+    (run_on, budget): (RunOn, &mut usize),
+) -> Result<State, PartitionError> {
     if !cx.may(Operation::Write, Resource::Topic(&topic.name)) {
-        return Err(Refusal::Denied);
+        return Err(PartitionError::Denied);
     }
     if is_internal_topic(&topic.name) && cx.client_id.as_deref() != Some(ADMIN_CLIENT) {
-        return Err(Refusal::Internal);
+        return Err(PartitionError::Internal);
     }
-    let hosted = leaders::replica(cx, topic, index).map_err(Refusal::Elsewhere)?;
-    let acks = terms.acks.ok_or(Refusal::Acks)?;
+    let hosted = leaders::replica(cx, topic, index).map_err(PartitionError::Elsewhere)?;
+    let acks = options.acks.ok_or(PartitionError::Acks)?;
     let now = cx.clock.now();
     // Check admission first, so that a non-leader skips validation.
     cx.replicas
         .with(&hosted, |partition, _| partition.admit(acks))
-        .map_err(Refusal::Partition)?;
-    let to_verify = match question {
-        None => verification::to_verify(cx, &hosted, &records, terms),
+        .map_err(PartitionError::Partition)?;
+    let to_verify = match guard {
+        None => verification::to_verify(cx, &hosted, &records, options),
         Some(_) => None,
     };
-    if let Some((question, producer)) = to_verify {
+    if let Some((guard, producer)) = to_verify {
         return Ok(State::ToVerify(verification::Unverified {
             records,
-            question,
+            guard,
             producer,
             topic: Arc::clone(&hosted.topic),
         }));
     }
-    let limits = cx.topic_limits.of(image, topic, terms.version, now.wall);
+    let limits = cx.topic_limits.of(image, topic, options.version, now.wall);
     let is_heavy = |batch: &BatchView<'_>, size: usize| {
         let works = batch.compression() != Codec::None || limits.recompresses(batch).is_some();
-        place == Place::Here && works && size > LIGHT
+        run_on == RunOn::RequestThread && works && size > MAX_INLINE_BATCH_BYTES
     };
     if BatchView::parse(&records).is_ok_and(|batch| is_heavy(&batch, batch.size())) {
-        return Ok(State::ToDo(records, question));
+        return Ok(State::ToDo(records, guard));
     }
     let (count, is_transactional, mended, recompressed) = {
-        let produced = match validate_within(&records, &limits, room) {
-            Err(invalid) if place == Place::Here && invalid.is_decompressed_too_large() => {
-                return Ok(State::ToDo(records, question));
+        let produced = match validate_within(&records, &limits, budget) {
+            Err(invalid)
+                if run_on == RunOn::RequestThread && invalid.is_decompressed_too_large() =>
+            {
+                return Ok(State::ToDo(records, guard));
             }
-            produced => produced.map_err(Refusal::Batch)?,
+            produced => produced.map_err(PartitionError::Batch)?,
         };
         let batch = produced.batch;
         if limits.recompresses(&batch).is_some() && is_heavy(&batch, produced.records_size) {
-            return Ok(State::ToDo(records, question));
+            return Ok(State::ToDo(records, guard));
         }
-        let recompressed = recompress(&produced, &limits).map_err(Refusal::Batch)?;
+        let recompressed = recompress(&produced, &limits).map_err(PartitionError::Batch)?;
         // Correct the max timestamp: one that is too high would keep the batch from expiring.
         let wrong = limits.timestamp_type == TimestampType::CreateTime
             && batch.max_timestamp() != produced.max_timestamp;
@@ -249,20 +251,22 @@ fn append_one(
             .set_max_timestamp(timestamp);
     }
     let (sender, receiver) = oneshot::channel();
-    let flush_deadline = now.monotonic + visibility::MAX_WAIT;
+    let flush_deadline = now.monotonic + pending_writes::MAX_WAIT;
     let mut awaits_flush = false;
     let appended = cx.replicas.with(&hosted, |partition, fx| {
         // Check again: the lock was released, so the epoch may have changed.
         partition.admit(acks)?;
-        let appended = partition.append_verified(&mut batch, question, now, fx);
+        let appended = partition.append_verified(&mut batch, guard, now, fx);
         awaits_flush = (appended.as_ref()).is_ok_and(|it| partition.awaits_only_flush(it.until));
         match (&appended, acks) {
             (Ok(appended), Acks::Leader) if awaits_flush => {
                 partition.park(appended.until, flush_deadline, sender, fx);
             }
-            (Ok(appended), Acks::All) => partition.park(appended.until, terms.deadline, sender, fx),
+            (Ok(appended), Acks::All) => {
+                partition.park(appended.until, options.deadline, sender, fx)
+            }
             (Err(error), Acks::All | Acks::Leader) if error.is_gap() => {
-                partition.park_refusal(now, terms.deadline, sender, fx);
+                partition.park_refusal(now, options.deadline, sender, fx);
             }
             _ => {}
         }
@@ -277,9 +281,11 @@ fn append_one(
         // open transaction is a client bug.
         Err(ProduceError::Refused(AppendError::InvalidTransactionState)) if is_transactional => {
             let refused = ErrorCode::InvalidTxnState;
-            return Err(Refusal::Unverified(verification::told(refused, terms)));
+            return Err(PartitionError::Unverified(verification::told(
+                refused, options,
+            )));
         }
-        Err(error) => return Err(Refusal::Partition(error)),
+        Err(error) => return Err(PartitionError::Partition(error)),
     };
     let count = count.max(0) as u64;
     cx.metrics.bytes_in.inc_by(size as u64);
@@ -324,25 +330,25 @@ impl Progress {
         }
     }
 
-    /// Appends the pending batches that `place` allows.
-    fn append(&mut self, cx: &Context, terms: Terms, place: Place) {
+    /// Appends the pending batches that `run_on` allows.
+    fn append(&mut self, cx: &Context, options: AppendOptions, run_on: RunOn) {
         let image = cx.metadata.image();
-        let mut room = match place {
-            Place::Here => ROOM_HERE,
-            Place::Beside => ROOM,
+        let mut budget = match run_on {
+            RunOn::RequestThread => INLINE_DECOMPRESS_BYTES,
+            RunOn::BlockingThread => MAX_DECOMPRESS_BYTES,
         };
         for topic in &mut self.topics {
-            let found = leaders::topic(&image, &topic.name, topic.id, terms.version >= BY_ID);
+            let found = leaders::topic(&image, &topic.name, topic.id, options.version >= BY_ID);
             for (index, state) in &mut topic.partitions {
-                let State::ToDo(records, question) = state else {
+                let State::ToDo(records, guard) = state else {
                     continue;
                 };
-                let records = (std::mem::take(records), *question);
-                let appended = found.map_err(Refusal::Elsewhere).and_then(|topic| {
+                let records = (std::mem::take(records), *guard);
+                let appended = found.map_err(PartitionError::Elsewhere).and_then(|topic| {
                     let at = (topic.as_ref(), *index);
-                    append_one(cx, &image, at, records, terms, (place, &mut room))
+                    append_one(cx, &image, at, records, options, (run_on, &mut budget))
                 });
-                *state = appended.unwrap_or_else(|refusal| State::Done(Err(refusal)));
+                *state = appended.unwrap_or_else(|error| State::Done(Err(error)));
             }
         }
     }
@@ -368,7 +374,7 @@ impl Progress {
 
     fn first_error(&self) -> Option<String> {
         self.states().find_map(|state| match state {
-            State::Done(Err(refusal)) => Some(refusal.to_string()),
+            State::Done(Err(error)) => Some(error.to_string()),
             _ => None,
         })
     }
@@ -395,7 +401,7 @@ impl Progress {
     fn settled(self) -> Settled {
         let done = |state| match state {
             State::Done(result) => result,
-            _ => Err(Refusal::Partition(ProduceError::TimedOut)),
+            _ => Err(PartitionError::Partition(ProduceError::TimedOut)),
         };
         let topics = self.topics.into_iter().map(|topic| PerTopic {
             name: topic.name,
@@ -413,28 +419,30 @@ impl Progress {
 }
 
 impl State {
-    async fn settle(self, deadline: Instant) -> Result<Appended, Refusal> {
+    async fn settle(self, deadline: Instant) -> Result<Appended, PartitionError> {
         let (done, parked) = match self {
             Self::Done(result) => return result,
             Self::ToDo(..) | Self::ToVerify(_) => {
-                return Err(Refusal::Partition(ProduceError::TimedOut));
+                return Err(PartitionError::Partition(ProduceError::TimedOut));
             }
             Self::Flushing(appended, parked, deadline) => {
                 return match timeout_at(deadline, parked).await {
-                    Ok(Ok(Err(error @ ProduceError::Storage(_)))) => Err(Refusal::Partition(error)),
+                    Ok(Ok(Err(error @ ProduceError::Storage(_)))) => {
+                        Err(PartitionError::Partition(error))
+                    }
                     // acks=1 promises only the append. An error would make the client repeat it.
                     _ => Ok(appended),
                 };
             }
             Self::Waiting(appended, parked) => (Ok(appended), parked),
-            Self::Doubted(refused, parked) => (Err(Refusal::Partition(refused)), parked),
+            Self::Doubted(refused, parked) => (Err(PartitionError::Partition(refused)), parked),
         };
         match timeout_at(deadline, parked).await {
             Ok(Ok(Ok(()))) => done,
-            Ok(Ok(Err(error))) => Err(Refusal::Partition(error)),
+            Ok(Ok(Err(error))) => Err(PartitionError::Partition(error)),
             // The partition went away with its waiters; whether the batch survives is unknown.
-            Ok(Err(_)) => Err(Refusal::Partition(ProduceError::TimedOut)),
-            Err(_) => Err(Refusal::Partition(ProduceError::TimedOut)),
+            Ok(Err(_)) => Err(PartitionError::Partition(ProduceError::TimedOut)),
+            Err(_) => Err(PartitionError::Partition(ProduceError::TimedOut)),
         }
     }
 }
@@ -454,11 +462,11 @@ impl Settled {
                     .into_iter()
                     .map(|(index, result)| match result {
                         Ok(appended) => success(index, &appended),
-                        Err(refusal) => {
+                        Err(error) => {
                             failed += 1;
                             let mut response =
-                                refusal.on_the_wire(index, &image, &cx.listener, &mut endpoints);
-                            if refusal.reports_log_start() {
+                                error.on_the_wire(index, &image, &cx.listener, &mut endpoints);
+                            if error.reports_log_start() {
                                 let id = image.topic(&topic.name).map_or(topic.id, |it| it.id);
                                 response.log_start_offset = log_start(cx, id, index);
                             }
@@ -504,7 +512,7 @@ fn success(index: i32, appended: &Appended) -> PartitionProduceResponse {
     }
 }
 
-impl Refusal {
+impl PartitionError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::Acks => ErrorCode::InvalidRequiredAcks,
@@ -586,7 +594,7 @@ impl Refusal {
     }
 }
 
-impl std::fmt::Display for Refusal {
+impl std::fmt::Display for PartitionError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Acks => f.write_str("acks must be -1, 0 or 1"),

@@ -42,11 +42,11 @@ use super::delete_records::delete_records;
 use super::list_offsets::list_offsets;
 use super::offset_for_leader_epoch::offset_for_leader_epoch;
 use super::produce::produce;
-use crate::context::Context;
-use crate::dispatch::Answer;
+use crate::api::context::Context;
+use crate::api::reply::Reply;
 use crate::testing::{
-    Desk, ME, Topic, batch, batch_at, change, fetch, fetch_request, follower_fetch, leader_change,
-    topic_id,
+    ME, TestBroker, Topic, batch, batch_at, change, fetch, fetch_request, follower_fetch,
+    leader_change, topic_id,
 };
 
 /// The versions these tests speak unless a row says otherwise.
@@ -69,10 +69,10 @@ fn produce_request(topic: &str, partition: i32, acks: i16, records: Bytes) -> Pr
     }
 }
 
-async fn settle(answer: Answer<ProduceResponse>) -> ProduceResponse {
+async fn settle(answer: Reply<ProduceResponse>) -> ProduceResponse {
     match answer {
-        Answer::Now(response) => response,
-        Answer::Later(pending) => tokio::time::timeout(Duration::from_secs(10), pending)
+        Reply::Now(response) => response,
+        Reply::Later(pending) => tokio::time::timeout(Duration::from_secs(10), pending)
             .await
             .expect("in time"),
         other => panic!("no answer: {other:?}"),
@@ -93,8 +93,8 @@ async fn produced(cx: &Context, topic: &str, records: Bytes) -> PartitionProduce
 
 #[tokio::test]
 async fn what_is_produced_is_fetched() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let cx = desk.client();
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let cx = broker.client();
     let first = produced(&cx, "orders", batch(&["a", "b", "c"])).await;
     assert_eq!((first.error_code, first.base_offset), (0, 0), "{first:?}");
     let second = produced(&cx, "orders", batch(&["d"])).await;
@@ -126,14 +126,14 @@ async fn what_is_no_longer_in_memory_is_fetched_too() {
         name,
         ..Topic::default()
     };
-    let desk = Desk::with(&[topic("orders"), topic("bills")]).await;
-    let cx = desk.client();
+    let broker = TestBroker::with(&[topic("orders"), topic("bills")]).await;
+    let cx = broker.client();
     let record = "x".repeat(1_000);
     for name in ["orders", "bills"] {
         for _ in 0..100 {
             produced(&cx, name, batch(&[&record])).await;
         }
-        desk.forget(name, 0);
+        broker.forget(name, 0);
     }
     for (name, from) in [("orders", 0), ("bills", 50), ("orders", 99)] {
         let mut request = fetch_request(name, 0, from);
@@ -151,19 +151,19 @@ async fn acks_decide_when_the_answer_comes() {
         replicas: &[1, 2],
         ..Topic::default()
     };
-    let desk = Desk::with(&[Topic::default(), replicated]).await;
-    let cx = desk.client();
+    let broker = TestBroker::with(&[Topic::default(), replicated]).await;
+    let cx = broker.client();
     let request = produce_request("replicated", 0, 1, batch(&["x"]));
     let leader = produce(&cx, request, PRODUCE).await;
-    assert!(matches!(leader, Answer::Now(_)), "{leader:?}");
+    assert!(matches!(leader, Reply::Now(_)), "{leader:?}");
     let request = |acks| produce_request("orders", 0, acks, batch(&["x"]));
     let none = produce(&cx, request(0), PRODUCE).await;
-    assert!(matches!(none, Answer::Silent), "{none:?}");
+    assert!(matches!(none, Reply::Silent), "{none:?}");
     let leader = produce(&cx, request(1), PRODUCE).await;
-    assert!(matches!(leader, Answer::Later(_)), "{leader:?}");
+    assert!(matches!(leader, Reply::Later(_)), "{leader:?}");
     assert_eq!(only(settle(leader).await).base_offset, 1);
     let all = produce(&cx, request(-1), PRODUCE).await;
-    assert!(matches!(all, Answer::Later(_)), "{all:?}");
+    assert!(matches!(all, Reply::Later(_)), "{all:?}");
     assert_eq!(only(settle(all).await).base_offset, 2);
     let failed = produce(
         &cx,
@@ -171,12 +171,12 @@ async fn acks_decide_when_the_answer_comes() {
         PRODUCE,
     )
     .await;
-    assert!(matches!(failed, Answer::Close(_)), "{failed:?}");
+    assert!(matches!(failed, Reply::Close(_)), "{failed:?}");
 }
 
 #[tokio::test]
 async fn refused_batches() {
-    let desk = Desk::with(&[
+    let broker = TestBroker::with(&[
         Topic::default(),
         Topic {
             name: "elsewhere",
@@ -201,7 +201,7 @@ async fn refused_batches() {
         },
     ])
     .await;
-    let cx = desk.client();
+    let cx = broker.client();
     let plain = || batch(&["a", "b"]);
     let changed = |at: usize, value: u8, update_crc: bool| {
         let mut bytes = BytesMut::from(&plain()[..]);
@@ -223,7 +223,7 @@ async fn refused_batches() {
     // Sound by its header and checksum, and no consumer could read it.
     let packed = |change: fn(&mut [u8])| {
         let mut bytes = BatchBuilder::new(Codec::Gzip)
-            .push(desk.rooms.clock.now().wall, None, Some(b"v"), &[])
+            .push(broker.services.clock.now().wall, None, Some(b"v"), &[])
             .build()
             .to_vec();
         change(&mut bytes);
@@ -239,7 +239,7 @@ async fn refused_batches() {
     let transactional = BatchBuilder::new(Codec::None)
         .producer(ProducerId(5), ProducerEpoch(0), Sequence(0))
         .transactional()
-        .push(desk.rooms.clock.now().wall, None, Some(b"v"), &[])
+        .push(broker.services.clock.now().wall, None, Some(b"v"), &[])
         .build();
     let rows = [
         (
@@ -344,13 +344,13 @@ async fn refused_batches() {
         assert_eq!(answer.base_offset, -1, "{what}");
         assert!(answer.error_message.is_some(), "{what}");
     }
-    let end = desk
-        .rooms
+    let end = broker
+        .services
         .replicas
         .get(topic_id("orders"), 0)
         .expect("here");
-    let end = desk
-        .rooms
+    let end = broker
+        .services
         .replicas
         .with(&end, |partition, _| partition.log().end_offset());
     assert_eq!(end, Offset(0), "nothing of it was appended");
@@ -359,9 +359,9 @@ async fn refused_batches() {
 /// What the header says of the future would keep the segment from ever expiring.
 #[tokio::test]
 async fn the_highest_timestamp_is_that_of_the_records() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let cx = desk.client();
-    let now = desk.rooms.clock.now().wall;
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let cx = broker.client();
+    let now = broker.services.clock.now().wall;
     for codec in [Codec::None, Codec::Zstd] {
         let mut late = BatchBuilder::new(codec)
             .push(now, None, Some(b"v"), &[])
@@ -398,13 +398,13 @@ async fn a_topic_keeps_batches_compressed_as_its_compression_type_says() {
         ("zstd", Some(Codec::Zstd)),
     ];
     for (kind, wanted) in rows {
-        let desk = Desk::with(&[Topic {
+        let broker = TestBroker::with(&[Topic {
             configs: &[("compression.type", kind)],
             ..Topic::default()
         }])
         .await;
-        let cx = desk.client();
-        let now = desk.rooms.clock.now().wall;
+        let cx = broker.client();
+        let now = broker.services.clock.now().wall;
         let mut next = 0;
         // A small batch is compressed where it is, a large one beside the threads that serve
         // everybody.
@@ -453,11 +453,11 @@ async fn what_is_compressed_is_judged_by_its_size_and_not_by_what_comes_out() {
         configs: &[("compression.type", "uncompressed")],
         ..Topic::default()
     };
-    let desk = Desk::with(&[Topic::default(), uncompressed]).await;
-    let cx = desk.client();
+    let broker = TestBroker::with(&[Topic::default(), uncompressed]).await;
+    let cx = broker.client();
     let line = BatchBuilder::new(Codec::Zstd)
         .push(
-            desk.rooms.clock.now().wall,
+            broker.services.clock.now().wall,
             None,
             Some(&vec![b'a'; 20_000_000]),
             &[],
@@ -480,15 +480,15 @@ async fn what_is_compressed_is_judged_by_its_size_and_not_by_what_comes_out() {
 
 #[tokio::test]
 async fn linked_lz4_blocks_are_refused_with_the_reason() {
-    let desk = Desk::with(&[Topic::default()]).await;
+    let broker = TestBroker::with(&[Topic::default()]).await;
     let mut batch = BatchBuilder::new(Codec::Lz4)
-        .push(desk.rooms.clock.now().wall, None, Some(b"v"), &[])
+        .push(broker.services.clock.now().wall, None, Some(b"v"), &[])
         .build()
         .to_vec();
     // The frame's flags follow its magic.
     batch[61 + 4] &= !(1 << 5);
     BatchMut::parse(&mut batch).expect("a batch").update_crc();
-    let answer = produced(&desk.client(), "orders", batch.into()).await;
+    let answer = produced(&broker.client(), "orders", batch.into()).await;
     let code = ErrorCode::from(answer.error_code);
     assert_eq!(code, ErrorCode::InvalidRecord);
     let message = answer.error_message.expect("a reason");
@@ -497,17 +497,17 @@ async fn linked_lz4_blocks_are_refused_with_the_reason() {
 
 #[tokio::test]
 async fn record_errors_name_the_records() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         configs: &[("cleanup.policy", "compact")],
         ..Topic::default()
     }])
     .await;
-    let now = desk.rooms.clock.now().wall;
+    let now = broker.services.clock.now().wall;
     let mixed = BatchBuilder::new(Codec::None)
         .push(now, Some(b"k"), Some(b"v"), &[])
         .push(now, None, Some(b"v"), &[])
         .build();
-    let answer = produced(&desk.client(), "orders", mixed).await;
+    let answer = produced(&broker.client(), "orders", mixed).await;
     let named: Vec<i32> = answer
         .record_errors
         .iter()
@@ -518,12 +518,12 @@ async fn record_errors_name_the_records() {
 
 #[tokio::test]
 async fn whoever_asks_the_wrong_broker_is_told_the_right_one() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         replicas: &[2, 1],
         ..Topic::default()
     }])
     .await;
-    for (cx, port) in [(desk.client(), 9093), (desk.internal(), 9103)] {
+    for (cx, port) in [(broker.client(), 9093), (broker.internal(), 9103)] {
         let request = produce_request("orders", 0, 1, batch(&["x"]));
         let response = settle(produce(&cx, request, PRODUCE).await).await;
         let [endpoint] = &response.node_endpoints[..] else {
@@ -545,8 +545,8 @@ async fn whoever_asks_the_wrong_broker_is_told_the_right_one() {
 
 #[tokio::test]
 async fn topics_are_found_by_id_since_version_13() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let cx = desk.client();
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let cx = broker.client();
     let mut request = produce_request("orders", 0, -1, batch(&["x"]));
     request.topic_data[0].name = String::new();
     let response = settle(produce(&cx, request.clone(), 13).await).await;
@@ -572,12 +572,12 @@ async fn topics_are_found_by_id_since_version_13() {
 
 #[tokio::test]
 async fn a_duplicate_gets_its_first_offset_and_a_gap_waits_for_the_controllers() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let cx = desk.client();
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let cx = broker.client();
     let numbered = |sequence| {
         BatchBuilder::new(Codec::None)
             .producer(ProducerId(9), ProducerEpoch(0), Sequence(sequence))
-            .push(desk.rooms.clock.now().wall, None, Some(b"v"), &[])
+            .push(broker.services.clock.now().wall, None, Some(b"v"), &[])
             .build()
     };
     let (first, second) = (numbered(0), numbered(1));
@@ -587,7 +587,7 @@ async fn a_duplicate_gets_its_first_offset_and_a_gap_waits_for_the_controllers()
     assert_eq!((again.error_code, again.base_offset), (0, 0));
 
     // What is missing here may be elsewhere, unless the controllers say that this one leads.
-    let hosted = desk.rooms.replicas.get(topic_id("orders"), 0).unwrap();
+    let hosted = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
     for (reply, code) in [
         (Some(ErrorCode::None), ErrorCode::OutOfOrderSequenceNumber),
         (
@@ -603,7 +603,7 @@ async fn a_duplicate_gets_its_first_offset_and_a_gap_waits_for_the_controllers()
             10_000
         };
         let answer = produce(&cx, request, PRODUCE).await;
-        assert!(matches!(answer, Answer::Later(_)), "not yet");
+        assert!(matches!(answer, Reply::Later(_)), "not yet");
         let (number, partition_epoch) = hosted.with(|partition, _| {
             let leader = partition.leader().unwrap();
             (leader.next_proposal() - 1, leader.partition_epoch())
@@ -627,12 +627,12 @@ async fn a_duplicate_gets_its_first_offset_and_a_gap_waits_for_the_controllers()
 
 #[tokio::test]
 async fn a_produce_that_is_not_replicated_in_time_says_so() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         ..Topic::default()
     }])
     .await;
-    let cx = desk.client();
+    let cx = broker.client();
     let mut request = produce_request("orders", 0, -1, batch(&["x"]));
     request.timeout_ms = 20;
     let answer = only(settle(produce(&cx, request, PRODUCE).await).await);
@@ -646,17 +646,17 @@ async fn a_produce_that_is_not_replicated_in_time_says_so() {
 
 #[tokio::test]
 async fn a_followers_fetch_completes_a_parked_produce() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         configs: &[("min.insync.replicas", "2")],
         ..Topic::default()
     }])
     .await;
-    let cx = desk.client();
+    let cx = broker.client();
     let request = produce_request("orders", 0, -1, batch(&["x", "y"]));
     let answer = produce(&cx, request, PRODUCE).await;
     let waiting = tokio::spawn(settle(answer));
-    let read = fetch(&desk.internal(), follower_fetch(0), 15).await;
+    let read = fetch(&broker.internal(), follower_fetch(0), 15).await;
     assert_eq!(
         base_offsets(the_partition(&read)),
         [0],
@@ -666,7 +666,7 @@ async fn a_followers_fetch_completes_a_parked_produce() {
     // The leader counts itself only once it has flushed, the follower once it asks for what comes
     // next.
     loop {
-        let read = fetch(&desk.internal(), follower_fetch(2), 15).await;
+        let read = fetch(&broker.internal(), follower_fetch(2), 15).await;
         if the_partition(&read).high_watermark == 2 {
             break;
         }
@@ -676,15 +676,17 @@ async fn a_followers_fetch_completes_a_parked_produce() {
 
 #[tokio::test]
 async fn a_parked_produce_dies_with_its_epoch() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         ..Topic::default()
     }])
     .await;
-    let cx = desk.client();
+    let cx = broker.client();
     let request = produce_request("orders", 0, -1, batch(&["x"]));
     let answer = produce(&cx, request, PRODUCE).await;
-    desk.learn(vec![leader_change("orders", Some(2), 1)]).await;
+    broker
+        .learn(vec![leader_change("orders", Some(2), 1)])
+        .await;
     let response = settle(answer).await;
     assert_eq!(
         response.node_endpoints.len(),
@@ -698,7 +700,7 @@ async fn a_parked_produce_dies_with_its_epoch() {
 
 #[tokio::test]
 async fn too_few_in_sync_is_said_before_the_append() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         configs: &[("min.insync.replicas", "2")],
         ..Topic::default()
@@ -706,9 +708,10 @@ async fn too_few_in_sync_is_said_before_the_append() {
     .await;
     let mut shrunk = change("orders");
     shrunk.isr = Some(vec![BrokerId(1)]);
-    desk.learn(vec![MetadataRecord::PartitionChange(shrunk)])
+    broker
+        .learn(vec![MetadataRecord::PartitionChange(shrunk)])
         .await;
-    let cx = desk.client();
+    let cx = broker.client();
     let answer = produced(&cx, "orders", batch(&["x"])).await;
     assert_eq!(answer.error_code, ErrorCode::NotEnoughReplicas.code());
     let accepted = produce(&cx, produce_request("orders", 0, 1, batch(&["x"])), PRODUCE).await;
@@ -735,8 +738,8 @@ fn base_offsets(partition: &PartitionData) -> Vec<i64> {
 
 #[tokio::test]
 async fn offsets_outside_the_log() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let cx = desk.client();
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let cx = broker.client();
     produced(&cx, "orders", batch(&["a", "b"])).await;
     let rows = [
         (-1, ErrorCode::OffsetOutOfRange),
@@ -754,8 +757,8 @@ async fn offsets_outside_the_log() {
 
 #[tokio::test]
 async fn beyond_the_end_is_out_of_range_once_the_leader_is_confirmed() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let cx = desk.client();
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let cx = broker.client();
     let mut asking = std::pin::pin!(fetch(&cx, fetch_request("orders", 0, 1), FETCH));
     assert!(futures_util::FutureExt::now_or_never(&mut asking).is_none());
     let hosted = cx.replicas.get(topic_id("orders"), 0).unwrap();
@@ -776,9 +779,11 @@ async fn beyond_the_end_is_out_of_range_once_the_leader_is_confirmed() {
 
 #[tokio::test]
 async fn epochs_of_those_who_ask_are_checked() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    desk.learn(vec![leader_change("orders", Some(1), 5)]).await;
-    let cx = desk.client();
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    broker
+        .learn(vec![leader_change("orders", Some(1), 5)])
+        .await;
+    let cx = broker.client();
     let rows = [
         (4, ErrorCode::FencedLeaderEpoch),
         (5, ErrorCode::None),
@@ -802,10 +807,12 @@ async fn epochs_of_those_who_ask_are_checked() {
 
 #[tokio::test]
 async fn a_history_that_parted_is_told_where() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let cx = desk.client();
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let cx = broker.client();
     produced(&cx, "orders", batch(&["a", "b"])).await;
-    desk.learn(vec![leader_change("orders", Some(1), 3)]).await;
+    broker
+        .learn(vec![leader_change("orders", Some(1), 3)])
+        .await;
     produced(&cx, "orders", batch(&["c"])).await;
     let mut request = fetch_request("orders", 0, 3);
     request.topics[0].partitions[0].last_fetched_epoch = 1;
@@ -823,8 +830,8 @@ async fn a_history_that_parted_is_told_where() {
 
 #[tokio::test]
 async fn a_fetch_waits_for_what_comes() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let cx = desk.client();
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let cx = broker.client();
     let mut request = fetch_request("orders", 0, 0);
     request.max_wait_ms = 60_000;
     let parked = tokio::spawn({
@@ -844,12 +851,12 @@ async fn a_fetch_waits_for_what_comes() {
 /// after a change.
 #[tokio::test]
 async fn a_fetch_waits_until_all_its_partitions_have_enough() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         partitions: 3,
         ..Topic::default()
     }])
     .await;
-    let cx = desk.client();
+    let cx = broker.client();
     let mut request = fetch_request("orders", 0, 0);
     let first = request.topics[0].partitions[0].clone();
     let others = (1..3).map(|partition| FetchPartition {
@@ -886,13 +893,13 @@ async fn a_fetch_waits_until_all_its_partitions_have_enough() {
 /// without an answer for anybody.
 #[tokio::test]
 async fn a_followers_newer_fetch_lets_the_older_one_go() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         ..Topic::default()
     }])
     .await;
     let parked = || {
-        let cx = desk.internal();
+        let cx = broker.internal();
         let mut request = follower_fetch(0);
         request.max_wait_ms = 60_000;
         tokio::spawn(async move { fetch(&cx, request, 15).await })
@@ -906,7 +913,7 @@ async fn a_followers_newer_fetch_lets_the_older_one_go() {
         .expect("joined");
     assert_eq!((response.error_code, response.responses.len()), (0, 0));
     let request = produce_request("orders", 0, 1, batch(&["x"]));
-    settle(produce(&desk.client(), request, PRODUCE).await).await;
+    settle(produce(&broker.client(), request, PRODUCE).await).await;
     let response = newer.await.expect("joined");
     assert_eq!(base_offsets(the_partition(&response)), [0]);
 }
@@ -915,13 +922,13 @@ async fn a_followers_newer_fetch_lets_the_older_one_go() {
 /// does not hear of the epoch soon.
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_knows_more_is_not_refused_at_once() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         ..Topic::default()
     }])
     .await;
     let parked = || {
-        let cx = desk.internal();
+        let cx = broker.internal();
         let mut request = follower_fetch(0);
         request.max_wait_ms = 60_000;
         request.topics[0].partitions[0].current_leader_epoch = 1;
@@ -933,9 +940,11 @@ async fn a_follower_that_knows_more_is_not_refused_at_once() {
 
     let early = parked();
     tokio::task::yield_now().await;
-    desk.learn(vec![leader_change("orders", Some(1), 1)]).await;
+    broker
+        .learn(vec![leader_change("orders", Some(1), 1)])
+        .await;
     let request = produce_request("orders", 0, 1, batch(&["x"]));
-    settle(produce(&desk.client(), request, PRODUCE).await).await;
+    settle(produce(&broker.client(), request, PRODUCE).await).await;
     let response = early.await.expect("joined");
     assert_eq!(base_offsets(the_partition(&response)), [0]);
 }
@@ -943,17 +952,19 @@ async fn a_follower_that_knows_more_is_not_refused_at_once() {
 /// Whoever is parked when the leader changes is told so, and not kept until its deadline.
 #[tokio::test]
 async fn a_parked_fetch_looks_again_at_who_leads() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         ..Topic::default()
     }])
     .await;
-    let cx = desk.client();
+    let cx = broker.client();
     let mut request = fetch_request("orders", 0, 0);
     request.max_wait_ms = 60_000;
     let parked = tokio::spawn(async move { fetch(&cx, request, FETCH).await });
     tokio::task::yield_now().await;
-    desk.learn(vec![leader_change("orders", Some(2), 1)]).await;
+    broker
+        .learn(vec![leader_change("orders", Some(2), 1)])
+        .await;
     let response = tokio::time::timeout(Duration::from_secs(10), parked)
         .await
         .expect("long before its own deadline")
@@ -965,21 +976,21 @@ async fn a_parked_fetch_looks_again_at_who_leads() {
 
 #[tokio::test]
 async fn a_fetch_gives_up_at_its_deadline() {
-    let desk = Desk::with(&[Topic::default()]).await;
+    let broker = TestBroker::with(&[Topic::default()]).await;
     let mut request = fetch_request("orders", 0, 0);
     request.max_wait_ms = 20;
-    let response = fetch(&desk.client(), request, FETCH).await;
+    let response = fetch(&broker.client(), request, FETCH).await;
     assert!(base_offsets(the_partition(&response)).is_empty());
 }
 
 #[tokio::test]
 async fn one_batch_comes_however_small_the_limits_are() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         partitions: 2,
         ..Topic::default()
     }])
     .await;
-    let cx = desk.client();
+    let cx = broker.client();
     for partition in [0, 0, 1] {
         let long = "x".repeat(1000);
         let request = produce_request("orders", partition, -1, batch(&[&long]));
@@ -1001,20 +1012,22 @@ async fn one_batch_comes_however_small_the_limits_are() {
 
 #[tokio::test]
 async fn consumers_that_take_nothing_leave_others_a_batch_at_a_time_and_followers_everything() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         ..Topic::default()
     }])
     .await;
-    let cx = desk.client();
+    let cx = broker.client();
     for value in ["x", "y"] {
         let request = produce_request("orders", 0, 1, batch(&[value]));
         settle(produce(&cx, request, PRODUCE).await).await;
     }
-    let read = fetch(&desk.internal(), follower_fetch(0), 15).await;
+    let read = fetch(&broker.internal(), follower_fetch(0), 15).await;
     assert_eq!(base_offsets(the_partition(&read)), [0, 1]);
     // A consumer sees what the follower has.
-    while the_partition(&fetch(&desk.internal(), follower_fetch(2), 15).await).high_watermark < 2 {}
+    while the_partition(&fetch(&broker.internal(), follower_fetch(2), 15).await).high_watermark < 2
+    {
+    }
     let patient = FetchRequest {
         max_wait_ms: 60_000,
         min_bytes: 1 << 19,
@@ -1024,7 +1037,7 @@ async fn consumers_that_take_nothing_leave_others_a_batch_at_a_time_and_follower
     greedy.settle(usize::MAX / 2);
     let response = fetch(&cx, patient, FETCH).await;
     assert_eq!(base_offsets(the_partition(&response)), [0]);
-    let read = fetch(&desk.internal(), follower_fetch(0), 15).await;
+    let read = fetch(&broker.internal(), follower_fetch(0), 15).await;
     assert_eq!(base_offsets(the_partition(&read)), [0, 1]);
     drop(greedy);
     assert!(
@@ -1039,12 +1052,12 @@ async fn consumers_that_take_nothing_leave_others_a_batch_at_a_time_and_follower
 /// asked for first.
 #[tokio::test]
 async fn no_partition_keeps_another_from_its_turn() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         partitions: 2,
         ..Topic::default()
     }])
     .await;
-    let cx = desk.client();
+    let cx = broker.client();
     for partition in [0, 1] {
         let request = produce_request("orders", partition, -1, batch(&["x"]));
         settle(produce(&cx, request, PRODUCE).await).await;
@@ -1085,13 +1098,13 @@ async fn no_partition_keeps_another_from_its_turn() {
 /// What stands behind a limit or in the next segment does not come by waiting for `min_bytes`.
 #[tokio::test]
 async fn a_fetch_that_is_cut_short_does_not_wait_for_more() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         partitions: 2,
         configs: &[("segment.bytes", "1048576")],
         ..Topic::default()
     }])
     .await;
-    let cx = desk.client();
+    let cx = broker.client();
     // Two of the first do not fit into a segment.
     for (partition, size) in [(0, 600_000), (0, 600_000), (1, 100_000), (1, 100_000)] {
         let long = "x".repeat(size);
@@ -1115,39 +1128,39 @@ async fn a_fetch_that_is_cut_short_does_not_wait_for_more() {
 
 #[tokio::test]
 async fn replicas_come_through_the_internal_door_only() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         ..Topic::default()
     }])
     .await;
-    let response = fetch(&desk.client(), follower_fetch(0), 15).await;
+    let response = fetch(&broker.client(), follower_fetch(0), 15).await;
     assert_eq!(
         response.error_code,
         ErrorCode::ClusterAuthorizationFailed.code()
     );
     let mut old = fetch_request("orders", 0, 0);
     old.replica_id = 2;
-    let response = fetch(&desk.client(), old, 11).await;
+    let response = fetch(&broker.client(), old, 11).await;
     assert_eq!(
         response.error_code,
         ErrorCode::ClusterAuthorizationFailed.code()
     );
-    let response = fetch(&desk.internal(), follower_fetch(0), 15).await;
+    let response = fetch(&broker.internal(), follower_fetch(0), 15).await;
     assert_eq!(the_partition(&response).error_code, 0);
 }
 
 /// kafka-python 3.0.0 to 3.0.11 call themselves replica 0 when they ask for offsets.
 #[tokio::test]
 async fn a_client_that_names_a_replica_is_told_offsets_as_a_consumer() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         ..Topic::default()
     }])
     .await;
     let written = produce_request("orders", 0, 1, batch(&["a", "b", "c"]));
-    settle(produce(&desk.client(), written, PRODUCE).await).await;
+    settle(produce(&broker.client(), written, PRODUCE).await).await;
     // The other replica has none of it yet.
-    for (cx, end) in [(desk.client(), 0), (desk.internal(), 3)] {
+    for (cx, end) in [(broker.client(), 0), (broker.internal(), 3)] {
         for replica_id in [0, 2] {
             let offsets = ListOffsetsRequest {
                 replica_id,
@@ -1169,12 +1182,12 @@ async fn a_client_that_names_a_replica_is_told_offsets_as_a_consumer() {
 
 #[tokio::test]
 async fn a_session_tells_only_what_is_new() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         partitions: 3,
         ..Topic::default()
     }])
     .await;
-    let cx = desk.client();
+    let cx = broker.client();
     let mut request = fetch_request("orders", 0, 0);
     for partition in [1, 2] {
         let more = FetchPartition {
@@ -1220,12 +1233,12 @@ async fn a_session_tells_only_what_is_new() {
 /// its session began with.
 #[tokio::test]
 async fn a_session_carries_the_leader_epoch() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         partitions: 2,
         ..Topic::default()
     }])
     .await;
-    let cx = desk.client();
+    let cx = broker.client();
     let in_epoch = |epoch: i32, session: (i32, i32)| {
         let mut request = fetch_request("orders", 0, 0);
         (request.session_id, request.session_epoch) = session;
@@ -1244,7 +1257,9 @@ async fn a_session_carries_the_leader_epoch() {
         topics: Vec::new(),
         ..in_epoch(-1, (id, epoch))
     };
-    desk.learn(vec![leader_change("orders", Some(1), 5)]).await;
+    broker
+        .learn(vec![leader_change("orders", Some(1), 5)])
+        .await;
     produced(&cx, "orders", batch(&["a"])).await;
     // request ⇒ error and records of partition 0; of partition 1 there is no news
     let rows = [
@@ -1273,7 +1288,7 @@ async fn a_session_carries_the_leader_epoch() {
 /// has the log or not, and at once, however long the client would wait.
 #[tokio::test]
 async fn a_partition_that_nobody_leads() {
-    let desk = Desk::with(&[
+    let broker = TestBroker::with(&[
         Topic {
             replicas: &[1, 2],
             ..Topic::default()
@@ -1286,8 +1301,8 @@ async fn a_partition_that_nobody_leads() {
     ])
     .await;
     let offline = ["orders", "elsewhere"].map(|topic| leader_change(topic, None, 4));
-    desk.learn(offline.into()).await;
-    let cx = desk.client();
+    broker.learn(offline.into()).await;
+    let cx = broker.client();
     // By name and by id.
     let versions = [12, 13];
     for (topic, version) in ["orders", "elsewhere"]
@@ -1297,7 +1312,7 @@ async fn a_partition_that_nobody_leads() {
         for acks in [1, -1] {
             let request = produce_request(topic, 0, acks, batch(&["x"]));
             let answer = produce(&cx, request, version).await;
-            assert!(matches!(answer, Answer::Now(_)), "{topic}: {answer:?}");
+            assert!(matches!(answer, Reply::Now(_)), "{topic}: {answer:?}");
             let response = settle(answer).await;
             assert!(response.node_endpoints.is_empty(), "{topic}: {response:?}");
             let answer = only(response);
@@ -1308,7 +1323,7 @@ async fn a_partition_that_nobody_leads() {
             assert_eq!((leader.leader_id, leader.leader_epoch), (-1, 4), "{what}");
         }
         let closed = produce(&cx, produce_request(topic, 0, 0, batch(&["x"])), version).await;
-        assert!(matches!(closed, Answer::Close(_)), "{topic}: {closed:?}");
+        assert!(matches!(closed, Reply::Close(_)), "{topic}: {closed:?}");
         for known_epoch in [-1, 4] {
             let mut request = fetch_request(topic, 0, 0);
             request.max_wait_ms = 60_000;
@@ -1324,8 +1339,8 @@ async fn a_partition_that_nobody_leads() {
             assert_eq!((leader.leader_id, leader.leader_epoch), (-1, 4), "{what}");
         }
     }
-    let end = desk
-        .rooms
+    let end = broker
+        .services
         .replicas
         .get(topic_id("orders"), 0)
         .expect("here");
@@ -1377,9 +1392,9 @@ fn epoch_request(leader_epoch: i32, current_leader_epoch: i32) -> OffsetForLeade
 
 #[tokio::test]
 async fn offsets_by_name_and_by_time() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let cx = desk.client();
-    let start = desk.rooms.clock.now().wall.0 - 10_000;
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let cx = broker.client();
+    let start = broker.services.clock.now().wall.0 - 10_000;
     produced(&cx, "orders", batch_at(start, &["a", "b"])).await;
     produced(&cx, "orders", batch_at(start + 1000, &["c"])).await;
     // asked for ⇒ offset, timestamp
@@ -1409,7 +1424,7 @@ async fn offsets_by_name_and_by_time() {
 
 #[tokio::test]
 async fn a_partition_asked_for_twice_is_not_answered() {
-    let desk = Desk::with(&[Topic::default()]).await;
+    let broker = TestBroker::with(&[Topic::default()]).await;
     let one = ListOffsetsPartition {
         partition_index: 0,
         current_leader_epoch: -1,
@@ -1422,7 +1437,7 @@ async fn a_partition_asked_for_twice_is_not_answered() {
         }],
         ..ListOffsetsRequest::default()
     };
-    let response = list_offsets(&desk.client(), request, 5).await;
+    let response = list_offsets(&broker.client(), request, 5).await;
     for partition in &response.topics[0].partitions {
         assert_eq!(partition.error_code, ErrorCode::InvalidRequest.code());
     }
@@ -1430,10 +1445,12 @@ async fn a_partition_asked_for_twice_is_not_answered() {
 
 #[tokio::test]
 async fn ends_of_epochs() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let cx = desk.client();
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let cx = broker.client();
     produced(&cx, "orders", batch(&["a", "b"])).await;
-    desk.learn(vec![leader_change("orders", Some(1), 3)]).await;
+    broker
+        .learn(vec![leader_change("orders", Some(1), 3)])
+        .await;
     produced(&cx, "orders", batch(&["c"])).await;
     // epoch asked for ⇒ epoch, end offset
     let rows = [(0, 0, 2), (1, 0, 2), (2, 0, 2), (3, 3, 3), (4, -1, -1)];
@@ -1461,8 +1478,8 @@ async fn ends_of_epochs() {
 
 #[tokio::test]
 async fn the_beginning_can_be_deleted() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let cx = desk.client();
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let cx = broker.client();
     produced(&cx, "orders", batch(&["a", "b", "c"])).await;
     let delete = async |offset| {
         let request = DeleteRecordsRequest {
@@ -1497,7 +1514,7 @@ async fn the_beginning_can_be_deleted() {
         ErrorCode::OffsetOutOfRange.code()
     );
     let unknown: TopicId = topic_id("nothing");
-    assert!(desk.rooms.replicas.get(unknown, 0).is_none());
+    assert!(broker.services.replicas.get(unknown, 0).is_none());
 }
 
 /// What is the latest of its key is no more to be had, and what brokers keep for themselves is
@@ -1509,7 +1526,7 @@ async fn what_clients_may_not_write_or_delete() {
         configs: policy,
         ..Topic::default()
     };
-    let desk = Desk::with(&[
+    let broker = TestBroker::with(&[
         topic("deleted", &[("cleanup.policy", "delete")]),
         topic("compacted", &[("cleanup.policy", "compact")]),
         topic("both", &[("cleanup.policy", "compact,delete")]),
@@ -1517,7 +1534,7 @@ async fn what_clients_may_not_write_or_delete() {
         topic("__transaction_state", &[]),
     ])
     .await;
-    let client = desk.client();
+    let client = broker.client();
     let mut admin = client.clone();
     admin.client_id = Some("__admin_client".into());
     let keyed = || {
@@ -1560,7 +1577,7 @@ async fn what_clients_may_not_write_or_delete() {
 /// answer waits for.
 #[tokio::test]
 async fn a_deletion_is_answered_when_every_replica_in_service_has_followed() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         ..Topic::default()
     }])
@@ -1569,10 +1586,11 @@ async fn a_deletion_is_answered_when_every_replica_in_service_has_followed() {
         isr: Some(vec![BrokerId(1)]),
         ..change("orders")
     };
-    desk.learn(vec![MetadataRecord::PartitionChange(alone)])
+    broker
+        .learn(vec![MetadataRecord::PartitionChange(alone)])
         .await;
-    produced(&desk.client(), "orders", batch(&["a", "b"])).await;
-    let cx = desk.client();
+    produced(&broker.client(), "orders", batch(&["a", "b"])).await;
+    let cx = broker.client();
     let delete = async |offset, timeout_ms| {
         let request = DeleteRecordsRequest {
             topics: vec![DeleteRecordsTopic {
@@ -1591,7 +1609,7 @@ async fn a_deletion_is_answered_when_every_replica_in_service_has_followed() {
             partition.low_watermark,
         )
     };
-    let replica = desk.internal();
+    let replica = broker.internal();
     let follow = async |log_start_offset, max_wait_ms| {
         let mut request = follower_fetch(2);
         request.max_wait_ms = max_wait_ms;
@@ -1609,7 +1627,7 @@ async fn a_deletion_is_answered_when_every_replica_in_service_has_followed() {
 
 #[tokio::test]
 async fn a_throttled_replica_that_is_behind_waits_and_nobody_else_does() {
-    let desk = Desk::with(&[Topic {
+    let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         configs: &[("leader.replication.throttled.replicas", "0:1")],
         ..Topic::default()
@@ -1627,21 +1645,21 @@ async fn a_throttled_replica_that_is_behind_waits_and_nobody_else_does() {
         name: "leader.replication.throttled.rate".to_owned(),
         value: value.map(str::to_owned),
     };
-    desk.learn(vec![isr(&[1], 1), rate(Some("1"))]).await;
+    broker.learn(vec![isr(&[1], 1), rate(Some("1"))]).await;
     // Acknowledged by all, so the high watermark is where a follower at the beginning is not.
-    produced(&desk.client(), "orders", batch(&["a", "b"])).await;
+    produced(&broker.client(), "orders", batch(&["a", "b"])).await;
     let count = async |from: i64| {
-        let response = fetch(&desk.internal(), follower_fetch(from), 15).await;
+        let response = fetch(&broker.internal(), follower_fetch(from), 15).await;
         base_offsets(the_partition(&response)).len()
     };
     assert_eq!(count(0).await, 1, "within the budget");
     assert_eq!(count(0).await, 0, "a debt is waited for");
-    let consumer = fetch(&desk.client(), fetch_request("orders", 0, 0), 12).await;
+    let consumer = fetch(&broker.client(), fetch_request("orders", 0, 0), 12).await;
     assert_eq!(the_partition(&consumer).error_code, 0);
-    desk.learn(vec![isr(&[1, 2], 2)]).await;
+    broker.learn(vec![isr(&[1, 2], 2)]).await;
     assert_eq!(count(0).await, 1, "who is in sync is not held up");
-    desk.learn(vec![isr(&[1], 3)]).await;
+    broker.learn(vec![isr(&[1], 3)]).await;
     assert_eq!(count(0).await, 0);
-    desk.learn(vec![rate(None)]).await;
+    broker.learn(vec![rate(None)]).await;
     assert_eq!(count(0).await, 1, "lifted");
 }

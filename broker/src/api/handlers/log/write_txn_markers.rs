@@ -20,9 +20,9 @@ use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
 use super::leaders;
-use crate::context::Context;
-use crate::dispatch::Answer;
-use crate::partition::ProduceError;
+use crate::api::context::Context;
+use crate::api::reply::Reply;
+use kuorum_partition::ProduceError;
 
 /// How long to wait for replication. The coordinator retries after a timeout.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -35,14 +35,14 @@ pub async fn write_txn_markers(
     cx: &Context,
     request: WriteTxnMarkersRequest,
     _version: i16,
-) -> Answer<WriteTxnMarkersResponse> {
+) -> Reply<WriteTxnMarkersResponse> {
     let image = cx.metadata.image();
     let deadline = cx.clock.now().monotonic + PATIENCE;
     let markers = request.markers.into_iter();
     let endings: Vec<_> = markers
         .map(|marker| each_partition(cx, &image, marker, deadline).boxed())
         .collect();
-    Answer::Later(Box::pin(async move {
+    Reply::Later(Box::pin(async move {
         WriteTxnMarkersResponse {
             markers: join_all(endings).await,
         }

@@ -9,9 +9,9 @@ use kuorum_protocol::messages::add_offsets_to_txn::{
 use kuorum_protocol::{ProducerEpoch, ProducerId};
 
 use super::{allowed, in_words_of};
-use crate::authorizer::{Operation, Resource};
-use crate::context::Context;
-use crate::handlers::group::txn_offset_commit::offsets_partition;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
+use crate::api::handlers::group::txn_offset_commit::offsets_partition;
 
 /// From this version on clients know PRODUCER_FENCED.
 const KNOWS_FENCED: i16 = 2;

@@ -13,9 +13,9 @@ use kuorum_protocol::messages::add_partitions_to_txn::{
 use kuorum_protocol::{PartitionIndex, ProducerEpoch, ProducerId};
 
 use super::{allowed, in_words_of};
-use crate::authorizer::{Operation, Resource};
-use crate::context::Context;
-use crate::transactions::verifier::{Verdicts, Wish, each, same_for_all};
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
+use crate::coordinators::transactions::verifier::{Verdicts, Wish, each, same_for_all};
 
 /// From this version on clients know PRODUCER_FENCED.
 const KNOWS_FENCED: i16 = 2;

@@ -7,8 +7,8 @@ use kuorum_protocol::messages::describe_transactions::{
 };
 
 use super::allowed;
-use crate::authorizer::Operation;
-use crate::context::Context;
+use crate::api::authorizer::Operation;
+use crate::api::context::Context;
 
 /// Describes each id that is asked for.
 pub async fn describe_transactions(

@@ -7,9 +7,9 @@ use kuorum_protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
 use kuorum_protocol::{ProducerEpoch, ProducerId};
 
 use super::{allowed, in_words_of};
-use crate::authorizer::Operation;
-use crate::context::Context;
-use crate::transactions::producer_of;
+use crate::api::authorizer::Operation;
+use crate::api::context::Context;
+use crate::coordinators::transactions::producer_of;
 
 /// From this version on clients know PRODUCER_FENCED.
 const KNOWS_FENCED: i16 = 2;

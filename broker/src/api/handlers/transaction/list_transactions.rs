@@ -10,8 +10,8 @@ use kuorum_protocol::messages::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,
 };
 
-use crate::authorizer::{Operation, Resource};
-use crate::context::Context;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
 
 /// States that Kafka's coordinators have for a moment, and these never.
 const NEVER_SEEN: [&str; 2] = ["Dead", "PrepareEpochFence"];

@@ -24,15 +24,15 @@ use kuorum_transport::{Connection, Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::add_partitions_to_txn::add_partitions_to_txn;
-use crate::context::CLIENT;
-use crate::testing::{Desk, Topic};
-use crate::transactions::verifier::Wish;
+use crate::config::CLIENT;
+use crate::coordinators::transactions::verifier::Wish;
+use crate::testing::{TestBroker, Topic};
 
 const ID: &str = "shop";
 
 /// A broker that coordinates transactions until it is dropped, and a client of it.
 struct Office {
-    desk: Desk,
+    broker: TestBroker,
     client: Connection,
     _stop: DropGuard,
 }
@@ -56,15 +56,15 @@ impl Office {
 
     async fn with(mut topics: Vec<Topic<'_>>) -> Self {
         topics.push(topic("__consumer_offsets"));
-        let desk = Desk::with(&topics).await;
-        desk.rooms.producer_ids.stock(1000..2000).await;
+        let broker = TestBroker::with(&topics).await;
+        broker.services.producer_ids.stock(1000..2000).await;
         let stop = CancellationToken::new();
-        let coordinators = Arc::clone(&desk.rooms.transactions);
+        let coordinators = Arc::clone(&broker.services.transactions);
         tokio::spawn(coordinators.run(stop.clone()));
-        let address = desk.listen(CLIENT).await;
+        let address = broker.listen(CLIENT).await;
         let client = Connection::connect(&address, Some("test"), soon()).await;
         Self {
-            desk,
+            broker,
             client: client.expect("connected"),
             _stop: stop.drop_guard(),
         }
@@ -211,7 +211,7 @@ async fn leaders_add_partitions_and_ask_for_them_and_clients_may_not() {
         (Wish::Add, Ok(())),
         (Wish::Verify, Ok(())),
     ] {
-        let verifier = &office.desk.rooms.verifier;
+        let verifier = &office.broker.services.verifier;
         let verdicts = verifier.ask(ID, me, partitions(), wish).await;
         assert_eq!(verdicts, [(place.clone(), verdict)].into(), "{wish:?}");
     }
@@ -225,10 +225,10 @@ async fn leaders_add_partitions_and_ask_for_them_and_clients_may_not() {
         }],
         ..AddPartitionsToTxnRequest::default()
     };
-    let broker = add_partitions_to_txn(&office.desk.internal(), request.clone(), 5).await;
+    let broker = add_partitions_to_txn(&office.broker.internal(), request.clone(), 5).await;
     let of_topic = &broker.results_by_transaction[0].topic_results[0];
     assert_eq!(of_topic.results_by_partition[0].partition_error_code, 0);
-    let client = add_partitions_to_txn(&office.desk.client(), request, 5).await;
+    let client = add_partitions_to_txn(&office.broker.client(), request, 5).await;
     let refused = ErrorCode::ClusterAuthorizationFailed.code();
     assert_eq!(
         (client.error_code, client.results_by_transaction),
@@ -310,7 +310,7 @@ async fn an_end_is_answered_before_the_partitions_know_and_the_next_transaction_
     assert_eq!(office.state().await, "PrepareCommit");
     let busy = ErrorCode::ConcurrentTransactions.code();
     assert_eq!(office.add(next(me), &[0], 3).await, [busy]);
-    office.desk.tell_partitions().await;
+    office.broker.tell_partitions().await;
     office.until("CompleteCommit").await;
     assert_eq!(office.add(next(me), &[0], 3).await, [0]);
 }

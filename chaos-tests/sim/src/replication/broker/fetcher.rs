@@ -1,6 +1,6 @@
 //! Sends a follower's fetch requests and applies the responses.
 
-use kuorum_broker::partition::Fetched;
+use kuorum_partition::Fetched;
 use kuorum_protocol::{BrokerEpoch, BrokerId, ErrorCode, Offset};
 use kuorum_replication::follower::FetchFailure;
 use kuorum_replication::{FollowerStep, Ticket};

@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use kuorum_broker::partition::{Effects, Partition, Salvager, Stopwatch};
-use kuorum_broker::replica_set::{Key, Shell};
 use kuorum_metadata::PartitionImage;
+use kuorum_partition::replica_set::{Key, Shell};
+use kuorum_partition::{Effects, Partition, Salvager, Stopwatch};
 use kuorum_protocol::{DirectoryId, LeaderEpoch, Monotonic, Now, Offset};
 use kuorum_replication::follower::LogView;
 use kuorum_storage::salvage::SALVAGE;

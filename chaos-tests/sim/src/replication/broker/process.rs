@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kuorum_broker::replica_set::{Defaults, ReplicaSet};
 use kuorum_metadata::MetadataImage;
+use kuorum_partition::replica_set::{Defaults, ReplicaSet};
 use kuorum_protocol::{BrokerEpoch, BrokerId, IncarnationId};
 use kuorum_replication::Durability;
 use kuorum_storage::salvage::{self, SALVAGE};

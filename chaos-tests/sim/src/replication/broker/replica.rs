@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use kuorum_broker::partition::{Effects, Partition, ProduceError};
+use kuorum_partition::{Effects, Partition, ProduceError};
 use kuorum_protocol::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Now};
 use kuorum_replication::IsrReply;
 use kuorum_replication::follower::LogView;

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use kuorum_broker::partition::{
-    Appended, Fetched, Isolation, OffsetQuery, ReadError, ReadSpec, Reader,
-};
+use kuorum_partition::{Appended, Fetched, Isolation, OffsetQuery, ReadError, ReadSpec, Reader};
 use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use kuorum_replication::acks::Acks;
 use kuorum_replication::follower::FetchFailure;

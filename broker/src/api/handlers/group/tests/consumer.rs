@@ -12,8 +12,8 @@ use kuorum_protocol::messages::list_groups::ListGroupsRequest;
 use kuorum_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 
 use super::*;
-use crate::handlers::group::consumer_group_heartbeat::consumer_group_heartbeat;
-use crate::handlers::group::list_groups::list_groups;
+use crate::api::handlers::group::consumer_group_heartbeat::consumer_group_heartbeat;
+use crate::api::handlers::group::list_groups::list_groups;
 
 fn joins(id: &str) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest {
@@ -83,7 +83,7 @@ async fn a_group_has_its_own_heartbeat_interval_within_the_limits() {
             name: "consumer.heartbeat.interval.ms".to_owned(),
             value: value.map(str::to_owned),
         };
-        office.desk.learn(vec![set]).await;
+        office.broker.learn(vec![set]).await;
         let joined = office.beat(joins("a")).await;
         assert_eq!(joined.heartbeat_interval_ms, expected, "{group} {value:?}");
     }
@@ -225,7 +225,7 @@ async fn protocols_mix_once_the_feature_level_allows_it() {
         let name = KUORUM_VERSION.to_owned();
         vec![MetadataRecord::FeatureLevel { name, level }]
     };
-    office.desk.learn(level(0)).await;
+    office.broker.learn(level(0)).await;
     let epoch = office.beat(joins("a")).await.member_epoch;
     let mut request = joining("");
     request.protocols[0].metadata = subscription::of_topics(["orders".to_owned()].iter()).unwrap();
@@ -241,7 +241,7 @@ async fn protocols_mix_once_the_feature_level_allows_it() {
     let message = refused.error_message.unwrap();
     assert!(message.contains("kuorum features upgrade"), "{message}");
 
-    office.desk.learn(level(1)).await;
+    office.broker.learn(level(1)).await;
     assert_eq!(office.beat(joins("a")).await.error_code, 0);
     let request = ConsumerGroupDescribeRequest {
         group_ids: vec![GROUP.to_owned()],

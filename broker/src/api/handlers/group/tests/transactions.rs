@@ -10,8 +10,8 @@ use kuorum_protocol::record::TransactionEnd;
 use kuorum_protocol::{Offset, ProducerEpoch, ProducerId};
 
 use super::*;
-use crate::handlers::group::txn_offset_commit::txn_offset_commit;
-use crate::handlers::transaction::init_producer_id::init_producer_id;
+use crate::api::handlers::group::txn_offset_commit::txn_offset_commit;
+use crate::api::handlers::transaction::init_producer_id::init_producer_id;
 
 const ID: &str = "shop";
 const PRODUCER: ProducerId = ProducerId(7000);
@@ -125,9 +125,9 @@ async fn offsets_of_a_transaction_count_when_its_marker_is_committed() {
 
 /// Begins with a producer that its coordinator knows.
 async fn producer(office: &Office) -> InitProducerIdResponse {
-    let transactions = Arc::clone(&office.desk.rooms.transactions);
+    let transactions = Arc::clone(&office.broker.services.transactions);
     tokio::spawn(transactions.run(office.stop.clone()));
-    office.desk.rooms.producer_ids.stock(1000..2000).await;
+    office.broker.services.producer_ids.stock(1000..2000).await;
     let request = InitProducerIdRequest {
         transactional_id: Some(ID.to_owned()),
         transaction_timeout_ms: 60_000,

@@ -3,8 +3,8 @@
 //! Invariant: the cost depends on the number of changed partitions, not on the session's size.
 
 use super::turn::{Read, Reading};
-use crate::fetch_session::Wanted;
-use crate::follower_session::{FollowerSession, Question};
+use crate::api::fetch_session::Wanted;
+use crate::api::follower_session::{FollowerSession, Question};
 
 /// Reads the changed partitions until there is enough data, a result is urgent, or the wait
 /// expires. Returns nothing if a newer fetch superseded this one.

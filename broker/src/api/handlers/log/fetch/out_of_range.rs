@@ -9,9 +9,9 @@ use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
 use super::turn::{Read, Trouble, find};
-use crate::context::Context;
-use crate::fetch_session::Wanted;
-use crate::partition::{LeaderHint, ReadError};
+use crate::api::context::Context;
+use crate::api::fetch_session::Wanted;
+use kuorum_partition::{LeaderHint, ReadError};
 
 /// Timeout of the confirmation. It is short because the fetch's other partitions wait too.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -14,12 +14,12 @@ use kuorum_storage::EndedTransaction;
 
 use super::Asker;
 use super::turn::{Read, Trouble};
-use crate::context::Context;
-use crate::dispatch::Answer;
-use crate::fetch_memory::Share;
-use crate::fetch_session::{TopicKey, Wanted};
-use crate::handlers::log::leaders::{Elsewhere, Endpoints};
-use crate::partition::{LeaderHint, ReadError, ReadOutcome, Reader};
+use crate::api::context::Context;
+use crate::api::fetch_memory::Share;
+use crate::api::fetch_session::{TopicKey, Wanted};
+use crate::api::handlers::log::leaders::{Elsewhere, Endpoints};
+use crate::api::reply::Reply;
+use kuorum_partition::{LeaderHint, ReadError, ReadOutcome, Reader};
 
 pub(super) fn answer(
     cx: &Context,
@@ -27,7 +27,7 @@ pub(super) fn answer(
     told: impl IntoIterator<Item = (Wanted, Read)>,
     share: Option<Share>,
     asker: &Asker,
-) -> Answer<FetchResponse> {
+) -> Reply<FetchResponse> {
     let mut ranges = Vec::new();
     let share = share.map(Arc::new);
     let image = cx.metadata.image();
@@ -81,8 +81,8 @@ pub(super) fn answer(
         ..FetchResponse::default()
     };
     match ranges.iter().any(Option::is_some) {
-        true => Answer::WithRanges(response, ranges),
-        false => Answer::Now(response),
+        true => Reply::WithRanges(response, ranges),
+        false => Reply::Now(response),
     }
 }
 
@@ -211,7 +211,7 @@ impl Trouble {
 }
 
 /// Returns `error` for every requested partition and at the top level.
-pub(super) fn refused(request: &FetchRequest, error: ErrorCode) -> Answer<FetchResponse> {
+pub(super) fn refused(request: &FetchRequest, error: ErrorCode) -> Reply<FetchResponse> {
     let responses = request
         .topics
         .iter()
@@ -231,7 +231,7 @@ pub(super) fn refused(request: &FetchRequest, error: ErrorCode) -> Answer<FetchR
                 .collect(),
         })
         .collect();
-    Answer::Now(FetchResponse {
+    Reply::Now(FetchResponse {
         error_code: error.code(),
         responses,
         ..FetchResponse::default()

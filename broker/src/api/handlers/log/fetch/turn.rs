@@ -15,13 +15,13 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Asker, Limits};
-use crate::authorizer::{Operation, Resource};
-use crate::context::Context;
-use crate::fetch_session::{Finding, Told, TopicKey, Wanted};
-use crate::handlers::log::leaders::{self, Elsewhere};
-use crate::parked_fetch::ParkedFetch;
-use crate::partition::{Partition, PlannedRead, ReadError, ReadOutcome, ReadSpec, Reader};
-use crate::replica_manager::Hosted;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
+use crate::api::fetch_session::{Finding, Told, TopicKey, Wanted};
+use crate::api::handlers::log::leaders::{self, Elsewhere};
+use crate::replicas::hosted::Hosted;
+use crate::replicas::parked_fetch::ParkedFetch;
+use kuorum_partition::{Partition, PlannedRead, ReadError, ReadOutcome, ReadSpec, Reader};
 
 /// How long to retry before rejecting a follower that may have learned of a new partition or leader
 /// epoch before this broker.

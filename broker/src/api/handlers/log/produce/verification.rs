@@ -10,17 +10,17 @@ use kuorum_coordinator::transaction::{Partitions, Producer};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::BatchView;
 
-use super::{ADDS_PARTITIONS, KNOWS_ABORTABLE, Progress, Refusal, State, Terms};
-use crate::context::Context;
-use crate::handlers::transaction::is_verified;
-use crate::partition::Question;
-use crate::replica_manager::Hosted;
-use crate::transactions::verifier::Wish;
+use super::{ADDS_PARTITIONS, AppendOptions, KNOWS_ABORTABLE, PartitionError, Progress, State};
+use crate::api::context::Context;
+use crate::api::handlers::transaction::is_verified;
+use crate::coordinators::transactions::verifier::Wish;
+use crate::replicas::hosted::Hosted;
+use kuorum_partition::VerificationGuard;
 
 /// A batch that begins a transaction in its partition.
 pub(super) struct Unverified {
     pub(super) records: Bytes,
-    pub(super) question: Question,
+    pub(super) guard: VerificationGuard,
     pub(super) producer: Producer,
     pub(super) topic: Arc<str>,
 }
@@ -30,36 +30,36 @@ pub(super) fn to_verify(
     cx: &Context,
     hosted: &Arc<Hosted>,
     records: &Bytes,
-    terms: Terms,
-) -> Option<(Question, Producer)> {
+    options: AppendOptions,
+) -> Option<(VerificationGuard, Producer)> {
     let batch = BatchView::parse(records).ok()?;
     if !batch.is_transactional() || !batch.crc_is_valid() {
         return None;
     }
-    let (has_own_epoch, now) = (terms.version >= ADDS_PARTITIONS, cx.clock.now());
-    let question = cx.replicas.with(hosted, |partition, _| {
-        let question = partition.to_verify(&batch, has_own_epoch, now);
-        question.or_else(|| partition.to_verify_before_refusal(&batch))
+    let (has_own_epoch, now) = (options.version >= ADDS_PARTITIONS, cx.clock.now());
+    let guard = cx.replicas.with(hosted, |partition, _| {
+        let guard = partition.to_verify(&batch, has_own_epoch, now);
+        guard.or_else(|| partition.to_verify_before_refusal(&batch))
     });
     let producer = Producer {
         id: batch.producer_id(),
         epoch: batch.producer_epoch(),
     };
-    Some((question?, producer))
+    Some((guard?, producer))
 }
 
 /// Maps a coordinator's error to the one for this Produce version.
-pub(super) fn told(error: ErrorCode, terms: Terms) -> ErrorCode {
+pub(super) fn told(error: ErrorCode, options: AppendOptions) -> ErrorCode {
     match error {
         // Producers know how to handle INVALID_PRODUCER_EPOCH.
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         ErrorCode::InvalidTxnState | ErrorCode::TransactionAbortable => {
-            match terms.version >= KNOWS_ABORTABLE {
+            match options.version >= KNOWS_ABORTABLE {
                 true => ErrorCode::TransactionAbortable,
                 false => ErrorCode::InvalidTxnState,
             }
         }
-        ErrorCode::ConcurrentTransactions if terms.version >= ADDS_PARTITIONS => error,
+        ErrorCode::ConcurrentTransactions if options.version >= ADDS_PARTITIONS => error,
         // All clients retry NOT_ENOUGH_REPLICAS without looking for another leader.
         ErrorCode::ConcurrentTransactions
         | ErrorCode::CoordinatorLoadInProgress
@@ -87,7 +87,7 @@ impl Progress {
             .iter_mut()
             .flat_map(|topic| &mut topic.partitions)
         {
-            *state = State::Done(Err(Refusal::NoTransactionalId));
+            *state = State::Done(Err(PartitionError::NoTransactionalId));
         }
     }
 
@@ -97,7 +97,7 @@ impl Progress {
     }
 
     /// Asks the coordinator about every partition that the transaction begins to write to.
-    pub(super) async fn verify(&mut self, cx: &Context, id: &str, terms: Terms) {
+    pub(super) async fn verify(&mut self, cx: &Context, id: &str, options: AppendOptions) {
         let mut producer = None;
         let mut partitions = Partitions::new();
         for (index, state) in self.topics.iter().flat_map(|topic| &topic.partitions) {
@@ -111,7 +111,7 @@ impl Progress {
         let Some(producer) = producer else {
             return;
         };
-        let wish = match terms.version >= ADDS_PARTITIONS {
+        let wish = match options.version >= ADDS_PARTITIONS {
             true => Wish::Add,
             false => Wish::Verify,
         };
@@ -127,19 +127,19 @@ impl Progress {
             let State::ToVerify(batch) = state else {
                 continue;
             };
-            let place = (batch.topic.to_string(), *index);
+            let run_on = (batch.topic.to_string(), *index);
             let verdict = match &verdicts {
                 _ if batch.producer != producer => Err(ErrorCode::InvalidProducerIdMapping),
                 None => Ok(()),
                 Some(verdicts) => verdicts
-                    .get(&place)
+                    .get(&run_on)
                     .copied()
                     .unwrap_or(Err(ErrorCode::CoordinatorNotAvailable)),
             };
             let records = std::mem::take(&mut batch.records);
             *state = match verdict {
-                Ok(()) => State::ToDo(records, Some(batch.question)),
-                Err(error) => State::Done(Err(Refusal::Unverified(told(error, terms)))),
+                Ok(()) => State::ToDo(records, Some(batch.guard)),
+                Err(error) => State::Done(Err(PartitionError::Unverified(told(error, options)))),
             };
         }
     }

@@ -6,14 +6,14 @@ use futures_util::FutureExt;
 
 use super::*;
 
-async fn desk() -> Desk {
+async fn broker() -> TestBroker {
     let topic = Topic {
         partitions: 3,
         replicas: &[1, 2],
         configs: &[("acks.durability", "page.cache")],
         ..Topic::default()
     };
-    Desk::with(&[topic]).await
+    TestBroker::with(&[topic]).await
 }
 
 /// Broker 2 asks in a session: partition, offset, and the high watermark it knows.
@@ -44,62 +44,72 @@ fn answers(response: &FetchResponse) -> Vec<(i32, usize, i64)> {
     .collect()
 }
 
-async fn ask(desk: &Desk, session: i32, questions: &[(i32, i64, i64)]) -> Vec<(i32, usize, i64)> {
-    let response = fetch(&desk.internal(), request(session, questions), 18).await;
+async fn ask(
+    broker: &TestBroker,
+    session: i32,
+    questions: &[(i32, i64, i64)],
+) -> Vec<(i32, usize, i64)> {
+    let response = fetch(&broker.internal(), request(session, questions), 18).await;
     assert_eq!((response.error_code, response.session_id), (0, session));
     answers(&response)
 }
 
-async fn write(desk: &Desk, partition: i32) {
+async fn write(broker: &TestBroker, partition: i32) {
     let request = produce_request("orders", partition, 1, batch(&["x"]));
-    settle(produce(&desk.client(), request, PRODUCE).await).await;
+    settle(produce(&broker.client(), request, PRODUCE).await).await;
 }
 
 #[tokio::test]
 async fn a_question_is_answered_once_when_there_is_news() {
-    let desk = desk().await;
-    assert_eq!(ask(&desk, 1, &[(0, 0, 0), (1, 0, 0), (2, 0, 0)]).await, []);
-    write(&desk, 1).await;
-    assert_eq!(ask(&desk, 1, &[]).await, [(1, 1, 0)]);
-    assert_eq!(ask(&desk, 1, &[]).await, []);
-    assert_eq!(ask(&desk, 1, &[(1, 1, 0)]).await, [(1, 0, 1)]);
-    assert_eq!(ask(&desk, 1, &[(1, 1, 1)]).await, []);
-    desk.learn(vec![leader_change("orders", Some(2), 1)]).await;
-    assert_eq!(ask(&desk, 1, &[]).await, [(0, 0, -1)]);
+    let broker = broker().await;
+    assert_eq!(
+        ask(&broker, 1, &[(0, 0, 0), (1, 0, 0), (2, 0, 0)]).await,
+        []
+    );
+    write(&broker, 1).await;
+    assert_eq!(ask(&broker, 1, &[]).await, [(1, 1, 0)]);
+    assert_eq!(ask(&broker, 1, &[]).await, []);
+    assert_eq!(ask(&broker, 1, &[(1, 1, 0)]).await, [(1, 0, 1)]);
+    assert_eq!(ask(&broker, 1, &[(1, 1, 1)]).await, []);
+    broker
+        .learn(vec![leader_change("orders", Some(2), 1)])
+        .await;
+    assert_eq!(ask(&broker, 1, &[]).await, [(0, 0, -1)]);
 }
 
 #[tokio::test]
 async fn a_new_session_ends_the_one_before_for_good() {
     for (old, new) in [(1, 2), (i32::MAX, i32::MIN)] {
-        let desk = desk().await;
-        ask(&desk, old, &[(0, 0, 0)]).await;
-        ask(&desk, new, &[(1, 0, 0)]).await;
+        let broker = broker().await;
+        ask(&broker, old, &[(0, 0, 0)]).await;
+        ask(&broker, new, &[(1, 0, 0)]).await;
         for partition in 0..3 {
-            write(&desk, partition).await;
+            write(&broker, partition).await;
         }
-        assert_eq!(ask(&desk, old, &[(2, 0, 0)]).await, []);
-        assert_eq!(ask(&desk, new, &[]).await, [(1, 1, 0)]);
+        assert_eq!(ask(&broker, old, &[(2, 0, 0)]).await, []);
+        assert_eq!(ask(&broker, new, &[]).await, [(1, 1, 0)]);
     }
 }
 
 #[tokio::test]
 async fn a_follower_that_leaves_the_isr_is_made_to_ask_again() {
-    let desk = desk().await;
-    ask(&desk, 1, &[(0, 0, 0), (1, 0, 0)]).await;
+    let broker = broker().await;
+    ask(&broker, 1, &[(0, 0, 0), (1, 0, 0)]).await;
     let shrunk = PartitionChange {
         isr: Some(vec![ME]),
         ..change("orders")
     };
-    desk.learn(vec![MetadataRecord::PartitionChange(shrunk)])
+    broker
+        .learn(vec![MetadataRecord::PartitionChange(shrunk)])
         .await;
-    assert_eq!(ask(&desk, 1, &[]).await, [(0, 0, 0)]);
+    assert_eq!(ask(&broker, 1, &[]).await, [(0, 0, 0)]);
 }
 
 #[tokio::test]
 async fn a_newer_fetch_takes_over_what_the_older_one_had_read() {
-    let desk = desk().await;
-    let cx = desk.internal();
-    write(&desk, 0).await;
+    let broker = broker().await;
+    let cx = broker.internal();
+    write(&broker, 0).await;
     let wants_more = FetchRequest {
         max_wait_ms: 60_000,
         min_bytes: 10_000,

@@ -5,7 +5,7 @@ use tokio::time::Instant;
 use super::*;
 
 /// `orders` held a value and its tombstone, and compaction has removed both. `bills` has a record.
-async fn erased() -> Desk {
+async fn erased() -> TestBroker {
     let orders = Topic {
         configs: &[
             ("cleanup.policy", "compact"),
@@ -18,8 +18,8 @@ async fn erased() -> Desk {
         name: "bills",
         ..Topic::default()
     };
-    let desk = Desk::with(&[orders, bills]).await;
-    let cx = desk.client();
+    let broker = TestBroker::with(&[orders, bills]).await;
+    let cx = broker.client();
     let now = cx.clock.now();
     for value in [Some(&b"v"[..]), None] {
         let batch = BatchBuilder::new(Codec::None).push(now.wall, Some(b"k"), value, &[]);
@@ -38,12 +38,12 @@ async fn erased() -> Desk {
             assert!(partition.finish_compaction(&rewriting));
         }
     });
-    desk
+    broker
 }
 
 #[tokio::test]
 async fn a_final_gap_is_one_empty_batch_that_older_clients_get_after_their_wait() {
-    let desk = erased().await;
+    let broker = erased().await;
     for (version, isolation_level, max_wait_ms, waits) in [
         (12, 0, 60_000, false),
         (12, 1, 60_000, false),
@@ -56,7 +56,7 @@ async fn a_final_gap_is_one_empty_batch_that_older_clients_get_after_their_wait(
             ..fetch_request("orders", 0, 0)
         };
         let began = Instant::now();
-        let response = fetch(&desk.client(), request, version).await;
+        let response = fetch(&broker.client(), request, version).await;
         let max_wait = Duration::from_millis(max_wait_ms as u64);
         assert_eq!(began.elapsed() > max_wait, waits, "version {version}");
         let records = the_partition(&response).records.clone().expect("records");
@@ -68,12 +68,12 @@ async fn a_final_gap_is_one_empty_batch_that_older_clients_get_after_their_wait(
 
 #[tokio::test]
 async fn a_final_gap_does_not_keep_a_large_batch_of_another_partition_from_older_clients() {
-    let desk = erased().await;
+    let broker = erased().await;
     let mut request = fetch_request("orders", 0, 0);
     request.topics.extend(fetch_request("bills", 0, 0).topics);
     request.topics[1].partitions[0].partition_max_bytes = 1;
     // A read from the disk counts as records until it is done, so the first fetch may lack the batch.
-    fetch(&desk.client(), request.clone(), 11).await;
-    let response = fetch(&desk.client(), request, 11).await;
+    fetch(&broker.client(), request.clone(), 11).await;
+    let response = fetch(&broker.client(), request, 11).await;
     assert_eq!(base_offsets(&response.responses[1].partitions[0]), [0]);
 }

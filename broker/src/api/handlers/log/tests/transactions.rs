@@ -11,17 +11,17 @@ use kuorum_protocol::record::TransactionEnd;
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::handlers::log::describe_producers::describe_producers;
-use crate::handlers::log::write_txn_markers::write_txn_markers;
-use crate::partition::{Appended, Effects, Partition, ProduceError};
+use crate::api::handlers::log::describe_producers::describe_producers;
+use crate::api::handlers::log::write_txn_markers::write_txn_markers;
+use kuorum_partition::{Appended, Effects, Partition, ProduceError};
 
 /// Appends to `orders`, and waits until consumers may see it.
 async fn append(
-    desk: &Desk,
+    broker: &TestBroker,
     act: impl FnOnce(&mut Partition<AnyDir>, &mut Effects) -> Result<Appended, ProduceError>,
 ) -> i64 {
-    let hosted = desk.rooms.replicas.get(topic_id("orders"), 0).unwrap();
-    let deadline = desk.rooms.clock.now().monotonic + Duration::from_secs(10);
+    let hosted = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
+    let deadline = broker.services.clock.now().monotonic + Duration::from_secs(10);
     let (sender, receiver) = oneshot::channel();
     let appended = hosted.with(|partition, fx| {
         let appended = act(partition, fx).expect("appended");
@@ -32,14 +32,14 @@ async fn append(
     appended.base_offset.0
 }
 
-async fn write(desk: &Desk, producer: i64, sequence: i32) -> i64 {
-    let now = desk.rooms.clock.now();
+async fn write(broker: &TestBroker, producer: i64, sequence: i32) -> i64 {
+    let now = broker.services.clock.now();
     let batch = BatchBuilder::new(Codec::None)
         .producer(ProducerId(producer), ProducerEpoch(0), Sequence(sequence))
         .transactional()
         .push(now.wall, None, Some(b"v"), &[])
         .build();
-    append(desk, |it, fx| {
+    append(broker, |it, fx| {
         let view = BatchView::parse(&batch).expect("a batch");
         let question = it.to_verify(&view, false, now);
         it.append_verified(&mut batch.to_vec(), question, now, fx)
@@ -47,8 +47,8 @@ async fn write(desk: &Desk, producer: i64, sequence: i32) -> i64 {
     .await
 }
 
-async fn end(desk: &Desk, producer: i64, committed: bool) -> i64 {
-    let now = desk.rooms.clock.now();
+async fn end(broker: &TestBroker, producer: i64, committed: bool) -> i64 {
+    let now = broker.services.clock.now();
     let end = TransactionEnd {
         producer_id: ProducerId(producer),
         producer_epoch: ProducerEpoch(0),
@@ -56,7 +56,7 @@ async fn end(desk: &Desk, producer: i64, committed: bool) -> i64 {
         coordinator_epoch: 0,
         transaction_version: 1,
     };
-    append(desk, |it, fx| it.end_transaction(&end, now, fx)).await
+    append(broker, |it, fx| it.end_transaction(&end, now, fx)).await
 }
 
 fn committed_fetch(fetch_offset: i64) -> FetchRequest {
@@ -70,13 +70,13 @@ fn committed_fetch(fetch_offset: i64) -> FetchRequest {
 /// were given up.
 #[tokio::test]
 async fn consumers_are_told_what_was_committed() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let cx = desk.client();
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let cx = broker.client();
     produced(&cx, "orders", batch(&["a"])).await;
-    assert_eq!(write(&desk, 5, 0).await, 1);
-    assert_eq!(write(&desk, 6, 0).await, 2);
+    assert_eq!(write(&broker, 5, 0).await, 1);
+    assert_eq!(write(&broker, 6, 0).await, 2);
     produced(&cx, "orders", batch(&["b"])).await;
-    end(&desk, 6, false).await;
+    end(&broker, 6, false).await;
 
     let response = fetch(&cx, committed_fetch(0), FETCH).await;
     let partition = the_partition(&response);
@@ -106,7 +106,7 @@ async fn consumers_are_told_what_was_committed() {
         async move { fetch(&cx, request, FETCH).await }
     });
     tokio::task::yield_now().await;
-    assert_eq!(end(&desk, 5, true).await, 5);
+    assert_eq!(end(&broker, 5, true).await, 5);
     let response = tokio::time::timeout(Duration::from_secs(10), parked)
         .await
         .expect("long before its own deadline")
@@ -128,8 +128,8 @@ async fn markers_are_taken_by_whoever_leads() {
         replicas: &[2],
         ..Topic::default()
     };
-    let desk = Desk::with(&[Topic::default(), elsewhere]).await;
-    write(&desk, 5, 0).await;
+    let broker = TestBroker::with(&[Topic::default(), elsewhere]).await;
+    write(&broker, 5, 0).await;
     let places = [
         ("orders", 0, ErrorCode::None),
         ("orders", 7, ErrorCode::UnknownTopicOrPartition),
@@ -154,7 +154,7 @@ async fn markers_are_taken_by_whoever_leads() {
         // The second is late, the third from a coordinator that is none any more.
         markers: vec![marker(1, 3), marker(0, 3), marker(2, 2)],
     };
-    let Answer::Later(answer) = write_txn_markers(&desk.internal(), request, 2).await else {
+    let Reply::Later(answer) = write_txn_markers(&broker.internal(), request, 2).await else {
         panic!("the replicas are waited for");
     };
     let answer = answer.await;
@@ -175,10 +175,10 @@ async fn producers_are_described_by_the_leader() {
         replicas: &[2],
         ..Topic::default()
     };
-    let desk = Desk::with(&[Topic::default(), other]).await;
-    write(&desk, 5, 0).await;
-    write(&desk, 6, 0).await;
-    end(&desk, 5, true).await;
+    let broker = TestBroker::with(&[Topic::default(), other]).await;
+    write(&broker, 5, 0).await;
+    write(&broker, 6, 0).await;
+    end(&broker, 5, true).await;
     let topic = |name: &str| TopicRequest {
         name: name.to_owned(),
         partition_indexes: vec![0],
@@ -186,7 +186,7 @@ async fn producers_are_described_by_the_leader() {
     let request = DescribeProducersRequest {
         topics: vec![topic("orders"), topic("elsewhere"), topic("gone")],
     };
-    let answer = describe_producers(&desk.client(), request, 0).await;
+    let answer = describe_producers(&broker.client(), request, 0).await;
     let of = |topic: usize| &answer.topics[topic].partitions[0];
     let producers = &of(0).active_producers;
     let told = |it: &ProducerState| {

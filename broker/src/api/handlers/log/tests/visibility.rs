@@ -20,22 +20,22 @@ async fn latest(cx: &Context) -> i64 {
 
 #[tokio::test]
 async fn an_acknowledged_record_is_visible_on_every_connection() {
-    let desk = Desk::with(&[Topic::default()]).await;
+    let broker = TestBroker::with(&[Topic::default()]).await;
     for offset in 0..20 {
         let request = ProduceRequest {
             timeout_ms: 0,
             ..produce_request("orders", 0, 1, batch(&["x"]))
         };
-        let response = only(settle(produce(&desk.client(), request, PRODUCE).await).await);
+        let response = only(settle(produce(&broker.client(), request, PRODUCE).await).await);
         assert_eq!((response.error_code, response.base_offset), (0, offset));
-        assert_eq!(latest(&desk.client()).await, offset + 1);
+        assert_eq!(latest(&broker.client()).await, offset + 1);
     }
 }
 
 #[tokio::test]
 async fn a_read_sees_what_its_connection_produced_before() {
-    let desk = Desk::with(&[Topic::default()]).await;
-    let cx = desk.client();
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let cx = broker.client();
     let mut end = 0;
     for acks in [0, 1, -1] {
         let send = || {

@@ -5,8 +5,8 @@ use kuorum_metadata::record::{ConfigResource, PartitionChange};
 use kuorum_protocol::BrokerId;
 
 use super::*;
+use crate::coordinators::transactions::PATIENCE;
 use crate::testing::{change, leader_change, topic_id};
-use crate::transactions::PATIENCE;
 
 /// One partition has no leader for a while, one too few replicas, and one is deleted.
 #[tokio::test]
@@ -36,12 +36,12 @@ async fn an_outcome_is_told_until_every_partition_that_is_left_has_it() {
     };
     let lost = leader_change("orders", None, 1);
     let harm = vec![MetadataRecord::PartitionChange(shrunk), deleted, lost];
-    office.desk.learn(harm).await;
+    office.broker.learn(harm).await;
     assert_eq!(office.end(me, true, 5).await.0, 0, "the outcome is decided");
-    office.desk.tell_partitions().await;
+    office.broker.tell_partitions().await;
 
     let led = leader_change("orders", Some(1), 2);
-    office.desk.learn(vec![led]).await;
+    office.broker.learn(vec![led]).await;
     let stable = async {
         while office.ends() != (2, 2) {
             tokio::task::yield_now().await;
@@ -56,7 +56,7 @@ async fn an_outcome_is_told_until_every_partition_that_is_left_has_it() {
         name: "min.insync.replicas".to_owned(),
         value: Some("1".to_owned()),
     };
-    office.desk.learn(vec![enough]).await;
+    office.broker.learn(vec![enough]).await;
     office.until("CompleteCommit").await;
     assert_eq!(
         office.add(next(me), &[0], 3).await,
@@ -79,13 +79,13 @@ async fn a_leader_does_not_wait_for_a_coordinator_that_is_lost() {
     };
     let partitions = [("orders".to_owned(), [0].into())].into();
     let asked = office
-        .desk
-        .rooms
+        .broker
+        .services
         .verifier
         .ask(ID, who, partitions, Wish::Add);
     let lost = async {
         let moved = leader_change("__transaction_state", Some(3), 1);
-        office.desk.learn(vec![moved]).await;
+        office.broker.learn(vec![moved]).await;
     };
     let began = Instant::now();
     let (told, ()) = tokio::join!(asked, lost);

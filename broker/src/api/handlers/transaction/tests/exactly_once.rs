@@ -44,7 +44,7 @@ impl Office {
     /// The follower asks for what comes from there on. Returns whether there is something, and the
     /// high watermark.
     async fn follow(&self, from: i64) -> (bool, i64) {
-        let answer = fetch(&self.desk.internal(), follower_fetch(from), 15).await;
+        let answer = fetch(&self.broker.internal(), follower_fetch(from), 15).await;
         let partition = &answer.responses[0].partitions[0];
         let is_more = partition.records.as_ref().is_some_and(|it| !it.is_empty());
         (is_more, partition.high_watermark)
@@ -71,7 +71,7 @@ async fn a_record_that_is_sent_again_is_there_once_if_it_has_a_number() {
                 let id = ProducerId(producer.producer_id);
                 record = record.producer(id, ProducerEpoch(0), Sequence(sequence));
             }
-            let now = office.desk.rooms.clock.now().wall;
+            let now = office.broker.services.clock.now().wall;
             let record = record.push(now, None, Some(b"Rp50,000"), &[]).build();
             let told = office.write_at(None, record, -1, 12).await;
             assert_eq!(told, (ErrorCode::None, offset), "{is_numbered}");

@@ -123,7 +123,7 @@ async fn what_makes_no_sense_is_refused_by_a_broker_that_does_not_coordinate_it_
 #[tokio::test]
 async fn a_second_producer_aborts_what_the_first_began_and_fences_it() {
     let office = Office::open().await;
-    office.desk.tell_partitions().await;
+    office.broker.tell_partitions().await;
     let first = office.producer().await;
     let written = office.write(Some(ID), office.batch(first, 0), 12).await;
     assert_eq!(written, ErrorCode::None);
@@ -155,7 +155,12 @@ async fn who_has_a_transaction_open_writes_nothing_beside_it() {
     assert_eq!(begun, ErrorCode::None);
     let plain = BatchBuilder::new(Codec::None)
         .producer(me.id, me.epoch, Sequence(1))
-        .push(office.desk.rooms.clock.now().wall, None, Some(b"v"), &[])
+        .push(
+            office.broker.services.clock.now().wall,
+            None,
+            Some(b"v"),
+            &[],
+        )
         .build();
     for version in [10, 11, 12] {
         let told = office.write(Some(ID), plain.clone(), version).await;

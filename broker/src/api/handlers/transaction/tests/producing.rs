@@ -11,8 +11,8 @@ use kuorum_protocol::messages::write_txn_markers::{
 use kuorum_protocol::record::{BatchBuilder, Codec};
 
 use super::*;
-use crate::dispatch::Answer;
-use crate::handlers::log::write_txn_markers::write_txn_markers;
+use crate::api::handlers::log::write_txn_markers::write_txn_markers;
+use crate::api::reply::Reply;
 use crate::testing::{ME, topic_id};
 
 impl Office {
@@ -20,7 +20,7 @@ impl Office {
         BatchBuilder::new(Codec::None)
             .producer(who.id, who.epoch, Sequence(sequence))
             .transactional()
-            .push(self.desk.rooms.clock.now().wall, None, Some(b"v"), &[])
+            .push(self.broker.services.clock.now().wall, None, Some(b"v"), &[])
             .build()
     }
 
@@ -71,8 +71,8 @@ impl Office {
         let request = WriteTxnMarkersRequest {
             markers: vec![marker],
         };
-        let answer = write_txn_markers(&self.desk.internal(), request, 2).await;
-        let Answer::Later(answer) = answer else {
+        let answer = write_txn_markers(&self.broker.internal(), request, 2).await;
+        let Reply::Later(answer) = answer else {
             panic!("the replicas are waited for");
         };
         let answer = answer.await;
@@ -81,7 +81,7 @@ impl Office {
 
     /// Where the log of `orders` ends, and up to where it may be read.
     pub(super) fn ends(&self) -> (i64, i64) {
-        let replicas = &self.desk.rooms.replicas;
+        let replicas = &self.broker.services.replicas;
         let hosted = replicas.get(topic_id("orders"), 0).expect("it is here");
         hosted.with(|it, _| (it.log().end_offset().0, it.last_stable_offset().0))
     }
@@ -190,6 +190,6 @@ async fn older_clients_may_be_trusted() {
         name: "transaction.partition.verification.enable".to_owned(),
         value: Some("false".to_owned()),
     };
-    office.desk.learn(vec![setting]).await;
+    office.broker.learn(vec![setting]).await;
     assert_eq!(office.write(Some(ID), batch, 9).await, ErrorCode::None);
 }

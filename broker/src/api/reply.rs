@@ -1,0 +1,117 @@
+//! What a handler returns, and how it is encoded for the connection.
+
+use std::future::Future;
+use std::io;
+use std::os::fd::BorrowedFd;
+use std::pin::Pin;
+
+use kuorum_protocol::api_key::ApiKey;
+use kuorum_protocol::frame;
+use kuorum_protocol::message::Message;
+use kuorum_storage::FileRange;
+use kuorum_transport::{FilePart, Outcome, Response};
+
+use crate::metrics::ErrorCounts;
+use crate::replicas::disk_threads::spare_a_worker;
+
+/// The result of a handler.
+pub enum Reply<R> {
+    /// A response that is ready to send.
+    Now(R),
+    /// A response and, for each of its records fields, an optional file range to send in its place.
+    WithRanges(R, Vec<Option<FileRange>>),
+    /// A deferred response. The work that must be ordered is done, and the rest may overlap later
+    /// requests on the connection.
+    Later(Pin<Box<dyn Future<Output = R> + Send>>),
+    /// The client expects no response.
+    Silent,
+    /// Close the connection to signal an error. The string is the reason to log.
+    Close(String),
+}
+
+impl<R: std::fmt::Debug> std::fmt::Debug for Reply<R> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Now(response) => f.debug_tuple("Now").field(response).finish(),
+            Self::WithRanges(response, _) => f.debug_tuple("WithRanges").field(response).finish(),
+            Self::Later(_) => f.write_str("Later"),
+            Self::Silent => f.write_str("Silent"),
+            Self::Close(why) => f.debug_tuple("Close").field(why).finish(),
+        }
+    }
+}
+
+/// A handler's return type: a response, or a [`Reply`] that may hold one.
+pub trait IntoReply {
+    /// The response message type.
+    type Response: Message + Send + 'static;
+
+    /// Converts the handler's return value.
+    fn into_reply(self) -> Reply<Self::Response>;
+}
+
+impl<M: Message + Send + 'static> IntoReply for M {
+    type Response = M;
+
+    fn into_reply(self) -> Reply<M> {
+        Reply::Now(self)
+    }
+}
+
+impl<M: Message + Send + 'static> IntoReply for Reply<M> {
+    type Response = M;
+
+    fn into_reply(self) -> Self {
+        self
+    }
+}
+
+/// Encodes a handler's response and counts the error codes in it.
+pub fn encode<A: IntoReply>(
+    api: ApiKey,
+    version: i16,
+    correlation_id: i32,
+    errors: ErrorCounts,
+    reply: A,
+) -> Outcome {
+    let respond = move |response: &A::Response, ranges: Vec<Option<FileRange>>| {
+        response.errors(&mut |code| errors.count(code));
+        let gaps = ranges.iter().map(|range| range.as_ref().map(|it| it.size));
+        match frame::encode_response_with_gaps(version, correlation_id, response, gaps.collect()) {
+            Ok(mut runs) => {
+                let parts = runs.remove(0);
+                let files = ranges.into_iter().flatten();
+                let files = files
+                    .map(|it| Box::new(FileRangePart(it)) as _)
+                    .zip(runs)
+                    .collect();
+                Outcome::Reply(Response { parts, files })
+            }
+            Err(error) => Outcome::Close(format!("cannot encode {api} version {version}: {error}")),
+        }
+    };
+    match reply.into_reply() {
+        Reply::Now(response) => respond(&response, Vec::new()),
+        Reply::WithRanges(response, ranges) => respond(&response, ranges),
+        Reply::Later(pending) => {
+            Outcome::Later(Box::pin(async move { respond(&pending.await, Vec::new()) }))
+        }
+        Reply::Silent => Outcome::Silent,
+        Reply::Close(why) => Outcome::Close(why),
+    }
+}
+
+#[derive(Debug)]
+struct FileRangePart(FileRange);
+
+impl FilePart for FileRangePart {
+    fn size(&self) -> usize {
+        self.0.size
+    }
+
+    fn send(&self, to: BorrowedFd<'_>, sent: usize) -> io::Result<usize> {
+        // The range was in the page cache when it was located, but may have been evicted by the
+        // time a slow client reads it.
+        spare_a_worker(|| self.0.send(to, sent))
+    }
+}

@@ -1,0 +1,86 @@
+//! The components that request handlers use.
+
+use std::sync::Arc;
+
+use kuorum_transport::Clock;
+use tokio::sync::Semaphore;
+
+use crate::api::authorizer::Authorizer;
+use crate::api::fetch_memory::FetchMemory;
+use crate::api::fetch_session::FetchSessions;
+use crate::api::follower_session::FollowerSessions;
+use crate::api::topic_limits::TopicLimits;
+use crate::cluster::producer_ids::ProducerIds;
+use crate::cluster::{ClusterServices, ControllerClient, Membership, MetadataCache};
+use crate::config::BrokerConfig;
+use crate::coordinators::Coordinators;
+use crate::coordinators::groups::Groups;
+use crate::coordinators::services::CoordinatorServices;
+use crate::coordinators::transactions::Transactions;
+use crate::coordinators::transactions::verifier::Verifier;
+use crate::loggers::Loggers;
+use crate::metrics::Metrics;
+use crate::replicas::ReplicaServices;
+use crate::replicas::replica_manager::ReplicaManager;
+use crate::replicas::salvage::Salvage;
+
+/// The components of one broker, shared by all its connections.
+#[derive(Debug)]
+pub struct BrokerServices {
+    pub config: Arc<BrokerConfig>,
+    pub clock: Clock,
+    /// This process as a member of its cluster: its id and broker epoch.
+    pub membership: Arc<Membership>,
+    pub metadata: Arc<MetadataCache>,
+    pub replicas: Arc<ReplicaManager>,
+    pub controllers: ControllerClient,
+    pub coordinators: Arc<Coordinators<Groups>>,
+    pub transactions: Arc<Coordinators<Transactions>>,
+    pub verifier: Arc<Verifier>,
+    pub producer_ids: Arc<ProducerIds>,
+    pub sessions: FetchSessions,
+    pub follower_sessions: FollowerSessions,
+    pub fetch_memory: Arc<FetchMemory>,
+    pub topic_limits: TopicLimits,
+    /// Limits how many requests decompress batches concurrently.
+    pub unpacking: Semaphore,
+    pub metrics: Arc<Metrics>,
+    pub salvage: Arc<Salvage>,
+    pub authorizer: Authorizer,
+    pub loggers: Loggers,
+}
+
+impl BrokerServices {
+    pub(crate) fn new(
+        config: &Arc<BrokerConfig>,
+        clock: Clock,
+        metrics: Arc<Metrics>,
+        loggers: Loggers,
+        cluster: &ClusterServices,
+        replicas: &ReplicaServices,
+        coordinators: &CoordinatorServices,
+    ) -> Self {
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        Self {
+            config: Arc::clone(config),
+            clock,
+            membership: Arc::clone(&cluster.membership),
+            metadata: Arc::clone(&cluster.metadata),
+            replicas: Arc::clone(&replicas.manager),
+            controllers: cluster.controllers.clone(),
+            coordinators: Arc::clone(&coordinators.groups),
+            transactions: Arc::clone(&coordinators.transactions),
+            verifier: Arc::clone(&coordinators.verifier),
+            producer_ids: Arc::clone(&cluster.producer_ids),
+            sessions: FetchSessions::new(config.fetch_session_slots),
+            follower_sessions: FollowerSessions::default(),
+            fetch_memory: FetchMemory::new(config.fetch_memory_max_bytes),
+            topic_limits: TopicLimits::default(),
+            unpacking: Semaphore::new(processors),
+            metrics,
+            salvage: Arc::clone(&replicas.salvage),
+            authorizer: Authorizer,
+            loggers,
+        }
+    }
+}

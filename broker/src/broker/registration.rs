@@ -1,0 +1,100 @@
+//! Builds the broker's registration from its logs and its configuration, and keeps it registered.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kuorum_metadata::config_def::{self, ListenAddress};
+use kuorum_metadata::control::office;
+use kuorum_partition::replica_set::Opened;
+use kuorum_transport::descriptors;
+use tokio_util::sync::CancellationToken;
+
+use crate::api::services::BrokerServices;
+use crate::cluster::lifecycle::{Introduction, Lifecycle};
+use crate::cluster::{self, ControllerClient};
+use crate::config::{BrokerConfig, INTERNAL};
+
+/// Warns about cluster-wide settings for which this broker's config file differs from the value
+/// that the controllers recorded.
+fn compare_file(services: &BrokerServices) {
+    let file = services.config.cluster_values();
+    for difference in office::differences(&services.metadata.image(), &file) {
+        let built_in = config_def::file_key(&difference.name).and_then(|key| key.default_value());
+        let holds = difference.recorded.as_deref().or(built_in);
+        // A key that the file omits takes the cluster's value, so it is not a conflict.
+        if difference.file.is_some() && difference.file.as_deref() != holds {
+            tracing::warn!(
+                key = difference.name,
+                file = difference.file,
+                cluster = holds,
+                "this broker's file differs from what the active controller has recorded, which holds"
+            );
+        }
+    }
+}
+
+/// Runs the broker's cluster membership, from the initial metadata catch-up to controlled shutdown.
+pub(super) async fn run(
+    services: Arc<BrokerServices>,
+    controllers: ControllerClient,
+    opened: Opened,
+    leave: CancellationToken,
+) {
+    // The cluster metadata is needed to determine which replicas are not intact.
+    tokio::select! {
+        () = leave.cancelled() => return,
+        () = services.metadata.caught_up() => {}
+    }
+    let logs = services
+        .replicas
+        .log_states(&opened, &services.metadata.image());
+    let some_offline = !services.replicas.log_dirs().all_work();
+    let directories = services.replicas.log_dirs().directories();
+    let config = &services.config;
+    let lifecycle = Lifecycle {
+        controllers,
+        cache: Arc::clone(&services.metadata),
+        membership: Arc::clone(&services.membership),
+        introduction: Introduction {
+            listeners: config.advertised_listeners.clone(),
+            http: http_address(config),
+            rack: config.rack.clone(),
+            directories: directories
+                .into_iter()
+                .filter(|(_, works)| *works)
+                .map(|(directory, _)| directory)
+                .collect(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            logs,
+            some_offline,
+            replica_limit: Some(descriptors::for_replicas()),
+        },
+        heartbeat_interval: config.heartbeat_interval,
+        shutdown_patience: match config.controlled_shutdown_enable {
+            true => config.controlled_shutdown_timeout,
+            false => Duration::ZERO,
+        },
+    };
+    let compare = async {
+        tokio::select! {
+            () = leave.cancelled() => {}
+            // No values are recorded until a controller has become active.
+            () = cluster::joined(&services.membership, &services.metadata) => compare_file(&services),
+        }
+        drop(services);
+    };
+    tokio::join!(lifecycle.run(leave.clone()), compare);
+}
+
+/// Returns the advertised address of `http.listener`. A wildcard host is replaced with the
+/// advertised host of the INTERNAL listener.
+fn http_address(config: &BrokerConfig) -> String {
+    let bound = &config.http_listener;
+    let mut advertised = config.advertised_listeners.iter();
+    let host = match advertised.find(|listener| listener.name == INTERNAL) {
+        Some(listener) if bound.is_unspecified() => listener.host.clone(),
+        _ => bound.host.clone(),
+    };
+    let port = bound.port;
+    ListenAddress { host, port }.to_string()
+}

@@ -1,0 +1,83 @@
+//! Creates the group and transaction coordinators, and starts their tasks.
+
+use std::sync::Arc;
+
+use kuorum_transport::{Clock, Supervisor};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use super::Coordinators;
+use super::groups::Groups;
+use super::transactions::Transactions;
+use super::transactions::markers::{Decided, MarkerSender};
+use super::transactions::verifier::Verifier;
+use crate::cluster::ClusterServices;
+use crate::config::BrokerConfig;
+use crate::replicas::replica_manager::ReplicaManager;
+
+/// A broker's coordinators.
+#[derive(Debug)]
+pub(crate) struct CoordinatorServices {
+    pub groups: Arc<Coordinators<Groups>>,
+    pub transactions: Arc<Coordinators<Transactions>>,
+    pub verifier: Arc<Verifier>,
+    pub markers: Arc<MarkerSender>,
+    /// The transactions whose markers are yet to be sent.
+    pub decided: mpsc::UnboundedReceiver<Decided>,
+}
+
+impl CoordinatorServices {
+    /// Creates the coordinators, with no shard loaded yet.
+    pub fn new(
+        config: &BrokerConfig,
+        clock: &Clock,
+        cluster: &ClusterServices,
+        replicas: &Arc<ReplicaManager>,
+    ) -> Self {
+        let me = config.node_id;
+        let metadata = || Arc::clone(&cluster.metadata);
+        let groups = Groups {
+            settings: config.groups(),
+        };
+        let groups = Coordinators::new(me, clock.clone(), groups, metadata(), Arc::clone(replicas));
+        let (transactions, decided) = Transactions::new(config.transactions());
+        let transactions = Arc::new(Coordinators::new(
+            me,
+            clock.clone(),
+            transactions,
+            metadata(),
+            Arc::clone(replicas),
+        ));
+        Self {
+            groups: Arc::new(groups),
+            verifier: Arc::new(Verifier {
+                me,
+                metadata: metadata(),
+                coordinators: Arc::clone(&transactions),
+                producer_ids: Arc::clone(&cluster.producer_ids),
+                peers: Arc::clone(&cluster.peers),
+            }),
+            markers: Arc::new(MarkerSender {
+                me,
+                metadata: metadata(),
+                coordinators: Arc::clone(&transactions),
+                peers: Arc::clone(&cluster.peers),
+            }),
+            transactions,
+            decided,
+        }
+    }
+
+    /// Spawns the background tasks, which run until `stop` is cancelled.
+    pub fn start(self, supervisor: &Supervisor, stop: &CancellationToken) {
+        supervisor.spawn("group coordinator", self.groups.run(stop.clone()));
+        supervisor.spawn(
+            "transaction coordinator",
+            self.transactions.run(stop.clone()),
+        );
+        supervisor.spawn(
+            "transaction marker sender",
+            self.markers.run(self.decided, stop.clone()),
+        );
+    }
+}

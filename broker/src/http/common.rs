@@ -1,0 +1,63 @@
+//! The state and the helpers that all HTTP routes share.
+
+use std::ops::Deref;
+use std::sync::{Arc, Weak};
+
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Json, Response};
+use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, Reply, RpcError};
+use serde::Serialize;
+
+use super::group_watch::GroupWatch;
+use crate::api::services::BrokerServices;
+
+/// The components that the routes use.
+#[derive(Debug)]
+pub(crate) struct HttpServices {
+    pub broker: Arc<BrokerServices>,
+    pub group_watch: Arc<GroupWatch>,
+}
+
+impl Deref for HttpServices {
+    type Target = BrokerServices;
+
+    fn deref(&self) -> &BrokerServices {
+        &self.broker
+    }
+}
+
+/// The routes' state. It is weak, so that a slow client cannot keep the logs from closing.
+pub(crate) type WeakServices = State<Weak<HttpServices>>;
+
+/// Returns the 503 response sent during shutdown.
+pub(crate) fn going_down() -> Response {
+    (StatusCode::SERVICE_UNAVAILABLE, "going down\n").into_response()
+}
+
+/// Encodes a result or an error as a JSON response.
+pub(crate) fn reply<T: Serialize>(result: Result<T, RpcError>) -> Response {
+    Json(match result {
+        Ok(answer) => Reply::Ok(answer),
+        Err(refusal) => Reply::Err(refusal),
+    })
+    .into_response()
+}
+
+/// Whether the request carries this cluster's id.
+pub(crate) fn is_of(services: &BrokerServices, headers: &HeaderMap) -> bool {
+    let cluster = headers.get(HEADER_CLUSTER_ID);
+    cluster.and_then(|id| id.to_str().ok()) == Some(services.config.cluster_id.as_str())
+}
+
+/// Returns the 403 response for a write request without this cluster's id.
+pub(crate) fn stranger() -> Response {
+    (StatusCode::FORBIDDEN, "not of this cluster\n").into_response()
+}
+
+/// Decodes a hex-encoded name. Names are sent in hex because they may contain any character.
+pub(crate) fn unhex(text: &str) -> Option<String> {
+    let digits = text.as_bytes().chunks(2);
+    let bytes = digits.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());
+    String::from_utf8(bytes.collect::<Option<Vec<u8>>>()?).ok()
+}

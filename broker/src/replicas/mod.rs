@@ -1,0 +1,182 @@
+//! This broker's replicas at runtime: disk threads, fetching from leaders, ISR changes, retention,
+//! compaction and salvage. The decisions are made in `kuorum_partition`.
+
+pub mod alter_partition;
+pub mod assign_directories;
+pub mod disk_threads;
+pub mod disk_watch;
+pub mod hosted;
+pub mod log_cleaner;
+pub mod log_maintenance;
+pub mod metadata_follower;
+pub mod parked_fetch;
+pub mod replica_fetcher;
+pub mod replica_manager;
+pub mod salvage;
+pub mod throttle;
+
+use std::sync::Arc;
+
+use kuorum_partition::replica_set::Defaults;
+use kuorum_storage::{AnyDir, Flusher, LogDirs};
+use kuorum_transport::{Clock, Dialing, Supervisor};
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+use crate::cluster::ClusterServices;
+use crate::cluster::control_runtime::ControlRuntime;
+use crate::config::BrokerConfig;
+use crate::metrics::Metrics;
+use alter_partition::IsrProposals;
+use assign_directories::Placements;
+use log_cleaner::LogCleaner;
+use metadata_follower::MetadataFollower;
+use replica_fetcher::{FetchLimits, Fetchers};
+use replica_manager::{Dependencies, ReplicaManager};
+use salvage::{Salvage, SalvageLimits};
+
+/// The components that store and replicate a broker's partitions.
+#[derive(Debug)]
+pub(crate) struct ReplicaServices {
+    pub manager: Arc<ReplicaManager>,
+    pub salvage: Arc<Salvage>,
+    #[cfg(test)]
+    pub fetchers: Arc<Fetchers>,
+    proposals: Arc<IsrProposals>,
+    placements: Arc<Placements>,
+    clock: Clock,
+}
+
+impl ReplicaServices {
+    /// Creates the components, with no log opened yet. Fetchers are spawned under `supervisor` as
+    /// they are needed, and run until `stop` is cancelled.
+    pub fn new(
+        config: &BrokerConfig,
+        clock: &Clock,
+        metrics: &Arc<Metrics>,
+        cluster: &ClusterServices,
+        (log_dirs, flusher): (LogDirs<AnyDir>, Flusher),
+        network: Arc<dyn Dialing>,
+        (supervisor, stop): (&Supervisor, &CancellationToken),
+    ) -> Self {
+        let limits = FetchLimits {
+            wait_max: config.replica_fetch_wait_max,
+            min_bytes: config.replica_fetch_min_bytes,
+            backoff: config.replica_fetch_backoff,
+            partition_max_bytes: usize::try_from(config.replica_fetch_max_bytes).unwrap_or(0),
+            response_max_bytes: usize::try_from(config.replica_fetch_response_max_bytes)
+                .unwrap_or(0),
+            lag_time_max: config.replica_lag_time_max,
+            several_disks: log_dirs.directories().len() > 1,
+        };
+        let fetchers = Arc::new(Fetchers::new(
+            clock.clone(),
+            Arc::clone(&cluster.membership),
+            limits,
+            network,
+            (supervisor.clone(), Handle::current()),
+            stop.clone(),
+        ));
+        let limits = SalvageLimits {
+            total_bytes: config.salvage_max_bytes,
+            copy_max: config.salvage_copy_max,
+        };
+        let salvage = Salvage::open(
+            &log_dirs,
+            limits,
+            clock.clone(),
+            Arc::clone(&cluster.events),
+        );
+        let proposals = Arc::new(IsrProposals::default());
+        let placements = Arc::new(Placements::default());
+        let defaults = Defaults {
+            replica_lag_time_max: config.replica_lag_time_max,
+            producer_id_expiration: config.producer_id_expiration,
+        };
+        let dependencies = Dependencies {
+            clock: clock.clone(),
+            metrics: Arc::clone(metrics),
+            flusher,
+            membership: Arc::clone(&cluster.membership),
+            proposals: Arc::clone(&proposals),
+            placements: Arc::clone(&placements),
+            reports: Arc::clone(&cluster.events),
+            fetchers: Arc::clone(&fetchers),
+            salvage: Arc::clone(&salvage),
+        };
+        Self {
+            manager: ReplicaManager::new(log_dirs, defaults, dependencies),
+            salvage,
+            #[cfg(test)]
+            fetchers,
+            proposals,
+            placements,
+            clock: clock.clone(),
+        }
+    }
+
+    /// Spawns the background tasks, which run until `stop` is cancelled.
+    pub fn start(
+        &self,
+        config: &BrokerConfig,
+        cluster: &ClusterServices,
+        metadata_runtime: &ControlRuntime,
+        supervisor: &Supervisor,
+        stop: &CancellationToken,
+    ) {
+        let manager = || Arc::clone(&self.manager);
+        let membership = || Arc::clone(&cluster.membership);
+        let metadata = || Arc::clone(&cluster.metadata);
+        let controllers = || cluster.controllers.clone();
+
+        let follower = MetadataFollower {
+            controllers: metadata_runtime.client(&cluster.controllers),
+            cache: metadata(),
+            replicas: manager(),
+            membership: membership(),
+        };
+        let task = follower.run(stop.clone());
+        supervisor.spawn_on("metadata follower", task, metadata_runtime.handle());
+
+        let proposals = Arc::clone(&self.proposals);
+        let task = alter_partition::run(proposals, controllers(), membership(), stop.clone());
+        supervisor.spawn("AlterPartition sender", task);
+
+        let placements = Arc::clone(&self.placements);
+        let task = assign_directories::run(
+            placements,
+            manager(),
+            controllers(),
+            membership(),
+            stop.clone(),
+        );
+        supervisor.spawn("directory assignment sender", task);
+
+        let intervals = log_maintenance::Intervals {
+            checkpoints: config.high_watermark_checkpoint_interval,
+            retention: config.log_retention_check_interval,
+        };
+        let (events, clock) = (Arc::clone(&cluster.events), self.clock.clone());
+        let task = log_maintenance::run(manager(), events, clock, intervals, stop.clone());
+        supervisor.spawn("log maintenance", task);
+
+        let cleaner = LogCleaner {
+            me: config.node_id,
+            clock: self.clock.clone(),
+            metadata: metadata(),
+            replicas: manager(),
+            file: log_cleaner::Settings {
+                backoff: config.log_cleaner_backoff,
+                keys_bytes: config.log_cleaner_dedupe_buffer_bytes,
+                bytes_per_second: config.log_cleaner_io_max_bytes_per_second as f64,
+            },
+        };
+        supervisor.spawn("log cleaner", cleaner.run(stop.clone()));
+
+        let interval = config.log_retention_check_interval;
+        let task = Arc::clone(&self.salvage).run(metadata(), interval, stop.clone());
+        supervisor.spawn("salvage retention", task);
+
+        supervisor.spawn("disk monitor", manager().watch_disks(stop.clone()));
+    }
+}
