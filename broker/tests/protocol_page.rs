@@ -11,7 +11,7 @@ use kuorum_broker::api::handlers::TABLE;
 const INTRODUCTION: &str = "\
 # The protocol
 
-What a broker serves, as its ApiVersions says it. This page is made from the API table in `broker/src/handlers/mod.rs`;
+What a broker serves, as its ApiVersions says it. This page is made from the API table in `broker/src/api/handlers/mod.rs`;
 a test compares the two.
 
 *Advertised* is what a client is told; *read* is what is answered. They differ where old clients switch a feature on only
