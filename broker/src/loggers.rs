@@ -35,8 +35,10 @@ const LISTED: &[&str] = &[
     "kuorum_transport::descriptors",
     "kuorum_transport::http",
     "kuorum_transport::logging",
+    "kuorum_transport::sasl",
     "kuorum_transport::server",
     "kuorum_transport::supervisor",
+    "kuorum_transport::tls",
 ];
 
 /// The logger of `kuorum_partition`, which is not one of this crate's modules.

@@ -122,7 +122,7 @@ impl Link {
         let connection = network
             .dial(address, Some(&config.client_id), deadline)
             .await?;
-        connection.limit_answers(config.receive_message_max_bytes);
+        connection.limit_responses(config.receive_message_max_bytes);
         let request = ApiVersionsRequest {
             client_software_name: "kuorum".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -214,7 +214,7 @@ impl Link {
         deadline: Instant,
     ) -> Result<(), ClientError> {
         let version = self.version(Q::API)?;
-        Ok(self.connection.tell(version, request, deadline).await?)
+        Ok(self.connection.send(version, request, deadline).await?)
     }
 }
 

@@ -198,7 +198,7 @@ impl Service for Dispatch {
         }
     }
 
-    fn patience(&self, session: &Session) -> Option<Duration> {
+    fn idle_timeout(&self, session: &Session) -> Option<Duration> {
         session.has_offsets.then_some(PATIENCE_WITH_OFFSETS)
     }
 

@@ -114,4 +114,8 @@ impl FilePart for FileRangePart {
         // time a slow client reads it.
         spare_a_worker(|| self.0.send(to, sent))
     }
+
+    fn read(&self, into: &mut [u8], sent: usize) -> io::Result<usize> {
+        spare_a_worker(|| self.0.read_at(into, sent))
+    }
 }

@@ -89,7 +89,7 @@ async fn ready(State(services): WeakServices, Query(query): Query<ReadyQuery>) -
         return going_down();
     };
     let phase = services.membership.phase();
-    query.answer(&[
+    query.respond(&[
         ("registered", phase.epoch.is_some()),
         ("unfenced", phase.unfenced),
         (

@@ -887,7 +887,7 @@ async fn ask(
     };
     let answer = match request {
         Request::Fetch(request, wait) => connection
-            .call_while_heard(
+            .call_with_read_timeout(
                 FETCH_VERSION,
                 &request,
                 Instant::now() + wait + ANSWER_PATIENCE,

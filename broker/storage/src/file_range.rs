@@ -37,6 +37,16 @@ impl FileRange {
         self.file
             .send_at(to, self.size - sent, self.position + sent as u64)
     }
+
+    /// Reads the bytes after the first `sent`, for a connection that cannot use `sendfile`.
+    ///
+    /// # Errors
+    /// Any disk error.
+    pub fn read_at(&self, into: &mut [u8], sent: usize) -> io::Result<usize> {
+        let length = into.len().min(self.size - sent);
+        self.file
+            .read_at(&mut into[..length], self.position + sent as u64)
+    }
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ const WRITE_QUEUE: usize = 64;
 const MAX_IN_FLIGHT: usize = 4096;
 
 /// The minimum response size: just a correlation id.
-const LEAST_RESPONSE: usize = 4;
+const MIN_RESPONSE: usize = 4;
 
 /// The maximum response size. This is the length field's limit, because the largest record size is
 /// unknown. Memory is allocated only as bytes arrive.
@@ -40,6 +40,29 @@ const MAX_RESPONSE: usize = i32::MAX as usize;
 
 /// A request in parts, so that its records need not be copied.
 type Frame = Vec<Bytes>;
+
+/// An entry in the write queue.
+#[derive(Debug)]
+enum Outgoing {
+    Frame(Frame),
+    /// Only frames from this queue are written until it closes.
+    Exclusive(mpsc::Receiver<Outgoing>),
+}
+
+/// A TLS handshake or SASL login was rejected, by either side.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct AuthenticationError(String);
+
+impl AuthenticationError {
+    pub(crate) fn io(why: String) -> io::Error {
+        io::Error::new(io::ErrorKind::PermissionDenied, Self(why))
+    }
+
+    fn is_in(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|inner| inner.is::<Self>())
+    }
+}
 
 /// Why a call failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -54,14 +77,21 @@ pub enum CallError {
     #[error("cannot connect: {0}")]
     Connect(Arc<io::Error>),
     /// The request was not sent because too many are in flight.
-    #[error("too many requests are under way on one connection")]
+    #[error("too many requests are in flight on one connection")]
     Busy,
     /// The request was not sent because it cannot be encoded at this version.
     #[error("cannot encode the request: {0}")]
     Encode(Arc<str>),
     /// The response could not be decoded.
-    #[error("cannot decode the answer: {0}")]
+    #[error("cannot decode the response: {0}")]
     Decode(Arc<str>),
+}
+
+impl CallError {
+    /// Whether a TLS handshake or SASL login was rejected. Retrying is unlikely to help.
+    pub fn is_authentication_failure(&self) -> bool {
+        matches!(self, Self::Connect(error) if AuthenticationError::is_in(error))
+    }
 }
 
 /// A connection to a broker. Clones share it; it closes when the last one is dropped.
@@ -80,12 +110,17 @@ impl Watch {
         let held = self.0.upgrade();
         held.is_some_and(|shared| lock(&shared.waiting).closed.is_some())
     }
+
+    /// Returns the connection, unless all its handles have been dropped.
+    pub(crate) fn upgrade(&self) -> Option<Connection> {
+        self.0.upgrade().map(|shared| Connection { shared })
+    }
 }
 
 #[derive(Debug)]
 struct Shared {
     client_id: Option<String>,
-    outgoing: mpsc::Sender<Frame>,
+    outgoing: mpsc::Sender<Outgoing>,
     waiting: Arc<Mutex<Waiting>>,
     stop: CancellationToken,
 }
@@ -103,28 +138,28 @@ struct Waiting {
     /// Why the connection closed. Once this is set, no callers are waiting.
     closed: Option<CallError>,
     /// When bytes were last received.
-    heard: Option<Instant>,
+    last_read: Option<Instant>,
     /// The connection is closed when an incomplete response exceeds this many bytes.
-    answer_limit: Option<usize>,
+    response_limit: Option<usize>,
 }
 
 /// The timeouts of one call.
 #[derive(Clone, Copy, Debug)]
-struct Patience {
-    /// The deadline for the whole response or, if `silence` is set, for its first bytes.
+struct Timeouts {
+    /// The deadline for the whole response or, if `read_timeout` is set, for its first bytes.
     deadline: Instant,
     /// The inactivity timeout. The call outlasts `deadline` while bytes keep arriving at least this
     /// often.
-    silence: Option<Duration>,
+    read_timeout: Option<Duration>,
 }
 
 /// A guard that deregisters a caller when its call ends for any reason.
-struct Place<'a> {
+struct Registration<'a> {
     waiting: &'a Mutex<Waiting>,
     correlation_id: i32,
 }
 
-impl Drop for Place<'_> {
+impl Drop for Registration<'_> {
     fn drop(&mut self) {
         lock(self.waiting).callers.remove(&self.correlation_id);
     }
@@ -155,7 +190,7 @@ impl Connection {
         let (outgoing, queue) = mpsc::channel(WRITE_QUEUE);
         let waiting = Arc::new(Mutex::new(Waiting::default()));
         let stop = CancellationToken::new();
-        tokio::spawn(carry(from, to, queue, Arc::clone(&waiting), stop.clone()));
+        tokio::spawn(drive(from, to, queue, Arc::clone(&waiting), stop.clone()));
         Self {
             shared: Arc::new(Shared {
                 client_id: client_id.map(str::to_owned),
@@ -167,8 +202,8 @@ impl Connection {
     }
 
     /// Closes the connection if an incomplete response exceeds `bytes`.
-    pub fn limit_answers(&self, bytes: usize) {
-        lock(&self.shared.waiting).answer_limit = Some(bytes);
+    pub fn limit_responses(&self, bytes: usize) {
+        lock(&self.shared.waiting).response_limit = Some(bytes);
     }
 
     /// Whether no further call can succeed.
@@ -186,6 +221,25 @@ impl Connection {
         self.shared.stop.cancel();
     }
 
+    /// Returns a token that is cancelled when the connection is closed or dropped on this side.
+    pub(crate) fn stop_token(&self) -> CancellationToken {
+        self.shared.stop.clone()
+    }
+
+    /// Returns a handle whose requests are the only ones written until it is dropped. Other
+    /// requests stay queued, in order.
+    pub(crate) async fn exclusive(&self, deadline: Instant) -> Result<Self, CallError> {
+        let (outgoing, queue) = mpsc::channel(1);
+        self.push(Outgoing::Exclusive(queue), deadline).await?;
+        let shared = Arc::new(Shared {
+            client_id: self.shared.client_id.clone(),
+            outgoing,
+            waiting: Arc::clone(&self.shared.waiting),
+            stop: self.shared.stop.child_token(),
+        });
+        Ok(Self { shared })
+    }
+
     /// Sends `request` at `version` and waits for the response.
     pub async fn call<Q: RequestMessage>(
         &self,
@@ -193,46 +247,46 @@ impl Connection {
         request: &Q,
         deadline: Instant,
     ) -> Result<Q::Response, CallError> {
-        let patience = Patience {
+        let timeouts = Timeouts {
             deadline,
-            silence: None,
+            read_timeout: None,
         };
-        self.ask(version, request, patience).await
+        self.call_within(version, request, timeouts).await
     }
 
     /// Like [`Self::call`], but tolerates large responses and slow links. The response must start
     /// arriving by `deadline`; after that, the call times out only if no bytes arrive for
-    /// `silence`. Any received bytes count, so no other call should be in flight.
-    pub async fn call_while_heard<Q: RequestMessage>(
+    /// `read_timeout`. Any received bytes count, so no other call should be in flight.
+    pub async fn call_with_read_timeout<Q: RequestMessage>(
         &self,
         version: i16,
         request: &Q,
         deadline: Instant,
-        silence: Duration,
+        read_timeout: Duration,
     ) -> Result<Q::Response, CallError> {
-        let patience = Patience {
+        let timeouts = Timeouts {
             deadline,
-            silence: Some(silence),
+            read_timeout: Some(read_timeout),
         };
-        self.ask(version, request, patience).await
+        self.call_within(version, request, timeouts).await
     }
 
-    async fn ask<Q: RequestMessage>(
+    async fn call_within<Q: RequestMessage>(
         &self,
         version: i16,
         request: &Q,
-        patience: Patience,
+        timeouts: Timeouts,
     ) -> Result<Q::Response, CallError> {
-        let mut answer = self
-            .exchange_within(|id| self.frame(version, id, request), patience)
+        let mut response = self
+            .exchange_within(|id| self.frame(version, id, request), timeouts)
             .await?;
         let unreadable = |error: WireError| CallError::Decode(error.to_string().into());
-        frame::decode_response_header(Q::API, version, &mut answer).map_err(unreadable)?;
-        frame::decode_body(version, answer).map_err(unreadable)
+        frame::decode_response_header(Q::API, version, &mut response).map_err(unreadable)?;
+        frame::decode_body(version, response).map_err(unreadable)
     }
 
     /// Sends a request that has no response: Produce with acks=0.
-    pub async fn tell<Q: RequestMessage>(
+    pub async fn send<Q: RequestMessage>(
         &self,
         version: i16,
         request: &Q,
@@ -251,17 +305,17 @@ impl Connection {
         deadline: Instant,
     ) -> Result<ApiVersionsResponse, CallError> {
         const VERSION: i16 = 3;
-        let patience = Patience {
+        let timeouts = Timeouts {
             deadline,
-            silence: None,
+            read_timeout: None,
         };
-        let mut answer = self
-            .exchange_within(|id| self.frame(VERSION, id, request), patience)
+        let mut response = self
+            .exchange_within(|id| self.frame(VERSION, id, request), timeouts)
             .await?;
         let unreadable = |error: WireError| CallError::Decode(error.to_string().into());
-        frame::decode_response_header(ApiKey::ApiVersions, VERSION, &mut answer)
+        frame::decode_response_header(ApiKey::ApiVersions, VERSION, &mut response)
             .map_err(unreadable)?;
-        frame::decode_api_versions_body(VERSION, answer).map_err(unreadable)
+        frame::decode_api_versions_body(VERSION, response).map_err(unreadable)
     }
 
     fn frame<Q: RequestMessage>(
@@ -287,18 +341,18 @@ impl Connection {
         encode: impl FnOnce(i32) -> Result<Bytes, CallError>,
         deadline: Instant,
     ) -> Result<Bytes, CallError> {
-        let patience = Patience {
+        let timeouts = Timeouts {
             deadline,
-            silence: None,
+            read_timeout: None,
         };
-        self.exchange_within(|id| Ok(vec![encode(id)?]), patience)
+        self.exchange_within(|id| Ok(vec![encode(id)?]), timeouts)
             .await
     }
 
     async fn exchange_within(
         &self,
         encode: impl FnOnce(i32) -> Result<Frame, CallError>,
-        patience: Patience,
+        timeouts: Timeouts,
     ) -> Result<Bytes, CallError> {
         let (sender, mut receiver) = oneshot::channel();
         let correlation_id = {
@@ -313,22 +367,24 @@ impl Connection {
             waiting.callers.insert(correlation_id, sender);
             correlation_id
         };
-        let _place = Place {
+        let _registration = Registration {
             waiting: &self.shared.waiting,
             correlation_id,
         };
         let frame = encode(correlation_id)?;
-        let mut deadline = patience.deadline;
+        let mut deadline = timeouts.deadline;
         self.enqueue(frame, deadline).await?;
         loop {
             match timeout_at(deadline, &mut receiver).await {
-                Ok(Ok(answer)) => return Ok(answer),
+                Ok(Ok(response)) => return Ok(response),
                 Ok(Err(_)) => return Err(self.closed_error()),
                 Err(_) => {}
             }
-            let heard = lock(&self.shared.waiting).heard;
-            let silent_at = heard.zip(patience.silence).map(|(at, most)| at + most);
-            match silent_at.filter(|at| *at > deadline) {
+            let last_read = lock(&self.shared.waiting).last_read;
+            let extended = last_read
+                .zip(timeouts.read_timeout)
+                .map(|(at, most)| at + most);
+            match extended.filter(|at| *at > deadline) {
                 Some(at) => deadline = at,
                 None => return Err(CallError::TimedOut),
             }
@@ -352,7 +408,11 @@ impl Connection {
     }
 
     async fn enqueue(&self, frame: Frame, deadline: Instant) -> Result<(), CallError> {
-        match timeout_at(deadline, self.shared.outgoing.send(frame)).await {
+        self.push(Outgoing::Frame(frame), deadline).await
+    }
+
+    async fn push(&self, entry: Outgoing, deadline: Instant) -> Result<(), CallError> {
+        match timeout_at(deadline, self.shared.outgoing.send(entry)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(self.closed_error()),
             Err(_) => Err(CallError::TimedOut),
@@ -379,16 +439,16 @@ fn lock(waiting: &Mutex<Waiting>) -> MutexGuard<'_, Waiting> {
 }
 
 /// Reads and writes frames until the socket fails or the connection is dropped.
-async fn carry(
+async fn drive(
     from: impl AsyncRead + Unpin,
     to: impl AsyncWrite + Unpin,
-    queue: mpsc::Receiver<Frame>,
+    queue: mpsc::Receiver<Outgoing>,
     waiting: Arc<Mutex<Waiting>>,
     stop: CancellationToken,
 ) {
     let why = tokio::select! {
         () = stop.cancelled() => CallError::Closed("closed on this side".into()),
-        why = write_frames(to, queue) => CallError::Closed(why.into()),
+        Err(error) = write_frames(to, queue) => CallError::Closed(error.to_string().into()),
         why = read_frames(from, &waiting) => why,
     };
     let mut waiting = lock(&waiting);
@@ -397,31 +457,43 @@ async fn carry(
     waiting.callers.clear();
 }
 
-async fn write_frames(mut to: impl AsyncWrite + Unpin, mut queue: mpsc::Receiver<Frame>) -> String {
-    let mut batch = Vec::new();
+async fn write_frames(
+    mut to: impl AsyncWrite + Unpin,
+    mut queue: mpsc::Receiver<Outgoing>,
+) -> io::Result<()> {
+    let (mut batch, mut parts) = (Vec::new(), Vec::new());
     while queue.recv_many(&mut batch, WRITE_QUEUE).await > 0 {
-        if let Err(error) = write_all(&mut to, batch.drain(..).flatten()).await {
-            return error.to_string();
+        for entry in batch.drain(..) {
+            match entry {
+                Outgoing::Frame(frame) => parts.extend(frame),
+                Outgoing::Exclusive(mut exclusive) => {
+                    write_all(&mut to, parts.drain(..)).await?;
+                    while let Some(Outgoing::Frame(frame)) = exclusive.recv().await {
+                        write_all(&mut to, frame).await?;
+                    }
+                }
+            }
         }
+        write_all(&mut to, parts.drain(..)).await?;
     }
-    "closed on this side".to_owned()
+    Ok(())
 }
 
 /// A reader that records when bytes arrive and enforces the response size limit.
-struct Heard<'a, R> {
+struct MeteredReader<'a, R> {
     from: R,
     /// The bytes received so far of the next response.
     pending: usize,
     waiting: &'a Mutex<Waiting>,
 }
 
-impl<R: AsyncRead + Unpin> AsyncRead for Heard<'_, R> {
+impl<R: AsyncRead + Unpin> AsyncRead for MeteredReader<'_, R> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let limit = lock(self.waiting).answer_limit;
+        let limit = lock(self.waiting).response_limit;
         if let Some(limit) = limit.filter(|limit| self.pending > *limit) {
             let why = format!("it exceeds receive.message.max.bytes ({limit}); raise that");
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::FileTooLarge, why)));
@@ -430,19 +502,19 @@ impl<R: AsyncRead + Unpin> AsyncRead for Heard<'_, R> {
         let read = Pin::new(&mut self.from).poll_read(context, buffer);
         self.pending += buffer.filled().len() - before;
         if read.is_ready() {
-            lock(self.waiting).heard = Some(Instant::now());
+            lock(self.waiting).last_read = Some(Instant::now());
         }
         read
     }
 }
 
 async fn read_frames(from: impl AsyncRead + Unpin, waiting: &Mutex<Waiting>) -> CallError {
-    let mut from = Heard {
+    let mut from = MeteredReader {
         from,
         pending: 0,
         waiting,
     };
-    let mut reader = FrameReader::new(LEAST_RESPONSE, MAX_RESPONSE).reusing();
+    let mut reader = FrameReader::new(MIN_RESPONSE, MAX_RESPONSE).reusing();
     loop {
         match reader.next(&mut from).await {
             Ok(Some(frame)) => {
@@ -454,6 +526,17 @@ async fn read_frames(from: impl AsyncRead + Unpin, waiting: &Mutex<Waiting>) -> 
                 }
             }
             Ok(None) => return CallError::Closed("closed by the other side".into()),
+            Err(FrameError::Length {
+                looks_like: Some("TLS"),
+                ..
+            }) => {
+                let why = "it speaks TLS; set security.protocol to SSL or SASL_SSL, or use a plaintext Kafka listener";
+                return CallError::Decode(why.into());
+            }
+            // In TLS 1.3, a client learns that its certificate was rejected only when it reads.
+            Err(FrameError::Io(error)) if AuthenticationError::is_in(&error) => {
+                return CallError::Connect(Arc::new(error));
+            }
             Err(error @ FrameError::Length { .. }) => {
                 let why = format!("{error}; check that this address is a plaintext Kafka listener");
                 return CallError::Decode(why.into());
@@ -473,11 +556,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_endless_answer_ends_the_connection_at_the_limit() {
+    async fn an_oversized_response_closes_the_connection_at_the_limit() {
         let (near, mut far) = tokio::io::duplex(64);
         let (from, to) = tokio::io::split(near);
         let connection = Connection::over(from, to, None);
-        connection.limit_answers(1_000);
+        connection.limit_responses(1_000);
         for _ in 0..5 {
             far.write_i32(900).await.expect("each is within the limit");
             far.write_all(&[0; 900]).await.expect("it is taken");
@@ -488,7 +571,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_watch_sees_what_breaks_and_not_what_is_let_go() {
+    async fn a_watch_reports_failed_connections_but_not_dropped_ones() {
         let (near, far) = tokio::io::duplex(64);
         let (from, to) = tokio::io::split(near);
         let broken = Connection::over(from, to, None);
@@ -499,13 +582,13 @@ mod tests {
             tokio::task::yield_now().await;
         }
         drop(broken);
-        assert!(!watch.is_broken(), "it was let go");
+        assert!(!watch.is_broken(), "it was dropped");
 
         let (near, _far) = tokio::io::duplex(64);
         let (from, to) = tokio::io::split(near);
-        let let_go = Connection::over(from, to, None);
-        let watch = let_go.watch();
-        drop(let_go);
+        let dropped = Connection::over(from, to, None);
+        let watch = dropped.watch();
+        drop(dropped);
         assert!(!watch.is_broken());
     }
 
@@ -518,30 +601,30 @@ mod tests {
         let link = tokio::spawn(async move {
             let mut asked = [0_u8; 4];
             far.read_exact(&mut asked).await.expect("a request comes");
-            let mut answer = length.to_be_bytes().to_vec();
-            answer.resize(4 + length as usize, 0);
-            for some in answer[..comes].chunks(10) {
+            let mut response = length.to_be_bytes().to_vec();
+            response.resize(4 + length as usize, 0);
+            for some in response[..comes].chunks(10) {
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 far.write_all(some).await.expect("it is read");
             }
             far
         });
-        let patience = Patience {
+        let timeouts = Timeouts {
             deadline: Instant::now() + Duration::from_secs(3),
-            silence: Some(Duration::from_secs(3)),
+            read_timeout: Some(Duration::from_secs(3)),
         };
-        let answer = connection
-            .exchange_within(|_| Ok(vec![Bytes::from_static(&[0; 4])]), patience)
+        let response = connection
+            .exchange_within(|_| Ok(vec![Bytes::from_static(&[0; 4])]), timeouts)
             .await;
         drop(link.await);
-        answer
+        response
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_answer_is_waited_for_and_a_silent_one_is_not() {
+    async fn a_slow_response_completes_and_a_stalled_one_times_out() {
         let began = Instant::now();
-        let answer = over_a_slow_link(1_000, 1_004).await.expect("it is whole");
-        assert_eq!(answer.len(), 1_000);
+        let response = over_a_slow_link(1_000, 1_004).await.expect("it is whole");
+        assert_eq!(response.len(), 1_000);
         assert!(began.elapsed() >= Duration::from_secs(100));
 
         let began = Instant::now();

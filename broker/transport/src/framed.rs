@@ -21,21 +21,21 @@ const LENGTH_SIZE: usize = 4;
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// The declared length is outside the accepted range.
-    #[error("announced a frame of {length} bytes, {least} to {most} are accepted{}", spoken(*looks_like))]
+    #[error("announced a frame of {length} bytes, {min} to {max} are accepted{}", protocol_hint(*looks_like))]
     Length {
         length: i32,
-        least: usize,
-        most: usize,
+        min: usize,
+        max: usize,
         looks_like: Option<&'static str>,
     },
     /// The peer disconnected in the middle of a frame.
-    #[error("left after {received} of {expected} bytes of a frame")]
+    #[error("disconnected after {received} of {expected} bytes of a frame")]
     Truncated { received: usize, expected: usize },
     #[error("{0}")]
     Io(#[from] io::Error),
 }
 
-fn spoken(looks_like: Option<&'static str>) -> String {
+fn protocol_hint(looks_like: Option<&'static str>) -> String {
     looks_like.map_or_else(String::new, |what| format!("; it speaks {what}"))
 }
 
@@ -46,19 +46,19 @@ pub struct FrameReader {
     /// An empty buffer that shares the last frame's allocation, kept for reuse.
     spare: Option<BytesMut>,
     reuses: bool,
-    least: usize,
-    most: usize,
+    min: usize,
+    max: usize,
 }
 
 impl FrameReader {
-    /// Creates a reader that accepts frames of `least..=most` bytes, excluding the length prefix.
-    pub fn new(least: usize, most: usize) -> Self {
+    /// Creates a reader that accepts frames of `min..=max` bytes, excluding the length prefix.
+    pub fn new(min: usize, max: usize) -> Self {
         Self {
             buffer: BytesMut::new(),
             spare: None,
             reuses: false,
-            least,
-            most,
+            min,
+            max,
         }
     }
 
@@ -80,30 +80,43 @@ impl FrameReader {
         from: &mut R,
     ) -> Result<Option<Bytes>, FrameError> {
         loop {
-            if let Some(frame) = self.cut()? {
+            if let Some(frame) = self.take_frame()? {
                 return Ok(Some(frame));
             }
-            if self.buffer.is_empty() {
-                // While idle, read into a small array inside the future instead of a heap buffer.
-                // Small requests fit in it entirely.
-                let mut first = [0_u8; SMALL];
-                let read = from.read(&mut first).await?;
-                if read == 0 {
-                    return Ok(None);
-                }
-                self.buffer.extend_from_slice(&first[..read]);
-                continue;
-            }
-            if self.buffer.len() == self.buffer.capacity() {
-                self.make_room();
-            }
-            if from.read_buf(&mut self.buffer).await? == 0 {
-                return Err(FrameError::Truncated {
-                    received: self.buffer.len(),
-                    expected: self.expected(),
-                });
+            if !self.fill(from).await? {
+                return Ok(None);
             }
         }
+    }
+
+    /// Reads once. Returns false if the peer closed the connection between frames. Cancel safe.
+    pub(crate) async fn fill<R: AsyncRead + Unpin>(
+        &mut self,
+        from: &mut R,
+    ) -> Result<bool, FrameError> {
+        if self.buffer.is_empty() {
+            // While idle, read into a small array inside the future instead of a heap buffer.
+            // Small requests fit in it entirely.
+            let mut first = [0_u8; SMALL];
+            let read = from.read(&mut first).await?;
+            self.buffer.extend_from_slice(&first[..read]);
+            return Ok(read > 0);
+        }
+        if self.buffer.len() == self.buffer.capacity() {
+            self.grow();
+        }
+        if from.read_buf(&mut self.buffer).await? == 0 {
+            return Err(FrameError::Truncated {
+                received: self.buffer.len(),
+                expected: self.expected(),
+            });
+        }
+        Ok(true)
+    }
+
+    /// Changes the accepted frame sizes, starting with the next frame.
+    pub(crate) fn set_limits(&mut self, min: usize, max: usize) {
+        (self.min, self.max) = (min, max);
     }
 
     /// Returns the number of buffered bytes of the next frame.
@@ -123,22 +136,23 @@ impl FrameReader {
     }
 
     /// Returns the size of the next frame including its length prefix, as far as it is known.
-    fn expected(&self) -> usize {
+    pub(crate) fn expected(&self) -> usize {
         self.announced().unwrap_or(0).max(0) as usize + LENGTH_SIZE
     }
 
-    fn cut(&mut self) -> Result<Option<Bytes>, FrameError> {
+    /// Removes the next frame from the buffer, if it is complete.
+    pub(crate) fn take_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
         let Some(length) = self.announced() else {
             return Ok(None);
         };
         let looks_like = recognise(&length.to_be_bytes());
         let size = usize::try_from(length)
             .ok()
-            .filter(|size| (self.least..=self.most).contains(size) && looks_like.is_none())
+            .filter(|size| (self.min..=self.max).contains(size) && looks_like.is_none())
             .ok_or(FrameError::Length {
                 length,
-                least: self.least,
-                most: self.most,
+                min: self.min,
+                max: self.max,
                 looks_like,
             })?;
         if self.buffer.len() < LENGTH_SIZE + size {
@@ -154,7 +168,7 @@ impl FrameReader {
         Ok(Some(frame))
     }
 
-    fn make_room(&mut self) {
+    fn grow(&mut self) {
         if let Some(mut spare) = self.spare.take()
             && self.expected() > FIRST_READ
             && spare.try_reclaim(self.expected())
@@ -162,7 +176,7 @@ impl FrameReader {
             spare.extend_from_slice(&self.buffer);
             self.buffer = spare;
         } else {
-            self.buffer.reserve(self.room_wanted());
+            self.buffer.reserve(self.growth());
         }
     }
 
@@ -170,7 +184,7 @@ impl FrameReader {
     /// peer cannot claim memory by declaring a false length, and unused space is never touched. The
     /// buffer grows at most sixteenfold per step, so a large frame is moved only once or twice,
     /// while little of it has arrived.
-    fn room_wanted(&self) -> usize {
+    fn growth(&self) -> usize {
         let missing = match self.announced() {
             Some(length) => {
                 (length.max(0) as usize + LENGTH_SIZE).saturating_sub(self.buffer.len())
@@ -260,7 +274,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn hostile_frames() {
+    async fn invalid_frames_are_explained() {
         let rows: [(&[u8], &str); 10] = [
             (&(-1_i32).to_be_bytes(), "announced a frame of -1 bytes"),
             (&0_i32.to_be_bytes(), "announced a frame of 0 bytes"),
@@ -276,8 +290,8 @@ mod tests {
             (b"GET / HTTP/1.1\r\n\r\n", "it speaks HTTP"),
             (b"POST /topics HTTP/1.1\r\n", "it speaks HTTP"),
             (&[0x16, 0x03, 0x01, 0x02, 0x00, 0x01, 0x00], "it speaks TLS"),
-            (&[0, 0, 0, 10, 1, 2, 3], "left after 7 of 14 bytes"),
-            (&[0, 0], "left after 2 of 4 bytes"),
+            (&[0, 0, 0, 10, 1, 2, 3], "disconnected after 7 of 14 bytes"),
+            (&[0, 0], "disconnected after 2 of 4 bytes"),
         ];
         for (input, expected) in rows {
             let error = read_all(input).await.expect_err(expected).to_string();
@@ -310,7 +324,7 @@ mod tests {
                 assert_eq!(read.as_deref(), Some(&frame[..]));
             }
             assert!(matches!(reader.next(&mut receiver).await, Ok(None)));
-            assert_eq!(reader.capacity(), 0, "at rest it holds nothing");
+            assert_eq!(reader.capacity(), 0, "an idle reader holds no buffer");
             task.await.expect("sender").expect("written");
         }
     }
@@ -351,7 +365,7 @@ mod tests {
             .await
             .expect("written");
         sender.write_all(&[0; 500]).await.expect("written");
-        // Enough turns for the reader to take all there is.
+        // Polls the reader until it has read everything that was sent.
         for _ in 0..4 {
             tokio::select! {
                 biased;
@@ -364,7 +378,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn parts_leave_in_order() {
+    async fn parts_are_written_in_order() {
         let parts = [&b"ab"[..], b"", b"cde", b"f"].map(Bytes::from_static);
         for step in [1_usize, 2, 64] {
             let (mut sender, mut receiver) = tokio::io::duplex(step);

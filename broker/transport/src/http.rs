@@ -1,64 +1,207 @@
 //! The HTTP server for controllers and brokers, protected against connection floods.
 //!
-//! Invariant: the number of connections is limited. A connection is closed if it sends nothing in
-//! its first ten seconds, or transfers nothing for a minute. The routers limit body sizes and
-//! request durations.
+//! Invariant: the number of connections is limited. A connection is closed if a request's headers
+//! take more than ten seconds, or if it transfers nothing for a minute. The routers limit body sizes
+//! and request durations.
 
 pub mod client;
 
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
-use std::sync::Arc;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::StatusCode;
+use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::serve::Listener;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
 use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
+use crate::log_limiter::LogLimiter;
+use crate::server::Peer;
 use crate::tcp::Accepting;
+use crate::tls::{Acceptor, Stream};
 
 /// The idle timeout of a connection.
-const IDLE: Duration = Duration::from_secs(60);
-/// How long a new connection may take to send its first bytes.
-const FIRST: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a request's headers may take. For the first request, this includes the TLS handshake.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long in-flight requests may take to finish at shutdown.
 const DRAIN: Duration = Duration::from_secs(2);
+/// The paths that a TLS listener always serves in plaintext too, because probes have no trust store.
+const PROBES: [&str; 2] = ["/livez", "/readyz"];
 
-/// Serves a router until shutdown, then briefly waits for in-flight requests to finish.
+/// The options of an HTTP listener.
+#[derive(Clone, Debug)]
+pub struct ServeOptions {
+    /// The listener's name.
+    pub listener: Arc<str>,
+    /// Connections beyond this wait in the kernel's backlog.
+    pub max_connections: usize,
+    /// The listener's TLS configuration, or `None` for plaintext.
+    pub tls: Option<Acceptor>,
+    /// Whether a TLS listener also serves every path in plaintext (`plaintext.allowed`).
+    pub plaintext_allowed: bool,
+}
+
+impl ServeOptions {
+    /// Returns the options of a plaintext listener.
+    pub fn new(listener: &str, max_connections: usize) -> Self {
+        Self {
+            listener: listener.into(),
+            max_connections,
+            tls: None,
+            plaintext_allowed: false,
+        }
+    }
+}
+
+/// Like [`serve_with`], for a plaintext listener named `HTTP`.
 pub async fn serve<L: Accepting>(
     listener: L,
     max_connections: usize,
     router: Router,
     clock: Clock,
-    going_down: CancellationToken,
+    shutdown: CancellationToken,
 ) {
-    let bounded = Bounded {
-        listener,
-        permits: Arc::new(Semaphore::new(max_connections)),
-        clock: clock.clone(),
-    };
-    let signal = going_down.clone();
-    let server = axum::serve(bounded, router)
-        .with_graceful_shutdown(async move { signal.cancelled().await });
-    let late = async {
-        going_down.cancelled().await;
-        clock.sleep(DRAIN).await;
-    };
-    tokio::select! {
-        result = async { server.await } => {
-            if let Err(error) = result {
-                tracing::error!("an HTTP server has stopped: {error}");
+    let options = ServeOptions::new("HTTP", max_connections);
+    serve_with(listener, options, router, clock, shutdown).await;
+}
+
+/// Serves a router until shutdown, then briefly waits for in-flight requests to finish. Every
+/// request has its [`Peer`] as an extension.
+pub async fn serve_with<L: Accepting>(
+    listener: L,
+    options: ServeOptions,
+    router: Router,
+    clock: Clock,
+    shutdown: CancellationToken,
+) {
+    let permits = Arc::new(Semaphore::new(options.max_connections));
+    let shared = Arc::new(Shared {
+        options,
+        // This builds the routes once, instead of for every request.
+        router: router.with_state(()),
+        log_limiter: LogLimiter::new(),
+        shutdown,
+    });
+    let connections = TaskTracker::new();
+    let accept = async {
+        for number in 1.. {
+            let permit = Arc::clone(&permits).acquire_owned().await;
+            match listener.accept().await {
+                Ok((stream, address)) => {
+                    let shared = Arc::clone(&shared);
+                    connections.spawn(async move {
+                        serve_connection(&shared, stream, address, number).await;
+                        drop(permit);
+                    });
+                }
+                Err(error) => {
+                    // Usually the process is out of file descriptors, so wait for some to be
+                    // closed.
+                    tracing::warn!("cannot accept a connection: {error}");
+                    clock.sleep(Duration::from_millis(200)).await;
+                }
             }
         }
-        () = late => {}
+    };
+    shared.shutdown.run_until_cancelled(accept).await;
+    drop(listener);
+    connections.close();
+    tokio::select! {
+        biased;
+        () = connections.wait() => {}
+        () = clock.sleep(DRAIN) => {}
+    }
+}
+
+struct Shared {
+    options: ServeOptions,
+    router: Router,
+    log_limiter: LogLimiter,
+    shutdown: CancellationToken,
+}
+
+async fn serve_connection<S>(shared: &Shared, stream: S, address: SocketAddr, number: u64)
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let (options, deadline) = (&shared.options, Instant::now() + HEADER_TIMEOUT);
+    let (stream, subject) = match &options.tls {
+        None => (Stream::plaintext(stream), None),
+        Some(tls) => {
+            let accepting = Box::pin(tls.accept(stream, true, deadline));
+            match shared.shutdown.run_until_cancelled(accepting).await {
+                Some(Ok(Some(accepted))) => accepted,
+                Some(Ok(None)) | None => return,
+                Some(Err(why)) => {
+                    if let Some(suppressed) =
+                        shared.log_limiter.admit(address.ip(), &why, Instant::now())
+                    {
+                        let listener = &options.listener;
+                        tracing::warn!(%listener, %address, suppressed, "connection closed: {why}");
+                    }
+                    return;
+                }
+            }
+        }
+    };
+    let peer = Peer {
+        address,
+        listener: Arc::clone(&options.listener),
+        number,
+        subject,
+        encrypted: stream.is_encrypted(),
+    };
+    let probes_only = options.tls.is_some() && !options.plaintext_allowed && !peer.encrypted;
+    let phase = Arc::new(Mutex::new(Phase::Headers(deadline)));
+    let stream = TimedStream {
+        stream,
+        phase: Arc::clone(&phase),
+        last_transfer: Instant::now(),
+        timer: Box::pin(sleep_until(deadline)),
+    };
+    let router = TowerToHyperService::new(shared.router.clone());
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        *lock(&phase) = Phase::Handling;
+        request.extensions_mut().insert(peer.clone());
+        let is_allowed = !probes_only || PROBES.contains(&request.uri().path());
+        let (handling, phase) = (is_allowed.then(|| router.call(request)), Arc::clone(&phase));
+        async move {
+            let response = match handling {
+                Some(handling) => handling.await,
+                None => {
+                    let text = "this listener requires TLS; use https://\n";
+                    Ok((StatusCode::BAD_REQUEST, text).into_response())
+                }
+            };
+            *lock(&phase) = Phase::Idle;
+            response
+        }
+    });
+    let mut connection =
+        pin!(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+    if shared
+        .shutdown
+        .run_until_cancelled(connection.as_mut())
+        .await
+        .is_none()
+    {
+        connection.as_mut().graceful_shutdown();
+        let _ = connection.await;
     }
 }
 
@@ -73,7 +216,7 @@ pub struct ReadyQuery {
 impl ReadyQuery {
     /// Responds with 200 if all checks that are not excluded pass, and otherwise with 503 and a
     /// list of all checks.
-    pub fn answer(&self, checks: &[(&str, bool)]) -> Response {
+    pub fn respond(&self, checks: &[(&str, bool)]) -> Response {
         let excluded = self.exclude.as_deref().unwrap_or("");
         let is_excluded = |name: &str| excluded.split(',').any(|excluded| excluded == name);
         let is_ready = checks
@@ -94,102 +237,89 @@ impl ReadyQuery {
     }
 }
 
-/// A listener that limits the number of open connections. Further ones wait in the kernel's
-/// backlog.
-#[derive(Debug)]
-struct Bounded<L> {
-    listener: L,
-    permits: Arc<Semaphore>,
-    clock: Clock,
+/// What a connection is waiting for. Hyper's own header timeout is not used, because it would also
+/// close idle keep-alive connections after ten seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Idle,
+    /// A request has begun, and its headers are due at this time.
+    Headers(Instant),
+    Handling,
 }
 
-impl<L: Accepting> Listener for Bounded<L> {
-    type Io = Watched<L::Stream>;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Self::Io, SocketAddr) {
-        let permit = Arc::clone(&self.permits)
-            .acquire_owned()
-            .await
-            .expect("the semaphore is never closed");
-        loop {
-            match self.listener.accept().await {
-                Ok((stream, address)) => {
-                    let deadline = Box::pin(tokio::time::sleep(FIRST));
-                    return (
-                        Watched {
-                            stream,
-                            deadline,
-                            _permit: permit,
-                        },
-                        address,
-                    );
-                }
-                Err(error) => {
-                    // Usually the process is out of file descriptors, so wait for some to be
-                    // closed.
-                    tracing::warn!("cannot accept a connection: {error}");
-                    self.clock.sleep(Duration::from_millis(200)).await;
-                }
-            }
-        }
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
-    }
+fn lock(phase: &Mutex<Phase>) -> MutexGuard<'_, Phase> {
+    phase.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A connection with an idle deadline that every read or write resets.
+/// A connection that enforces the header and idle timeouts.
 #[derive(Debug)]
-struct Watched<S> {
+struct TimedStream<S> {
     stream: S,
-    deadline: Pin<Box<tokio::time::Sleep>>,
-    _permit: OwnedSemaphorePermit,
+    phase: Arc<Mutex<Phase>>,
+    last_transfer: Instant,
+    timer: Pin<Box<Sleep>>,
 }
 
-impl<S> Watched<S> {
-    fn renew(&mut self) {
-        self.deadline
-            .as_mut()
-            .reset(tokio::time::Instant::now() + IDLE);
+impl<S> TimedStream<S> {
+    /// Passes on the result of an operation, or fails it if it is pending at the deadline.
+    fn timed<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        polled: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if polled.is_ready() {
+            return polled;
+        }
+        let deadline = match *lock(&self.phase) {
+            Phase::Headers(deadline) => deadline,
+            Phase::Idle | Phase::Handling => self.last_transfer + IDLE_TIMEOUT,
+        };
+        if self.timer.deadline() != deadline {
+            self.timer.as_mut().reset(deadline);
+        }
+        ready!(self.timer.as_mut().poll(cx));
+        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for TimedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if let Poll::Ready(result) = Pin::new(&mut self.stream).poll_read(cx, buf) {
-            self.renew();
-            return Poll::Ready(result);
+        let polled = Pin::new(&mut self.stream).poll_read(cx, buf);
+        if polled.is_ready() {
+            self.last_transfer = Instant::now();
+            let mut phase = lock(&self.phase);
+            if *phase == Phase::Idle {
+                *phase = Phase::Headers(self.last_transfer + HEADER_TIMEOUT);
+            }
         }
-        ready!(self.deadline.as_mut().poll(cx));
-        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
+        self.timed(cx, polled)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for TimedStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if let Poll::Ready(result) = Pin::new(&mut self.stream).poll_write(cx, buf) {
-            self.renew();
-            return Poll::Ready(result);
+        let polled = Pin::new(&mut self.stream).poll_write(cx, buf);
+        if polled.is_ready() {
+            self.last_transfer = Instant::now();
         }
-        ready!(self.deadline.as_mut().poll(cx));
-        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
+        self.timed(cx, polled)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let polled = Pin::new(&mut self.stream).poll_flush(cx);
+        self.timed(cx, polled)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+        let polled = Pin::new(&mut self.stream).poll_shutdown(cx);
+        self.timed(cx, polled)
     }
 }

@@ -1,9 +1,8 @@
-//! Framed TCP clients and servers, and the clock that times them.
+//! Framed TCP and TLS clients and servers, and the clock that times them.
 //!
 //! Invariant: this crate does not interpret requests. Every buffer and queue is bounded, and every
 //! wait has a deadline.
 
-mod answers;
 pub mod backoff;
 pub mod clock;
 pub mod connection;
@@ -11,23 +10,28 @@ pub mod descriptors;
 pub mod framed;
 #[cfg(feature = "http")]
 pub mod http;
+mod log_limiter;
 #[cfg(feature = "logging")]
 pub mod logging;
 #[cfg(feature = "http")]
 pub mod metrics;
 pub mod process;
-mod quiet;
 mod response;
+pub mod sasl;
 pub mod server;
 pub mod supervisor;
 pub mod tcp;
+pub mod tls;
 
 pub use backoff::Backoff;
 pub use clock::Clock;
 pub use connection::{CallError, Connection, Watch};
 pub use framed::{FrameError, FrameReader};
 pub use response::FilePart;
-pub use server::{Outcome, Peer, Response, Server, ServerConfig, Service};
+pub use server::{
+    ConnectionLimits, MemoryBudget, Outcome, Peer, Response, Server, ServerConfig, Service,
+    SessionLimits,
+};
 pub use supervisor::{Ended, Essential, Supervisor};
 pub use tcp::{Accepting, Dialing, Network, SystemNetwork};
 pub use tokio::time::Instant;

@@ -13,48 +13,49 @@ use tokio::time::Instant;
 /// address from suppressing the others, and the fixed count bounds memory.
 const SLOTS: usize = 256;
 
+/// The minimum interval between repeated log lines about one address.
+const INTERVAL: Duration = Duration::from_secs(10);
+
 /// Allows one log line per address, reason and interval.
 #[derive(Debug)]
-pub(crate) struct Quiet {
-    interval: Duration,
+pub(crate) struct LogLimiter {
     slots: Mutex<[Slot; SLOTS]>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Slot {
-    spoken_at: Option<Instant>,
-    unsaid: u64,
+    logged_at: Option<Instant>,
+    suppressed: u64,
 }
 
-impl Quiet {
-    pub(crate) fn new(interval: Duration) -> Self {
+impl LogLimiter {
+    pub(crate) fn new() -> Self {
         Self {
-            interval,
             slots: Mutex::new([Slot::default(); SLOTS]),
         }
     }
 
-    /// Returns `Some` if `why` may be logged for `who` now, with the number of lines suppressed
+    /// Returns `Some` if `reason` may be logged for `address` now, with the number of lines suppressed
     /// since the last one. Reasons that differ only in their digits count as equal.
-    pub(crate) fn may_speak(&self, who: IpAddr, why: &str, now: Instant) -> Option<u64> {
+    pub(crate) fn admit(&self, address: IpAddr, reason: &str, now: Instant) -> Option<u64> {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
-        let slot = &mut slots[slot_of(who, why)];
+        let slot = &mut slots[slot_of(address, reason)];
         if slot
-            .spoken_at
-            .is_some_and(|at| now.duration_since(at) < self.interval)
+            .logged_at
+            .is_some_and(|at| now.duration_since(at) < INTERVAL)
         {
-            slot.unsaid += 1;
+            slot.suppressed += 1;
             return None;
         }
-        slot.spoken_at = Some(now);
-        Some(std::mem::take(&mut slot.unsaid))
+        slot.logged_at = Some(now);
+        Some(std::mem::take(&mut slot.suppressed))
     }
 }
 
-fn slot_of(who: IpAddr, why: &str) -> usize {
+fn slot_of(address: IpAddr, reason: &str) -> usize {
     let mut hasher = DefaultHasher::new();
-    who.hash(&mut hasher);
-    for byte in why.bytes().filter(|byte| !byte.is_ascii_digit()) {
+    address.hash(&mut hasher);
+    for byte in reason.bytes().filter(|byte| !byte.is_ascii_digit()) {
         hasher.write_u8(byte);
     }
     (hasher.finish() % SLOTS as u64) as usize
@@ -65,8 +66,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_line_an_interval() {
-        let quiet = Quiet::new(Duration::from_secs(10));
+    fn one_line_per_interval() {
+        let limiter = LogLimiter::new();
         let (one, two) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
@@ -78,9 +79,9 @@ mod tests {
             (two, "8 bytes too many", 9, Some(0)),
             (one, "8 bytes too many", 10, Some(1)),
         ];
-        for (who, why, seconds, expected) in rows {
-            let said = quiet.may_speak(who, why, after(seconds));
-            assert_eq!(said, expected, "{who} {why} {seconds}");
+        for (address, reason, seconds, expected) in rows {
+            let admitted = limiter.admit(address, reason, after(seconds));
+            assert_eq!(admitted, expected, "{address} {reason} {seconds}");
         }
     }
 }

@@ -7,12 +7,16 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
 use bytes::Bytes;
-use tokio::io::Interest;
+use tokio::io::{AsyncWrite, AsyncWriteExt, Interest};
 
 use crate::framed::write_all;
 use crate::tcp::{Accepting, TcpStream};
+use crate::tls::Stream;
 
-/// A file range that the kernel sends without copying.
+/// The size of the buffer through which file ranges are copied when `sendfile` cannot be used.
+const COPY_BUFFER: usize = 64 * 1024;
+
+/// A file range. On plaintext connections, the kernel sends it without copying.
 pub trait FilePart: Debug + Send + Sync {
     /// Returns the size of the range, in bytes.
     fn size(&self) -> usize;
@@ -20,6 +24,10 @@ pub trait FilePart: Debug + Send + Sync {
     /// Sends as many bytes as the socket accepts, skipping the first `sent`. Returns the number
     /// sent, or 0 at end of file.
     fn send(&self, to: BorrowedFd<'_>, sent: usize) -> io::Result<usize>;
+
+    /// Reads into `into`, skipping the first `sent` bytes. `into` does not extend past the range.
+    /// Returns the number read, or 0 at end of file.
+    fn read(&self, into: &mut [u8], sent: usize) -> io::Result<usize>;
 }
 
 /// An encoded response, including its length prefix, in one or more parts.
@@ -62,11 +70,13 @@ impl Response {
         self.files.extend(next.files);
     }
 
-    pub(crate) async fn send<L: Accepting>(self, to: &mut L::Stream) -> io::Result<()> {
+    pub(crate) async fn send<L: Accepting>(self, to: &mut Stream<L::Stream>) -> io::Result<()> {
         if self.files.is_empty() {
             return write_all(to, self.parts).await;
         }
-        let to = L::as_tcp(to).ok_or(io::ErrorKind::Unsupported)?;
+        let Some(to) = to.as_plaintext().and_then(L::as_tcp) else {
+            return self.copy(to).await;
+        };
         // Without corking, each small part would be a separate packet and wake the reader.
         cork(to, true)?;
         write_all(to, self.parts).await?;
@@ -76,6 +86,67 @@ impl Response {
         }
         cork(to, false)
     }
+
+    /// Sends everything through one buffer, so that small parts share a TLS record and a write.
+    async fn copy(self, to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+        let mut copier = Copier {
+            buffer: vec![0; self.size().min(COPY_BUFFER)],
+            filled: 0,
+            to,
+        };
+        copier.push_parts(&self.parts).await?;
+        for (file, after) in &self.files {
+            copier
+                .push(file.size(), |into, sent| file.read(into, sent))
+                .await?;
+            copier.push_parts(after).await?;
+        }
+        copier.to.write_all(&copier.buffer[..copier.filled]).await?;
+        copier.to.flush().await
+    }
+}
+
+/// A write buffer that is filled in place.
+struct Copier<W> {
+    buffer: Vec<u8>,
+    filled: usize,
+    to: W,
+}
+
+impl<W: AsyncWrite + Unpin> Copier<W> {
+    async fn push_parts(&mut self, parts: &[Bytes]) -> io::Result<()> {
+        for part in parts {
+            let read = |into: &mut [u8], sent: usize| io::Read::read(&mut &part[sent..], into);
+            self.push(part.len(), read).await?;
+        }
+        Ok(())
+    }
+
+    async fn push(
+        &mut self,
+        size: usize,
+        read: impl Fn(&mut [u8], usize) -> io::Result<usize>,
+    ) -> io::Result<()> {
+        let mut sent = 0;
+        while sent < size {
+            if self.filled == self.buffer.len() {
+                self.to.write_all(&self.buffer).await?;
+                self.filled = 0;
+            }
+            let end = self.buffer.len().min(self.filled + size - sent);
+            let more = read(&mut self.buffer[self.filled..end], sent)?;
+            if more == 0 {
+                return Err(truncated());
+            }
+            self.filled += more;
+            sent += more;
+        }
+        Ok(())
+    }
+}
+
+fn truncated() -> io::Error {
+    io::Error::other("a log was truncated while it was being sent")
 }
 
 async fn send_file(to: &TcpStream, file: &dyn FilePart) -> io::Result<()> {
@@ -83,7 +154,7 @@ async fn send_file(to: &TcpStream, file: &dyn FilePart) -> io::Result<()> {
     while sent < file.size() {
         let send = || file.send(to.as_fd(), sent);
         match to.async_io(Interest::WRITABLE, send).await? {
-            0 => return Err(io::Error::other("a log was cut while it was being sent")),
+            0 => return Err(truncated()),
             more => sent += more,
         }
     }

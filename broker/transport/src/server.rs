@@ -6,113 +6,47 @@
 //!
 //! ```text
 //! socket → frame → handle (one at a time) ─┬─ Reply ──→ ┌───────────────────┐
-//!                                          ├─ Later ──→ │ answers, in order │ → socket
+//!                                          ├─ Later ──→ │  response queue   │ → socket
 //!                                          └─ Silent    └───────────────────┘  (full ⇒ no more reading)
 //! ```
 
-use std::convert::Infallible;
-use std::future::Future;
+mod limits;
+mod memory;
+mod queue;
+mod service;
+
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::io::AsyncRead;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::answers::Answers;
+use self::limits::AddressPermit;
+pub use self::limits::ConnectionLimits;
+pub use self::memory::MemoryBudget;
+use self::memory::Reservation;
+use self::queue::ResponseQueue;
+pub use self::service::{Outcome, Peer, Pending, Service, SessionLimits};
 use crate::framed::{FrameError, FrameReader};
-use crate::quiet::Quiet;
+use crate::log_limiter::LogLimiter;
 pub use crate::response::Response;
-use crate::tcp::{Accepting, TcpListener};
+use crate::tcp::{self, Accepting, TcpListener};
+use crate::tls::{Acceptor, Stream};
 
 /// The minimum request size: API key, version and correlation id.
-const LEAST_REQUEST: usize = 8;
+const MIN_REQUEST: usize = 8;
 
 /// How long the accept loop pauses after an error, such as running out of file descriptors.
-const ACCEPT_REST: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// How long a rejected client's remaining input is discarded before its socket is closed.
-const LINGER: Duration = Duration::from_secs(1);
-
-/// The minimum interval between repeated log lines about one address.
-const LINE_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Handles the requests of a server.
-pub trait Service: Send + Sync + 'static {
-    /// The service's per-connection state.
-    type Session: Send + 'static;
-
-    /// Called when a connection is accepted.
-    fn connected(&self, peer: &Peer) -> Self::Session;
-
-    /// Handles one frame, without its length prefix. The connection's next frame is not handled
-    /// until this completes.
-    fn handle(
-        &self,
-        session: &mut Self::Session,
-        frame: Bytes,
-    ) -> impl Future<Output = Outcome> + Send;
-
-    /// Returns a shorter idle timeout for this session, or `None` to use the server's `max_idle`.
-    fn patience(&self, _session: &Self::Session) -> Option<Duration> {
-        None
-    }
-
-    /// Completes when the service wants this connection closed. Polled only while no request is
-    /// in progress, and dropped when the next one arrives.
-    fn evicted(&self, _session: &mut Self::Session) -> impl Future<Output = ()> + Send {
-        std::future::pending()
-    }
-
-    /// Called when a connection has closed.
-    fn disconnected(&self, session: Self::Session) {
-        drop(session);
-    }
-}
-
-/// A connection's remote address and the listener that accepted it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Peer {
-    pub address: SocketAddr,
-    /// The listener's name: `CLIENT` or `INTERNAL`.
-    pub listener: Arc<str>,
-    /// The connection's sequence number on this listener. A client that reconnects gets a higher
-    /// number.
-    pub number: u64,
-}
-
-/// A response that is not ready yet.
-pub type Pending = Pin<Box<dyn Future<Output = Outcome> + Send>>;
-
-/// The result of handling a request.
-pub enum Outcome {
-    /// The response is ready.
-    Reply(Response),
-    /// The response will be ready later, and keeps its position in the order. The future must not
-    /// resolve to another `Later`.
-    Later(Pending),
-    /// No response is expected (acks=0).
-    Silent,
-    /// The connection must be closed. Holds a short reason for the log.
-    Close(String),
-}
-
-impl std::fmt::Debug for Outcome {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Reply(response) => f.debug_tuple("Reply").field(response).finish(),
-            Self::Later(_) => f.write_str("Later"),
-            Self::Silent => f.write_str("Silent"),
-            Self::Close(why) => f.debug_tuple("Close").field(why).finish(),
-        }
-    }
-}
+/// The longest that a connection over its address's creation quota is held (KIP-612).
+const MAX_THROTTLE: Duration = Duration::from_secs(1);
 
 /// The limits and timeouts of a server.
 #[derive(Clone, Debug)]
@@ -129,12 +63,26 @@ pub struct ServerConfig {
     pub max_idle: Duration,
     /// The maximum number of outstanding responses on one connection. A higher limit lets more
     /// small writes share a flush and a follower fetch.
-    pub max_parked: usize,
+    pub max_pending: usize,
     /// The maximum size of the outstanding responses on one connection, in bytes. A deferred
     /// response counts with the size of its request.
-    pub max_parked_bytes: usize,
+    pub max_pending_bytes: usize,
     /// How long connections may take to finish in-flight requests at shutdown.
     pub drain: Duration,
+    /// The listener's TLS configuration, or `None` for plaintext.
+    pub tls: Option<Acceptor>,
+    /// Whether a TLS listener also accepts plaintext (`plaintext.allowed`).
+    pub plaintext_allowed: bool,
+    /// The limits per address and on the creation rate.
+    pub limits: ConnectionLimits,
+    /// The budget for requests (`queued.max.request.bytes`).
+    pub memory: MemoryBudget,
+    /// The budget for the requests of sessions that have not logged in.
+    pub login_memory: MemoryBudget,
+    /// How long the TLS handshake and the login may take together.
+    pub login_timeout: Duration,
+    /// How long a client may send nothing in the middle of a request.
+    pub request_read_timeout: Duration,
 }
 
 impl ServerConfig {
@@ -146,9 +94,16 @@ impl ServerConfig {
             max_connections_advice: "raise max.connections",
             max_request_bytes: 100 * 1024 * 1024,
             max_idle: Duration::from_secs(600),
-            max_parked: 256,
-            max_parked_bytes: 16 * 1024 * 1024,
+            max_pending: 256,
+            max_pending_bytes: 16 * 1024 * 1024,
             drain: Duration::from_secs(5),
+            tls: None,
+            plaintext_allowed: false,
+            limits: ConnectionLimits::default(),
+            memory: MemoryBudget::new(512 * 1024 * 1024),
+            login_memory: MemoryBudget::new(64 * 1024 * 1024),
+            login_timeout: Duration::from_secs(30),
+            request_read_timeout: Duration::from_secs(60),
         }
     }
 }
@@ -164,7 +119,16 @@ pub struct Server<S, L = TcpListener> {
 struct Shared<S> {
     service: S,
     config: ServerConfig,
-    quiet: Quiet,
+    log_limiter: LogLimiter,
+}
+
+impl<S> Shared<S> {
+    fn log_closed(&self, address: SocketAddr, why: &str) {
+        if let Some(suppressed) = self.log_limiter.admit(address.ip(), why, Instant::now()) {
+            let listener = &self.config.listener;
+            tracing::warn!(%listener, %address, suppressed, "connection closed: {why}");
+        }
+    }
 }
 
 impl<S: Service, L: Accepting> Server<S, L> {
@@ -176,7 +140,7 @@ impl<S: Service, L: Accepting> Server<S, L> {
             shared: Arc::new(Shared {
                 service,
                 config,
-                quiet: Quiet::new(LINE_INTERVAL),
+                log_limiter: LogLimiter::new(),
             }),
         }
     }
@@ -199,29 +163,24 @@ impl<S: Service, L: Accepting> Server<S, L> {
                 () = shutdown.cancelled() => break,
                 accepted = accept(&self.socket, &limit, &self.shared) => accepted,
             };
-            let (stream, address, permit) = match accepted {
+            let (stream, address, permits) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     tracing::warn!(listener = %self.shared.config.listener, %error, "cannot accept a connection");
-                    sleep(ACCEPT_REST).await;
+                    sleep(ACCEPT_BACKOFF).await;
                     continue;
                 }
             };
             number += 1;
             let shared = Arc::clone(&self.shared);
-            let peer = Peer {
-                address,
-                listener: Arc::clone(&shared.config.listener),
-                number,
-            };
             let (shutdown, abort) = (shutdown.clone(), abort.clone());
             connections.spawn(async move {
                 tokio::select! {
                     biased;
                     () = abort.cancelled() => {}
-                    () = serve::<S, L>(&shared, stream, peer, &shutdown) => {}
+                    () = serve::<S, L>(&shared, stream, address, number, &shutdown) => {}
                 }
-                drop(permit);
+                drop(permits);
             });
         }
         drop(self.socket);
@@ -247,18 +206,33 @@ async fn accept<S, L: Accepting>(
     socket: &L,
     limit: &Arc<Semaphore>,
     shared: &Shared<S>,
-) -> io::Result<(L::Stream, SocketAddr, tokio::sync::OwnedSemaphorePermit)> {
-    let (stream, address) = socket.accept().await?;
-    let anybody = Ipv4Addr::UNSPECIFIED.into();
+) -> io::Result<(L::Stream, SocketAddr, (AddressPermit, OwnedSemaphorePermit))> {
+    let config = &shared.config;
+    let (stream, address, address_permit) = loop {
+        let (stream, address) = socket.accept().await?;
+        match config.limits.admit(address.ip()) {
+            Ok(permit) => break (stream, address, permit),
+            Err(limit) => {
+                let why = format!("this address has reached max.connections.per.ip ({limit})");
+                shared.log_closed(address, &why);
+            }
+        }
+    };
+    let delay = config.limits.delay(Instant::now());
+    if !delay.is_zero() {
+        sleep(delay).await;
+    }
+    let any_address = Ipv4Addr::UNSPECIFIED.into();
     if limit.available_permits() == 0
-        && let Some(unsaid) = shared.quiet.may_speak(anybody, "limit", Instant::now())
+        && let Some(suppressed) = shared
+            .log_limiter
+            .admit(any_address, "limit", Instant::now())
     {
-        let config = &shared.config;
         tracing::warn!(
             listener = %config.listener,
             limit = config.max_connections,
             %address,
-            unsaid,
+            suppressed,
             "the connection limit is reached, so new clients wait until others disconnect; {}",
             config.max_connections_advice
         );
@@ -267,128 +241,218 @@ async fn accept<S, L: Accepting>(
         .acquire_owned()
         .await
         .expect("the semaphore is never closed");
-    Ok((stream, address, permit))
+    Ok((stream, address, (address_permit, permit)))
 }
 
 async fn serve<S: Service, L: Accepting>(
     shared: &Shared<S>,
-    mut stream: L::Stream,
-    peer: Peer,
+    stream: L::Stream,
+    address: SocketAddr,
+    number: u64,
     shutdown: &CancellationToken,
 ) {
-    let address = peer.address;
-    let mut session = shared.service.connected(&peer);
-    let Err(end) = converse::<S, L>(shared, &mut stream, &mut session, shutdown).await;
+    let config = &shared.config;
+    if let Some(delay) = shared.service.throttle_connection(address.ip()) {
+        shared.log_closed(
+            address,
+            "this address exceeds its connection_creation_rate quota",
+        );
+        return sleep(delay.min(MAX_THROTTLE)).await;
+    }
+    let login_deadline = Instant::now() + config.login_timeout;
+    let (mut stream, subject) = match &config.tls {
+        None => (Stream::plaintext(stream), None),
+        Some(tls) => {
+            // Boxed, so that the handshake's state does not enlarge every connection's task.
+            let accepting = Box::pin(tls.accept(stream, config.plaintext_allowed, login_deadline));
+            match shutdown.run_until_cancelled(accepting).await {
+                Some(Ok(Some(accepted))) => accepted,
+                Some(Err(why)) => return shared.log_closed(address, &why),
+                Some(Ok(None)) | None => return,
+            }
+        }
+    };
+    let listener = &config.listener;
+    let mut session = shared.service.connected(&Peer {
+        address,
+        listener: Arc::clone(listener),
+        number,
+        subject,
+        encrypted: stream.is_encrypted(),
+    });
+    let end =
+        handle_requests::<S, L>(shared, &mut stream, &mut session, login_deadline, shutdown).await;
     shared.service.disconnected(session);
-    let why = match end {
-        End::Left => return,
+    match end {
+        End::Closed => return stream.close_notify(),
         End::Idle => {
-            tracing::debug!(listener = %peer.listener, %address, "connection was idle too long");
-            return;
+            tracing::debug!(%listener, %address, "closing an idle connection");
+            return stream.close_notify();
         }
         End::Socket(error) => {
-            tracing::debug!(listener = %peer.listener, %address, %error, "connection broke");
+            tracing::debug!(%listener, %address, %error, "connection failed");
             return;
         }
-        End::Frame(error) => error.to_string(),
-        End::Refused(why) => why,
-    };
-    if let Some(unsaid) = shared.quiet.may_speak(address.ip(), &why, Instant::now()) {
-        tracing::warn!(listener = %peer.listener, %address, unsaid, "connection closed: {why}");
+        End::Expired => tracing::debug!(%listener, %address, "closing an expired session"),
+        End::Rejected(why) => shared.log_closed(address, &why),
     }
-    let _ = timeout(LINGER, linger(stream)).await;
-}
-
-/// Shuts down the write side and waits for the client to do so too. Closing a socket with unread
-/// input would reset it, which discards the responses that are still in its send buffer.
-async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<u64> {
-    stream.shutdown().await?;
-    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    tcp::linger(stream).await;
 }
 
 /// Why a connection ended.
 enum End {
     /// Either side closed it normally.
-    Left,
+    Closed,
     Idle,
+    Expired,
     Socket(io::Error),
-    Frame(FrameError),
-    Refused(String),
+    Rejected(String),
 }
 
-async fn converse<S: Service, L: Accepting>(
+async fn handle_requests<S: Service, L: Accepting>(
     shared: &Shared<S>,
-    stream: &mut L::Stream,
+    stream: &mut Stream<L::Stream>,
     session: &mut S::Session,
+    login_deadline: Instant,
     shutdown: &CancellationToken,
-) -> Result<Infallible, End> {
-    let config = &shared.config;
-    let mut reader = FrameReader::new(LEAST_REQUEST, config.max_request_bytes);
-    let mut answers = Answers::default();
-    let end = 'requests: loop {
+) -> End {
+    let (service, config) = (&shared.service, &shared.config);
+    let mut reader = FrameReader::new(MIN_REQUEST, config.max_request_bytes);
+    let mut responses = ResponseQueue::default();
+    let mut login_deadline = Some(login_deadline);
+    // The memory of the request that is being read.
+    let mut reserved = None;
+    let end = loop {
         // Phase one: no handler is running. Read the next frame, and send earlier responses as they
         // become ready.
-        let patience = shared.service.patience(session);
-        let patience = patience.unwrap_or(config.max_idle).min(config.max_idle);
-        let frame = loop {
-            let (is_idle, is_ending) = (answers.len() == 0, shutdown.is_cancelled());
-            if is_idle && is_ending {
-                return Err(End::Left);
-            }
-            let may_read = !is_ending
-                && answers.len() < config.max_parked
-                && answers.bytes() < config.max_parked_bytes;
-            tokio::select! {
-                biased;
-                ready = answers.next() => send::<L>(ready, stream, config).await?,
-                () = shutdown.cancelled(), if may_read => {}
-                read = reader.next(stream), if may_read => match read {
-                    Ok(Some(frame)) => break frame,
-                    Ok(None) => break 'requests End::Left,
-                    Err(FrameError::Io(error)) => return Err(End::Socket(error)),
-                    Err(error) => break 'requests End::Frame(error),
-                },
-                () = sleep(patience), if is_idle => return Err(End::Idle),
-                () = shared.service.evicted(session), if is_idle => return Err(End::Left),
-            }
+        let (is_idle, is_ending) = (responses.len() == 0, shutdown.is_cancelled());
+        if is_idle && is_ending {
+            return End::Closed;
+        }
+        let limits = service.limits(session);
+        login_deadline = login_deadline.filter(|_| limits.awaiting_login);
+        let is_past = |at: Instant| at <= Instant::now();
+        if login_deadline.is_some_and(is_past) {
+            return End::Rejected(format!("no login within {:?}", config.login_timeout));
+        }
+        if limits.expires_at.is_some_and(is_past) {
+            break End::Expired;
+        }
+        let paused_until = limits.paused_until.filter(|at| !is_past(*at));
+        let may_read = !is_ending
+            && paused_until.is_none()
+            && responses.len() < config.max_pending
+            && responses.bytes() < config.max_pending_bytes;
+        let idle_timeout = service.idle_timeout(session).unwrap_or(Duration::MAX);
+        let next_change = [login_deadline, limits.expires_at, paused_until];
+        let next_change = next_change.into_iter().flatten().min();
+        let max_frame = limits.max_frame_bytes.unwrap_or(usize::MAX);
+        reader.set_limits(
+            if limits.raw_frames { 0 } else { MIN_REQUEST },
+            max_frame.min(config.max_request_bytes),
+        );
+        let memory = reserved.get_or_insert_with(|| match login_deadline {
+            Some(_) => config.login_memory.reservation(),
+            None => config.memory.reservation(),
+        });
+        let frame = tokio::select! {
+            biased;
+            ready = responses.next() => match send::<L>(ready, stream, config, login_deadline).await {
+                Ok(()) => continue,
+                Err(end) => return end,
+            },
+            () = shutdown.cancelled(), if !is_ending => continue,
+            read = read_request(&mut reader, stream, memory, config), if may_read => match read {
+                Ok(frame) => frame,
+                Err(end @ End::Socket(_)) => return end,
+                Err(end) => break end,
+            },
+            () = sleep_until_some(next_change) => continue,
+            () = sleep(idle_timeout.min(config.max_idle)), if is_idle && may_read => return End::Idle,
+            () = service.evicted(session), if is_idle => return End::Closed,
         };
         // Phase two: run the handler, and keep sending earlier responses as they become ready.
         let request_bytes = frame.len();
-        let mut handling = std::pin::pin!(shared.service.handle(session, frame));
+        let mut handling = std::pin::pin!(service.handle(session, frame));
         let outcome = loop {
             tokio::select! {
                 biased;
-                ready = answers.next() => send::<L>(ready, stream, config).await?,
+                ready = responses.next() => {
+                    if let Err(end) = send::<L>(ready, stream, config, login_deadline).await {
+                        return end;
+                    }
+                }
                 outcome = &mut handling => break outcome,
             }
         };
-        if let Outcome::Close(why) = outcome {
-            break End::Refused(why);
+        let rejection = match &outcome {
+            Outcome::Close(reason) | Outcome::ReplyAndClose { reason, .. } => Some(reason.clone()),
+            _ => None,
+        };
+        responses.push(outcome, request_bytes, reserved.take());
+        if let Some(reason) = rejection {
+            break End::Rejected(reason);
         }
-        answers.push(outcome, request_bytes);
     };
+    drop((reader, reserved));
     // No more requests are read, but the client may still read the responses to earlier ones.
-    let _ = timeout(config.max_idle, send_all::<L>(answers, stream, config)).await;
-    Err(end)
+    let flush = async {
+        while responses.len() > 0 {
+            send::<L>(responses.next().await, stream, config, login_deadline).await?;
+        }
+        Ok::<(), End>(())
+    };
+    let _ = timeout(config.max_idle, flush).await;
+    end
+}
+
+async fn sleep_until_some(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Reads the next frame, counting its bytes in `memory` as they arrive. Cancel safe.
+async fn read_request(
+    reader: &mut FrameReader,
+    from: &mut (impl AsyncRead + Unpin),
+    memory: &mut Reservation,
+    config: &ServerConfig,
+) -> Result<Bytes, End> {
+    let failed = |error| match error {
+        FrameError::Io(error) => End::Socket(error),
+        error => End::Rejected(error.to_string()),
+    };
+    loop {
+        memory.grow_to(reader.buffered().min(reader.expected()));
+        if let Some(frame) = reader.take_frame().map_err(failed)? {
+            return Ok(frame);
+        }
+        let read = if reader.buffered() == 0 {
+            reader.fill(from).await
+        } else {
+            memory.ready(reader.expected()).await;
+            let limit = config.request_read_timeout;
+            let stalled = |_| End::Rejected(format!("a request stalled for {limit:?}"));
+            timeout(limit, reader.fill(from)).await.map_err(stalled)?
+        };
+        if !read.map_err(failed)? {
+            return Err(End::Closed);
+        }
+    }
 }
 
 async fn send<L: Accepting>(
     ready: Result<Response, String>,
-    to: &mut L::Stream,
+    to: &mut Stream<L::Stream>,
     config: &ServerConfig,
+    login_deadline: Option<Instant>,
 ) -> Result<(), End> {
-    let sending = ready.map_err(End::Refused)?.send::<L>(to);
-    let sent = timeout(config.max_idle, sending).await;
-    sent.map_err(|_| End::Idle)?.map_err(End::Socket)
-}
-
-async fn send_all<L: Accepting>(
-    mut answers: Answers,
-    to: &mut L::Stream,
-    config: &ServerConfig,
-) -> Result<(), End> {
-    while answers.len() > 0 {
-        send::<L>(answers.next().await, to, config).await?;
-    }
-    Ok(())
+    let sending = ready.map_err(End::Rejected)?.send::<L>(to);
+    let sending = match login_deadline {
+        Some(deadline) => timeout_at(deadline, sending),
+        None => timeout(config.max_idle, sending),
+    };
+    sending.await.map_err(|_| End::Idle)?.map_err(End::Socket)
 }

@@ -9,13 +9,17 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::lookup_host;
 pub use tokio::net::{TcpListener, TcpStream};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::connection::{CallError, Connection};
+
+/// How long a rejected client's remaining input is discarded before its socket is closed.
+const LINGER: Duration = Duration::from_secs(1);
 
 /// A listening socket: the system's, or a simulated one.
 pub trait Accepting: Send + Sync + 'static {
@@ -28,8 +32,8 @@ pub trait Accepting: Send + Sync + 'static {
     /// Returns the address that the socket listens on.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 
-    /// Returns the connection as a system TCP socket, if it is one. File ranges can only be sent to
-    /// those.
+    /// Returns the connection as a system TCP socket, if it is one. Only those support
+    /// `sendfile`.
     fn as_tcp(_stream: &mut Self::Stream) -> Option<&mut TcpStream> {
         None
     }
@@ -105,6 +109,16 @@ pub async fn listen(address: &str) -> io::Result<TcpListener> {
     TcpListener::bind(address).await
 }
 
+/// Shuts down the write side and briefly waits for the peer to do so too. Closing a socket with
+/// unread input would reset it, which discards what is still in its send buffer.
+pub(crate) async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
+    let discard = async {
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    };
+    let _ = timeout(LINGER, discard).await;
+}
+
 /// Connects to `host:port` with `TCP_NODELAY`. Tries each resolved address, IPv4 first, because
 /// `localhost` is often served only over IPv4. Returns "connection refused" only if every address
 /// refused.
@@ -129,7 +143,7 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     Err(failed.unwrap_or_else(|| {
         io::Error::new(
             io::ErrorKind::NotFound,
-            format!("{address} names no address"),
+            format!("{address} does not resolve to any address"),
         )
     }))
 }

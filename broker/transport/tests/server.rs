@@ -99,7 +99,7 @@ impl Service for Scripted {
         }
     }
 
-    fn patience(&self, last: &u8) -> Option<Duration> {
+    fn idle_timeout(&self, last: &u8) -> Option<Duration> {
         (*last == b'h').then_some(HURRY)
     }
 
@@ -207,13 +207,13 @@ async fn a_parked_answer_leaves_while_the_next_request_is_handled() {
 
 #[tokio::test]
 async fn no_more_than_the_limit_is_parked() {
-    parks_four(world(|config| config.max_parked = 4).await).await;
+    parks_four(world(|config| config.max_pending = 4).await).await;
 }
 
 #[tokio::test]
 async fn no_more_than_the_limit_of_bytes_is_parked() {
     let without_length = request(b'p', 1).len() - 4;
-    parks_four(world(|config| config.max_parked_bytes = 4 * without_length).await).await;
+    parks_four(world(|config| config.max_pending_bytes = 4 * without_length).await).await;
 }
 
 async fn parks_four(world: World) {

@@ -220,7 +220,7 @@ async fn nonsense_for_a_fetch_is_an_error_and_silence_is_an_outage() {
     for (nonsense, expected) in [
         (Http, Some("it speaks HTTP; check that this address")),
         (NegativeLength, Some("announced a frame of -7 bytes")),
-        (GarbageBody, Some("cannot decode the answer")),
+        (GarbageBody, Some("cannot decode the response")),
         (Oversized, Some("receive.message.max.bytes (60000000)")),
         (Endless, None),
         (Silence, None),

@@ -40,7 +40,7 @@ pub(super) async fn readyz(
     Query(query): Query<ReadyQuery>,
 ) -> Response {
     let status = admin.quorum.status();
-    query.answer(&[
+    query.respond(&[
         ("leader", status.leader.is_some()),
         ("metadata", waiting(&status) <= BEHIND),
     ])

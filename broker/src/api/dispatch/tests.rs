@@ -162,6 +162,8 @@ async fn a_client_is_not_silent_for_long_between_adding_offsets_and_ending_its_t
         address: ([127, 0, 0, 1], 9).into(),
         listener: CLIENT.into(),
         number: 1,
+        subject: None,
+        encrypted: false,
     });
     let partitions = encoded(3, &AddPartitionsToTxnRequest::default());
     // What is asked, one after the other, and how long silence is borne after it.
@@ -176,7 +178,7 @@ async fn a_client_is_not_silent_for_long_between_adding_offsets_and_ending_its_t
     ];
     for (step, (request, expected)) in rows.into_iter().enumerate() {
         drop(dispatch.handle(&mut session, request.slice(4..)).await);
-        assert_eq!(dispatch.patience(&session), expected, "step {step}");
+        assert_eq!(dispatch.idle_timeout(&session), expected, "step {step}");
     }
 }
 
@@ -214,6 +216,8 @@ async fn an_idle_librdkafka_admin_client_is_disconnected_when_a_broker_leaves() 
             address: ([127, 0, 0, 1], 9).into(),
             listener: CLIENT.into(),
             number: 1,
+            subject: None,
+            encrypted: false,
         });
         let introduction = ApiVersionsRequest {
             client_software_name: software.to_owned(),

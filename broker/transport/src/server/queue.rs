@@ -8,22 +8,24 @@ use std::future::poll_fn;
 use std::mem::take;
 use std::task::{Context, Poll};
 
+use super::memory::Reservation;
+use super::service::Outcome;
 use crate::response::Response;
-use crate::server::Outcome;
 
 /// Stop polling further responses once this many bytes are ready to send.
-const TOGETHER: usize = 64 * 1024;
+const BATCH_BYTES: usize = 64 * 1024;
 
-/// Outstanding responses, each with the size that it contributes to the queue's byte count.
+/// Outstanding responses, each with the size that it contributes to the queue's byte count. A
+/// deferred response also holds the memory of its request.
 #[derive(Debug, Default)]
-pub(crate) struct Answers {
-    owed: VecDeque<(Outcome, usize)>,
+pub(crate) struct ResponseQueue {
+    entries: VecDeque<(Outcome, usize, Option<Reservation>)>,
     bytes: usize,
 }
 
-impl Answers {
+impl ResponseQueue {
     pub(crate) fn len(&self) -> usize {
-        self.owed.len()
+        self.entries.len()
     }
 
     /// Returns the queue's byte count: the response size for requests that completed immediately,
@@ -32,14 +34,20 @@ impl Answers {
         self.bytes
     }
 
-    pub(crate) fn push(&mut self, outcome: Outcome, request_bytes: usize) {
+    pub(crate) fn push(
+        &mut self,
+        outcome: Outcome,
+        request_bytes: usize,
+        memory: Option<Reservation>,
+    ) {
         let bytes = match &outcome {
             Outcome::Silent => return,
             Outcome::Reply(response) => response.size(),
-            Outcome::Later(_) | Outcome::Close(_) => request_bytes,
+            Outcome::Later(_) | Outcome::Close(_) | Outcome::ReplyAndClose { .. } => request_bytes,
         };
         self.bytes += bytes;
-        self.owed.push_back((outcome, bytes));
+        let memory = memory.filter(|_| matches!(outcome, Outcome::Later(_)));
+        self.entries.push_back((outcome, bytes, memory));
     }
 
     /// Waits for the first response, and returns it together with the ready responses that follow
@@ -53,11 +61,11 @@ impl Answers {
     }
 
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<Response, String>> {
-        let (mut ready, before) = (Response::default(), self.owed.len());
+        let (mut ready, before) = (Response::default(), self.entries.len());
         let mut size = 0;
-        while size < TOGETHER {
-            let is_first = self.owed.len() == before;
-            let Some((outcome, bytes)) = self.owed.front_mut() else {
+        while size < BATCH_BYTES {
+            let is_first = self.entries.len() == before;
+            let Some((outcome, bytes, _)) = self.entries.front_mut() else {
                 break;
             };
             match outcome {
@@ -68,6 +76,20 @@ impl Answers {
                     }
                     Poll::Pending => break,
                 },
+                Outcome::ReplyAndClose {
+                    response,
+                    delay,
+                    reason,
+                } => {
+                    let (response, delay) = (take(response), *delay);
+                    let close = Outcome::Close(take(reason));
+                    *outcome = Outcome::Later(Box::pin(async move {
+                        tokio::time::sleep(delay).await;
+                        Outcome::Reply(response)
+                    }));
+                    self.entries.insert(1, (close, 0, None));
+                    continue;
+                }
                 Outcome::Close(why) if is_first => return Poll::Ready(Err(take(why))),
                 Outcome::Close(_) => break,
                 Outcome::Reply(response) => {
@@ -77,9 +99,9 @@ impl Answers {
                 Outcome::Silent => {}
             }
             self.bytes -= *bytes;
-            self.owed.pop_front();
+            self.entries.pop_front();
         }
-        match self.owed.len() < before {
+        match self.entries.len() < before {
             true => Poll::Ready(Ok(ready)),
             false => Poll::Pending,
         }
@@ -100,7 +122,7 @@ mod tests {
     fn outcome(what: char) -> Outcome {
         match what {
             '.' => Outcome::Later(Box::pin(pending())),
-            '!' => Outcome::Close("offence".to_owned()),
+            '!' => Outcome::Close("rejected".to_owned()),
             '-' => Outcome::Later(Box::pin(ready(Outcome::Silent))),
             'A'..='Z' => Outcome::Later(Box::pin(ready(outcome(what.to_ascii_lowercase())))),
             _ => Outcome::Reply(Bytes::from(what.to_string()).into()),
@@ -108,33 +130,32 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn large_answers_are_made_one_at_a_time() {
-        let mut answers = Answers::default();
+    async fn large_responses_are_built_one_at_a_time() {
+        let mut queue = ResponseQueue::default();
         for _ in 0..3 {
-            let large = async { Outcome::Reply(Bytes::from(vec![0; TOGETHER]).into()) };
-            answers.push(Outcome::Later(Box::pin(large)), 100);
+            let large = async { Outcome::Reply(Bytes::from(vec![0; BATCH_BYTES]).into()) };
+            queue.push(Outcome::Later(Box::pin(large)), 100, None);
         }
-        assert_eq!(answers.next().await.unwrap().size(), TOGETHER);
-        assert_eq!(answers.len(), 2);
+        assert_eq!(queue.next().await.unwrap().size(), BATCH_BYTES);
+        assert_eq!(queue.len(), 2);
     }
 
     #[test]
-    fn what_is_ready_leaves_together_and_in_order() {
-        for (owed, sent, bytes_left) in [
+    fn ready_responses_are_sent_together_and_in_order() {
+        for (outcomes, sent, bytes_left) in [
             ("", vec![], 0),
             ("AbC", vec!["abc"], 0),
             ("A.b", vec!["a"], 101),
             (".A", vec![], 200),
             ("-.", vec![""], 100),
-            ("AB!c", vec!["ab", "offence"], 101),
+            ("AB!c", vec!["ab", "rejected"], 101),
         ] {
-            let mut answers = Answers::default();
-            for what in owed.chars() {
-                answers.push(outcome(what), 100);
+            let mut queue = ResponseQueue::default();
+            for what in outcomes.chars() {
+                queue.push(outcome(what), 100, None);
             }
             let mut left = Vec::new();
-            while let Poll::Ready(next) = answers.poll_next(&mut Context::from_waker(Waker::noop()))
-            {
+            while let Poll::Ready(next) = queue.poll_next(&mut Context::from_waker(Waker::noop())) {
                 match next {
                     Ok(response) => left.push(String::from_utf8(response.parts.concat()).unwrap()),
                     Err(why) => {
@@ -143,8 +164,8 @@ mod tests {
                     }
                 }
             }
-            assert_eq!(left, sent, "{owed}");
-            assert_eq!(answers.bytes(), bytes_left, "{owed}");
+            assert_eq!(left, sent, "{outcomes}");
+            assert_eq!(queue.bytes(), bytes_left, "{outcomes}");
         }
     }
 }

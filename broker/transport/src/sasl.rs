@@ -1,0 +1,160 @@
+//! Logs outbound connections in with SASL, and again before their session expires (KIP-368). The
+//! caller supplies the mechanism.
+//!
+//! Invariant: no other request is written between the first and last request of a login.
+
+use std::fmt::Debug;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kuorum_protocol::ErrorCode;
+use kuorum_protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
+use kuorum_protocol::messages::sasl_handshake::SaslHandshakeRequest;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::connection::{AuthenticationError, CallError, Connection, Watch};
+use crate::tcp::{Dialed, Dialing};
+
+/// The version of both SASL requests. Every broker since Kafka 2.2 supports it.
+const VERSION: i16 = 1;
+
+/// The share of a session's lifetime after which it is renewed, as in the Java client.
+const RENEW_AT: f64 = 0.85;
+
+/// How long a renewal may take. It may be queued behind a JoinGroup that lasts for minutes.
+const RENEW_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The client side of one SASL exchange.
+pub trait Exchange: Send {
+    /// Returns the mechanism's name, such as `SCRAM-SHA-512`.
+    fn mechanism(&self) -> &str;
+
+    /// Returns the next token to send, or `None` once the exchange has succeeded. The first
+    /// challenge is empty.
+    fn step(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String>;
+}
+
+/// An exchange that is being prepared, for example by fetching a token.
+pub type Starting<'a> =
+    Pin<Box<dyn Future<Output = Result<Box<dyn Exchange>, String>> + Send + 'a>>;
+
+/// Starts an exchange for each login.
+pub trait Credentials: Debug + Send + Sync + 'static {
+    fn start(&self) -> Starting<'_>;
+}
+
+/// Opens connections that are logged in and stay so.
+#[derive(Clone, Debug)]
+pub struct SaslDialer {
+    inner: Arc<dyn Dialing>,
+    credentials: Arc<dyn Credentials>,
+}
+
+impl SaslDialer {
+    /// Creates a dialer that logs in on the connections that `inner` opens.
+    pub fn new(inner: Arc<dyn Dialing>, credentials: Arc<dyn Credentials>) -> Self {
+        Self { inner, credentials }
+    }
+}
+
+impl Dialing for SaslDialer {
+    fn dial<'a>(
+        &'a self,
+        address: &'a str,
+        client_id: Option<&'a str>,
+        deadline: Instant,
+    ) -> Dialed<'a> {
+        Box::pin(async move {
+            let exchange = start(&*self.credentials, deadline).await?;
+            let connection = self.inner.dial(address, client_id, deadline).await?;
+            if let Some(lifetime) = log_in(&connection, exchange, deadline).await? {
+                let renew = renew(connection.watch(), Arc::clone(&self.credentials), lifetime);
+                tokio::spawn(connection.stop_token().run_until_cancelled_owned(renew));
+            }
+            Ok(connection)
+        })
+    }
+}
+
+fn rejected(why: impl AsRef<str>) -> CallError {
+    let why = format!("SASL authentication failed: {}", why.as_ref());
+    CallError::Connect(Arc::new(AuthenticationError::io(why)))
+}
+
+async fn start(
+    credentials: &dyn Credentials,
+    deadline: Instant,
+) -> Result<Box<dyn Exchange>, CallError> {
+    let started = timeout_at(deadline, credentials.start()).await;
+    started.map_err(|_| CallError::TimedOut)?.map_err(rejected)
+}
+
+/// Returns the session's lifetime, if it is limited.
+async fn log_in(
+    connection: &Connection,
+    mut exchange: Box<dyn Exchange>,
+    deadline: Instant,
+) -> Result<Option<Duration>, CallError> {
+    let mechanism = exchange.mechanism().to_owned();
+    let request = SaslHandshakeRequest { mechanism };
+    let response = connection.call(VERSION, &request, deadline).await?;
+    if response.error_code == ErrorCode::UnsupportedSaslMechanism.code() {
+        let (wanted, enabled) = (request.mechanism, response.mechanisms.join(", "));
+        return Err(rejected(format!(
+            "the listener does not enable {wanted}; it enables [{enabled}]"
+        )));
+    }
+    if response.error_code != 0 {
+        let code = response.error_code;
+        return Err(rejected(format!(
+            "the listener does not expect SASL (error {code}); check security.protocol"
+        )));
+    }
+    let (mut challenge, mut lifetime_ms) = (Bytes::new(), 0);
+    while let Some(token) = exchange.step(&challenge).map_err(rejected)? {
+        let request = SaslAuthenticateRequest {
+            auth_bytes: token.into(),
+        };
+        let response = connection.call(VERSION, &request, deadline).await?;
+        if response.error_code != 0 {
+            let code = response.error_code;
+            return Err(rejected(
+                response
+                    .error_message
+                    .unwrap_or_else(|| format!("error {code}")),
+            ));
+        }
+        (challenge, lifetime_ms) = (response.auth_bytes, response.session_lifetime_ms);
+    }
+    Ok((lifetime_ms > 0).then(|| Duration::from_millis(lifetime_ms.unsigned_abs())))
+}
+
+/// Renews a session until that fails. The connection is then closed, and the next dial reports why.
+async fn renew(
+    watch: Watch,
+    credentials: Arc<dyn Credentials>,
+    mut lifetime: Duration,
+) -> Option<()> {
+    loop {
+        sleep(lifetime.mul_f64(RENEW_AT)).await;
+        let connection = watch
+            .upgrade()
+            .filter(|connection| !connection.is_closed())?;
+        let deadline = Instant::now() + RENEW_TIMEOUT;
+        let renewal = async {
+            let exchange = start(&*credentials, deadline).await?;
+            log_in(&connection.exclusive(deadline).await?, exchange, deadline).await
+        };
+        match renewal.await {
+            Ok(next) => lifetime = next?,
+            Err(error) => {
+                tracing::warn!(%error, "cannot re-authenticate, so the connection is closed");
+                connection.close();
+                return None;
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! The interface between a server and the code that handles its requests.
+
+use std::future::Future;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use crate::response::Response;
+
+/// Handles the requests of a server.
+pub trait Service: Send + Sync + 'static {
+    /// The service's per-connection state.
+    type Session: Send + 'static;
+
+    /// Applies the connection creation quota of `address`, before any TLS handshake. If it is
+    /// exceeded, returns how long to hold the connection before closing it, at most a second.
+    fn throttle_connection(&self, _address: IpAddr) -> Option<Duration> {
+        None
+    }
+
+    /// Called when a connection has been accepted and has completed its TLS handshake, if any.
+    fn connected(&self, peer: &Peer) -> Self::Session;
+
+    /// Handles one frame, without its length prefix. The connection's next frame is not handled
+    /// until this completes.
+    fn handle(
+        &self,
+        session: &mut Self::Session,
+        frame: Bytes,
+    ) -> impl Future<Output = Outcome> + Send;
+
+    /// Returns a shorter idle timeout for this session, or `None` to use the server's `max_idle`.
+    fn idle_timeout(&self, _session: &Self::Session) -> Option<Duration> {
+        None
+    }
+
+    /// Returns the limits that currently apply to this session. Called before each request is read,
+    /// and again after each response.
+    fn limits(&self, _session: &Self::Session) -> SessionLimits {
+        SessionLimits::default()
+    }
+
+    /// Completes when the service wants this connection closed. Polled only while no request is
+    /// in progress, and dropped when the next one arrives.
+    fn evicted(&self, _session: &mut Self::Session) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+
+    /// Called when a connection has closed.
+    fn disconnected(&self, session: Self::Session) {
+        drop(session);
+    }
+}
+
+/// Limits that depend on the state of one session. The default imposes none.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SessionLimits {
+    /// The server's `login_timeout` and `login_memory` apply until this is false for the first time.
+    pub awaiting_login: bool,
+    /// A lower limit than the server's `max_request_bytes`.
+    pub max_frame_bytes: Option<usize>,
+    /// Accepts frames shorter than a request header: the tokens that follow SaslHandshake v0.
+    pub raw_frames: bool,
+    /// No request is read before this time, but responses are sent (KIP-219).
+    pub paused_until: Option<Instant>,
+    /// No request is read after this time. Outstanding responses are sent, and the connection is
+    /// closed.
+    pub expires_at: Option<Instant>,
+}
+
+/// A connection's remote address and the listener that accepted it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Peer {
+    pub address: SocketAddr,
+    /// The listener's name: `CLIENT` or `INTERNAL`.
+    pub listener: Arc<str>,
+    /// The connection's sequence number on this listener. A client that reconnects gets a higher
+    /// number.
+    pub number: u64,
+    /// The subject of the peer's verified certificate, as Java formats it (RFC 2253).
+    pub subject: Option<Arc<str>>,
+    /// Whether the connection uses TLS.
+    pub encrypted: bool,
+}
+
+/// A response that is not ready yet.
+pub type Pending = Pin<Box<dyn Future<Output = Outcome> + Send>>;
+
+/// The result of handling a request.
+pub enum Outcome {
+    /// The response is ready.
+    Reply(Response),
+    /// The response will be ready later, and keeps its position in the order. The future must not
+    /// resolve to another `Later`.
+    Later(Pending),
+    /// No response is expected (acks=0).
+    Silent,
+    /// The connection must be closed. Holds a short reason for the log.
+    Close(String),
+    /// The response is sent after `delay`, and then the connection is closed. Used for failed
+    /// logins. The response may be empty.
+    ReplyAndClose {
+        response: Response,
+        delay: Duration,
+        reason: String,
+    },
+}
+
+impl std::fmt::Debug for Outcome {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Reply(response) => f.debug_tuple("Reply").field(response).finish(),
+            Self::Later(_) => f.write_str("Later"),
+            Self::Silent => f.write_str("Silent"),
+            Self::Close(why) => f.debug_tuple("Close").field(why).finish(),
+            Self::ReplyAndClose { reason, .. } => {
+                f.debug_tuple("ReplyAndClose").field(reason).finish()
+            }
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! The server side of the TLS handshake.
+//!
+//! Invariant: only a few handshakes compete with established connections for the processor, and a
+//! handshake that is waiting for its peer delays no other.
+
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::thread::available_parallelism;
+
+use kuorum_security::TlsOptions;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+use tokio_rustls::TlsAcceptor;
+
+use super::certificate::Certificate;
+use super::error::{TlsError, explain};
+use super::stores::{Side, Stores};
+use super::stream::Stream;
+use crate::tcp::linger;
+
+/// The first byte of a TLS handshake. As a Kafka frame's first byte, it would mean over 350 MiB.
+const HANDSHAKE: u8 = 0x16;
+
+/// A fatal `protocol_version` alert, from which a plaintext client can tell that this port is TLS.
+const ALERT: [u8; 7] = [0x15, 3, 3, 0, 2, 2, 70];
+
+/// A connection and the subject of its peer's certificate.
+type Accepted<S> = (Stream<S>, Option<Arc<str>>);
+
+/// Accepts TLS connections. Clones share their stores.
+#[derive(Clone, Debug)]
+pub struct Acceptor {
+    stores: Stores,
+    handshakes: Arc<Semaphore>,
+}
+
+impl Acceptor {
+    /// Loads the stores that `options` names. This blocks.
+    pub fn new(options: &TlsOptions) -> Result<Self, TlsError> {
+        let cores = available_parallelism().map_or(1, usize::from);
+        Ok(Self {
+            stores: Stores::open(options, Side::Server)?,
+            handshakes: Arc::new(Semaphore::new(cores.div_ceil(2))),
+        })
+    }
+
+    /// Returns the certificates and keys in use.
+    pub fn stores(&self) -> &Stores {
+        &self.stores
+    }
+
+    /// Performs the handshake. Returns `None` if the peer sent nothing, as TCP health checks do.
+    pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        mut stream: S,
+        plaintext_allowed: bool,
+        deadline: Instant,
+    ) -> Result<Option<Accepted<S>>, String> {
+        let Ok(Ok(first)) = timeout_at(deadline, stream.read_u8()).await else {
+            return Ok(None);
+        };
+        if first != HANDSHAKE {
+            if plaintext_allowed {
+                let first = Some(first);
+                return Ok(Some((Stream::Plaintext { stream, first }, None)));
+            }
+            let _ = timeout_at(deadline, stream.write_all(&ALERT)).await;
+            linger(stream).await;
+            return Err("the client sent plaintext to a TLS listener; set its security.protocol to SSL or SASL_SSL".to_owned());
+        }
+        let config = self.stores.current().server_config.clone();
+        let handshake = TlsAcceptor::from(config.expect("a server's stores have a server config"))
+            .accept_with(stream, |connection| {
+                drop(connection.read_tls(&mut &[first][..]))
+            });
+        let stream = match timeout_at(
+            deadline,
+            throttled(&self.handshakes, handshake.into_fallible()),
+        )
+        .await
+        {
+            Ok(Ok(stream)) => stream,
+            Ok(Err((error, stream))) => {
+                linger(stream).await;
+                let why = explain(&error).unwrap_or_else(|| error.to_string());
+                return Err(format!("the TLS handshake failed: {why}"));
+            }
+            Err(_) => return Err("the TLS handshake timed out".to_owned()),
+        };
+        let certificate = stream
+            .get_ref()
+            .1
+            .peer_certificates()
+            .and_then(<[_]>::first);
+        let certificate = certificate.map(|der| Certificate::parse(der)).transpose();
+        let certificate =
+            certificate.map_err(|error| format!("the peer's certificate is malformed: {error}"))?;
+        let subject = certificate.map(|certificate| certificate.subject().into());
+        Ok(Some((Stream::Tls(Box::new(stream.into())), subject)))
+    }
+}
+
+/// Runs `future`, holding a permit for each poll but not between polls.
+async fn throttled<F: Future>(permits: &Semaphore, future: F) -> F::Output {
+    let mut future = pin!(future);
+    loop {
+        let permit = permits.acquire().await;
+        // Yielding with the permit lets other tasks run, while further handshakes queue for it.
+        tokio::task::yield_now().await;
+        if let Poll::Ready(output) = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await {
+            return output;
+        }
+        drop(permit);
+        // The future has registered this task's waker, so suspend until that is used.
+        let mut is_woken = false;
+        poll_fn(|_| match std::mem::replace(&mut is_woken, true) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        })
+        .await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use tokio::task::JoinSet;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_burst_of_handshakes_lets_other_tasks_run_and_ignores_stalled_ones() {
+        let shared = Arc::new((Semaphore::new(1), AtomicUsize::new(0)));
+        let mut tasks = JoinSet::new();
+        for is_stalled in (0..200).map(|index| index % 2 == 0) {
+            let shared = Arc::clone(&shared);
+            tasks.spawn(async move {
+                let handshake = async {
+                    if is_stalled {
+                        std::future::pending::<()>().await;
+                    }
+                    shared.1.fetch_add(1, Ordering::Relaxed);
+                };
+                throttled(&shared.0, handshake).await;
+            });
+        }
+        let other = tokio::spawn(async move { shared.1.load(Ordering::Relaxed) });
+        assert!(other.await.unwrap() < 5, "it ran before most handshakes");
+        for _ in 0..100 {
+            tasks.join_next().await.unwrap().unwrap();
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! The client side of the TLS handshake.
+
+use std::io;
+use std::sync::Arc;
+
+use kuorum_security::TlsOptions;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{ResolvesClientCert, Resumption};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::{Instant, timeout_at};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use super::error::{TlsError, explain};
+use super::provider::with_versions;
+use super::stores::{Side, Stores};
+use super::stream::Stream;
+use crate::connection::{AuthenticationError, CallError, Connection};
+use crate::tcp::{self, Dialed, Dialing};
+
+/// Opens TLS connections. Clones share their stores.
+#[derive(Clone, Debug)]
+pub struct Connector {
+    stores: Stores,
+    config: Arc<ClientConfig>,
+}
+
+impl Connector {
+    /// Loads the stores that `options` names. This blocks.
+    pub fn new(options: &TlsOptions) -> Result<Self, TlsError> {
+        let stores = Stores::open(options, Side::Client)?;
+        let current = Arc::new(CurrentStores {
+            stores: stores.clone(),
+            algorithms: stores.provider().signature_verification_algorithms,
+            verify_host_name: options.verify_host_name,
+        });
+        let builder = ClientConfig::builder_with_provider(Arc::clone(stores.provider()));
+        let mut config = with_versions(builder, options)?
+            .dangerous()
+            .with_custom_certificate_verifier(current.clone())
+            .with_client_cert_resolver(current);
+        config.resumption = Resumption::disabled();
+        let config = Arc::new(config);
+        Ok(Self { stores, config })
+    }
+
+    /// Returns the certificates and keys in use.
+    pub fn stores(&self) -> &Stores {
+        &self.stores
+    }
+
+    /// Returns a configuration for other clients, such as reqwest. It follows reloads.
+    pub fn client_config(&self) -> ClientConfig {
+        ClientConfig::clone(&self.config)
+    }
+
+    /// Performs the handshake on a connection to `address`, which is `host:port`.
+    pub async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        address: &str,
+        stream: S,
+    ) -> io::Result<TlsStream<S>> {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let name =
+            ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(|_| {
+                io::Error::new(
+                    io::ErrorKind::InvalidInput,
+                    format!("{host} is not a valid host name for TLS"),
+                )
+            })?;
+        let handshake = TlsConnector::from(Arc::clone(&self.config)).connect(name, stream);
+        handshake.await.map_err(|error| match explain(&error) {
+            Some(why) => AuthenticationError::io(format!("the TLS handshake failed: {why}")),
+            // A server that is restarting does this too, so it is not an authentication failure.
+            None => io::Error::new(
+                error.kind(),
+                format!("the connection closed during the TLS handshake ({error}); it may be a plaintext listener"),
+            ),
+        })
+    }
+}
+
+impl Dialing for Connector {
+    fn dial<'a>(
+        &'a self,
+        address: &'a str,
+        client_id: Option<&'a str>,
+        deadline: Instant,
+    ) -> Dialed<'a> {
+        Box::pin(async move {
+            let connect = async { self.handshake(address, tcp::connect(address).await?).await };
+            let stream = timeout_at(deadline, connect)
+                .await
+                .map_err(|_| CallError::TimedOut)?
+                .map_err(|error| CallError::Connect(Arc::new(error)))?;
+            let (from, to) = tokio::io::split(Stream::Tls(Box::new(stream.into())));
+            Ok(Connection::over(from, to, client_id))
+        })
+    }
+}
+
+/// Looks up the stores at each handshake, so that one `ClientConfig` survives reloads.
+#[derive(Debug)]
+struct CurrentStores {
+    stores: Stores,
+    algorithms: WebPkiSupportedAlgorithms,
+    verify_host_name: bool,
+}
+
+impl ResolvesClientCert for CurrentStores {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(&self.stores.current().identity.as_ref()?.key))
+    }
+
+    fn has_certs(&self) -> bool {
+        self.stores.current().identity.is_some()
+    }
+}
+
+impl ServerCertVerifier for CurrentStores {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Some(verifier) = self.stores.current().server_verifier.clone() else {
+            return Ok(ServerCertVerified::assertion());
+        };
+        match verifier.verify_server_cert(certificate, intermediates, name, ocsp_response, now) {
+            // The name is checked last, so the chain is valid if only the name is wrong.
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if !self.verify_host_name => Ok(ServerCertVerified::assertion()),
+            result => result,
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,136 @@
+//! Describes TLS failures by their cause and, where there is one, their cure.
+
+use std::error::Error;
+use std::fmt::Display;
+use std::io;
+use std::time::Duration;
+
+use rustls::{AlertDescription, CertificateError};
+use x509_cert::der::DateTime;
+
+pub(super) const VERSION_1: &str = "is X.509 version 1, which cannot be verified; reissue it with \
+    an extension: openssl x509 -req ... -extfile <(echo subjectAltName=DNS:HOST)";
+pub(super) const IS_AUTHORITY: &str = "is a certificate authority (CA:TRUE); use a certificate \
+    that the authority has signed, or one with basicConstraints=CA:FALSE";
+
+/// Why TLS cannot be set up from the given options and files.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct TlsError(String);
+
+impl TlsError {
+    /// Creates an error about `subject`, which is a file or a setting.
+    pub(super) fn new(subject: impl Display, why: impl Display) -> Self {
+        Self(format!("{subject}: {why}"))
+    }
+}
+
+/// Describes the TLS failure that is `error` or one of its causes, if there is one.
+pub fn explain(error: &(dyn Error + 'static)) -> Option<String> {
+    find(error).map(describe)
+}
+
+/// Whether `error` is an alert with which the peer rejected this side's certificate.
+pub(super) fn is_certificate_alert(error: &io::Error) -> bool {
+    matches!(find(error), Some(rustls::Error::AlertReceived(alert)) if certificate_alert(*alert).is_some())
+}
+
+fn find<'a>(mut error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
+    loop {
+        if let Some(found) = error.downcast_ref() {
+            return Some(found);
+        }
+        // The `source` of an `io::Error` skips the error that it wraps.
+        error = match error.downcast_ref::<io::Error>() {
+            Some(error) => error.get_ref()?,
+            None => error.source()?,
+        };
+    }
+}
+
+fn describe(error: &rustls::Error) -> String {
+    const NOTHING_SHARED: &str =
+        "compare ssl.enabled.protocols and ssl.cipher.suites on both sides";
+    match error {
+        rustls::Error::InvalidCertificate(error) => {
+            format!("the peer's certificate {}", certificate_problem(error))
+        }
+        rustls::Error::NoCertificatesPresented => {
+            "the peer sent no certificate, but this listener requires one".to_owned()
+        }
+        rustls::Error::AlertReceived(alert) => match certificate_alert(*alert) {
+            Some(why) => format!("the peer {why}"),
+            None => format!("the peer sent the TLS alert {alert:?}; {NOTHING_SHARED}"),
+        },
+        rustls::Error::PeerIncompatible(why) => {
+            format!("the peer's TLS options are incompatible ({why:?}); {NOTHING_SHARED}")
+        }
+        rustls::Error::InvalidMessage(why) => {
+            format!("the peer does not speak TLS ({why:?}); it may be a plaintext listener")
+        }
+        other => other.to_string(),
+    }
+}
+
+fn certificate_alert(alert: AlertDescription) -> Option<&'static str> {
+    Some(match alert {
+        AlertDescription::CertificateRequired => {
+            "requires a client certificate; set ssl.keystore.location"
+        }
+        AlertDescription::UnknownCA => "does not trust the issuer of our certificate",
+        AlertDescription::CertificateExpired => {
+            "rejected our certificate as expired or not yet valid"
+        }
+        AlertDescription::CertificateRevoked => "rejected our certificate as revoked",
+        AlertDescription::BadCertificate
+        | AlertDescription::UnsupportedCertificate
+        | AlertDescription::CertificateUnknown
+        | AlertDescription::DecryptError => "rejected our certificate; its log has the reason",
+        _ => return None,
+    })
+}
+
+fn certificate_problem(error: &CertificateError) -> String {
+    match error {
+        CertificateError::UnknownIssuer => "has an unknown issuer; add its authority to the trust \
+            store, or the missing intermediate certificate to the peer's key store"
+            .to_owned(),
+        CertificateError::BadSignature => {
+            "was not signed by the trusted authority of its issuer's \
+            name; the authority may have been recreated"
+                .to_owned()
+        }
+        CertificateError::ExpiredContext { not_after, .. } => {
+            format!(
+                "expired at {}",
+                date(Duration::from_secs(not_after.as_secs()))
+            )
+        }
+        CertificateError::NotValidYetContext { not_before, .. } => {
+            let start = date(Duration::from_secs(not_before.as_secs()));
+            format!("is not valid before {start}; check both clocks")
+        }
+        CertificateError::Revoked => "has been revoked".to_owned(),
+        CertificateError::NotValidForNameContext {
+            expected,
+            presented,
+        } => format!(
+            "is not valid for {}; its subject alternative names are [{}]. Connect by one of those, \
+             reissue it, or set ssl.endpoint.identification.algorithm to an empty value",
+            expected.to_str(),
+            presented.join(", ")
+        ),
+        // Rustls has no variants for these, and does not export the type that it wraps.
+        CertificateError::Other(other) => match format!("{other:?}") {
+            text if text.contains("UnsupportedCertVersion") => VERSION_1.to_owned(),
+            text if text.contains("CaUsedAsEndEntity") => IS_AUTHORITY.to_owned(),
+            _ => format!("is invalid: {other}"),
+        },
+        other => format!("is invalid: {other}"),
+    }
+}
+
+/// Formats a time since the Unix epoch as in RFC 3339.
+pub(super) fn date(time: Duration) -> String {
+    DateTime::from_unix_duration(time).map_or_else(|_| format!("{time:?}"), |date| date.to_string())
+}

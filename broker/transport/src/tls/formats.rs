@@ -1,0 +1,121 @@
+//! Extracts certificates and keys from PEM, DER, PKCS12 and JKS.
+//!
+//! Invariant: the content decides the format, because keytool writes PKCS12 to files named `.jks`.
+//! Errors never include key material or passwords.
+
+mod jks;
+mod pem;
+#[cfg(feature = "pkcs12")]
+mod pkcs12;
+
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use x509_cert::der::Decode;
+
+/// The first byte of every DER structure used here.
+const SEQUENCE: u8 = 0x30;
+
+const WRONG_KEY_PASSWORD: &str = "the private key cannot be decrypted; check ssl.key.password";
+
+#[derive(Debug, Default)]
+pub(super) struct Contents {
+    pub(super) certificates: Vec<CertificateDer<'static>>,
+    /// An unreadable key is an error only if it is needed, which it is not in a trust store.
+    pub(super) keys: Vec<Result<PrivateKeyDer<'static>, String>>,
+}
+
+pub(super) fn parse(
+    bytes: &[u8],
+    password: Option<&str>,
+    key_password: Option<&str>,
+) -> Result<Contents, String> {
+    let key_password = key_password.or(password);
+    match bytes {
+        [] => Err("it is empty".to_owned()),
+        [0xfe, 0xed, 0xfe, 0xed, ..] => jks::parse(bytes, password, key_password),
+        [0xce, 0xce, 0xce, 0xce, ..] => Err("JCEKS is not supported; convert it with keytool \
+            -importkeystore -deststoretype PKCS12"
+            .to_owned()),
+        [SEQUENCE, 0x80..=0x84, ..] if x509_cert::Certificate::from_der(bytes).is_ok() => {
+            Ok(Contents {
+                certificates: vec![bytes.to_vec().into()],
+                keys: Vec::new(),
+            })
+        }
+        #[cfg(feature = "pkcs12")]
+        [SEQUENCE, 0x80..=0x84, ..] => pkcs12::parse(bytes, password.or(key_password)),
+        #[cfg(not(feature = "pkcs12"))]
+        [SEQUENCE, 0x80..=0x84, ..] => {
+            Err("this build cannot read PKCS12; enable the cargo feature \
+            `pkcs12`, or convert the store with openssl pkcs12"
+                .to_owned())
+        }
+        _ => pem::parse(bytes, key_password),
+    }
+}
+
+pub(super) fn parse_crls(
+    bytes: &[u8],
+) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
+    if let [SEQUENCE, 0x80..=0x84, ..] = bytes {
+        return Ok(vec![bytes.to_vec().into()]);
+    }
+    let crls = pem::blocks(bytes)?
+        .into_iter()
+        .filter(|block| block.label == "X509 CRL");
+    let crls: Vec<_> = crls
+        .map(|block| block.decode().map(Into::into))
+        .collect::<Result<_, _>>()?;
+    if crls.is_empty() {
+        return Err("it contains no revocation list".to_owned());
+    }
+    Ok(crls)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::sample::Index;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+    use crate::tls::certificate::Certificate;
+
+    const STORES: [&[u8]; 4] = [
+        include_bytes!("../../tests/fixtures/keystore.jks"),
+        include_bytes!("../../tests/fixtures/truststore.jks"),
+        include_bytes!("../../tests/fixtures/bag-attributes.pem"),
+        include_bytes!("../../tests/fixtures/subject-cert.pem"),
+    ];
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            cases: 2_000,
+            rng_seed: RngSeed::Fixed(1),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn damaged_stores_neither_panic_nor_amplify(
+            store in 0..STORES.len(),
+            edits in prop::collection::vec((any::<Index>(), any::<u8>()), 0..4),
+            cut in prop::option::weighted(0.2, any::<Index>()),
+        ) {
+            let mut bytes = STORES[store].to_vec();
+            for (at, byte) in edits {
+                *at.get_mut(&mut bytes) = byte;
+            }
+            bytes.truncate(cut.map_or(usize::MAX, |at| at.index(bytes.len())));
+            // Without the store's password no checksum is verified, so damage reaches the parser.
+            let contents = parse(&bytes, None, Some("key-password")).unwrap_or_default();
+            let size: usize = contents.certificates.iter().map(|der| der.len()).sum();
+            prop_assert!(size <= bytes.len());
+            for certificate in contents.certificates.iter().flat_map(|der| Certificate::parse(der)) {
+                drop((certificate.subject(), certificate.node_problem(true)));
+            }
+            if store == 0 && bytes != STORES[0] {
+                prop_assert!(parse(&bytes, Some("changeit"), None).is_err());
+            }
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Reads PEM as it is found in practice: with any line endings or none, with a byte order mark, in
+//! UTF-16, and with text between the blocks.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use kuorum_security::Secret;
+use pkcs8::EncryptedPrivateKeyInfoRef;
+use rustls::pki_types::PrivateKeyDer;
+
+use super::{Contents, WRONG_KEY_PASSWORD};
+
+const CONVERT: &str = "convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD -out NEW";
+
+pub(super) struct Block {
+    pub(super) label: String,
+    body: Secret,
+}
+
+impl Block {
+    pub(super) fn decode(&self) -> Result<Vec<u8>, String> {
+        let body = self.body.expose();
+        if body.contains("DEK-Info") {
+            return Err(format!(
+                "the private key has OpenSSL's legacy encryption (DEK-Info); {CONVERT}"
+            ));
+        }
+        // Line breaks may have been written as escapes, to fit the text into one setting.
+        let body = Secret::new(body.replace("\\n", "").replace("\\r", ""));
+        let digits = body
+            .expose()
+            .bytes()
+            .filter(|byte| !byte.is_ascii_whitespace() && *byte != b'\\');
+        let digits = Secret::new(digits.collect::<Vec<u8>>());
+        let decoded = BASE64_STANDARD.decode(digits.expose());
+        decoded.map_err(|_| format!("a {} block is not valid base64", self.label))
+    }
+}
+
+pub(super) fn blocks(bytes: &[u8]) -> Result<Vec<Block>, String> {
+    // PEM is ASCII, so this removes byte order marks and also decodes UTF-16.
+    let ascii = bytes.iter().filter(|byte| (1..0x80).contains(*byte));
+    let text = Secret::new(ascii.copied().map(char::from).collect::<String>());
+    let block = |text: &str| {
+        let (label, rest) = text.split_once("-----")?;
+        let is_label = label
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b" #.".contains(&byte));
+        let (body, _) = rest
+            .split_once("-----END ")
+            .filter(|_| is_label && label.len() < 40)?;
+        Some(Block {
+            label: label.to_owned(),
+            body: body.into(),
+        })
+    };
+    let blocks: Option<Vec<Block>> = text
+        .expose()
+        .split("-----BEGIN ")
+        .skip(1)
+        .map(block)
+        .collect();
+    blocks.ok_or_else(|| "a PEM block has no END line; the text may be truncated".to_owned())
+}
+
+pub(super) fn parse(bytes: &[u8], key_password: Option<&str>) -> Result<Contents, String> {
+    let blocks = blocks(bytes)?;
+    if blocks.is_empty() {
+        return Err("it is not PEM, PKCS12 or JKS".to_owned());
+    }
+    let mut contents = Contents::default();
+    for block in blocks {
+        let der = block.decode();
+        let key = match block.label.as_str() {
+            "CERTIFICATE" | "X509 CERTIFICATE" => {
+                contents.certificates.push(der?.into());
+                continue;
+            }
+            "PRIVATE KEY" => der.map(|der| PrivateKeyDer::Pkcs8(der.into())),
+            "RSA PRIVATE KEY" => der.map(|der| PrivateKeyDer::Pkcs1(der.into())),
+            "EC PRIVATE KEY" => der.map(|der| PrivateKeyDer::Sec1(der.into())),
+            "ENCRYPTED PRIVATE KEY" => der.and_then(|der| decrypt(&der, key_password)),
+            _ => continue,
+        };
+        contents.keys.push(key);
+    }
+    Ok(contents)
+}
+
+fn decrypt(der: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, String> {
+    let password = password.ok_or("the private key is encrypted; set ssl.key.password")?;
+    match EncryptedPrivateKeyInfoRef::try_from(der) {
+        Ok(info) if info.encryption_algorithm.pbes2().is_some() => {
+            let key = info.decrypt(password).map_err(|_| WRONG_KEY_PASSWORD)?;
+            Ok(PrivateKeyDer::Pkcs8(key.as_bytes().to_vec().into()))
+        }
+        _ => {
+            #[cfg(feature = "pkcs12")]
+            if let Some(key) = super::pkcs12::decrypt_key(der, password) {
+                return key;
+            }
+            Err(format!(
+                "the private key's encryption is not supported; {CONVERT}"
+            ))
+        }
+    }
+}
