@@ -189,6 +189,22 @@ impl ScramCredential {
     }
 }
 
+/// A salt for a new credential.
+pub fn random_salt() -> Vec<u8> {
+    salt_from(&crate::random::<32>())
+}
+
+/// Kafka's tools make salts of 25 or 26 digits in base 36. Ours look the same, so that the false
+/// salt of an unknown user does not stand out among either.
+pub(crate) fn salt_from(entropy: &[u8]) -> Vec<u8> {
+    const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+    entropy
+        .iter()
+        .take(25)
+        .map(|byte| DIGITS[usize::from(*byte) % DIGITS.len()])
+        .collect()
+}
+
 fn check_parameters(salt: &[u8], iterations: u32) -> Result<(), CredentialError> {
     if !ITERATIONS.contains(&iterations) {
         return Err(CredentialError::Iterations { found: iterations });

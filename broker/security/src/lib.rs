@@ -3,11 +3,18 @@
 //! Times are arguments, in milliseconds since the Unix epoch. No error and no `Debug` output of
 //! this crate contains a password, key or token.
 
+pub mod audit;
 pub mod credential;
 mod error;
+mod jaas;
+pub mod jwt;
+pub mod oauth;
 mod options;
 mod principal;
+pub mod quota;
+pub mod sasl;
 mod secret;
+pub mod settings;
 mod tls;
 
 pub use credential::{ScramCredential, ScramMechanism};

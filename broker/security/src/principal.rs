@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use regex::{Captures, Regex};
+use regex::bytes::{Captures, Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 
 use crate::ConfigError;
@@ -169,8 +169,9 @@ impl Rule {
         // Kafka ignores whatever else precedes the next comma.
         *rest = body.split_once(',').map_or("", |(_, after)| after);
 
+        // As in Java, `\w`, `\d` and `(?i)` know only ASCII.
         let compile = |pattern: &str| {
-            Regex::new(pattern).map_err(|error| {
+            RegexBuilder::new(pattern).unicode(false).build().map_err(|error| {
                 format!(
                     "invalid pattern (look-around and backreferences are not supported): {error}"
                 )
@@ -197,24 +198,26 @@ impl Rule {
         else {
             return Some(subject.to_owned());
         };
-        if !whole.is_match(subject) {
+        if !whole.is_match(subject.as_bytes()) {
             return None;
         }
         // Kafka replaces with the unanchored pattern, which matters when it ends in a lazy group.
-        let name = pattern.replace_all(subject, |groups: &Captures<'_>| {
-            let mut name = String::new();
+        let name = pattern.replace_all(subject.as_bytes(), |groups: &Captures<'_>| {
+            let mut name = Vec::new();
             for part in replacement {
                 match part {
-                    Part::Literal(c) => name.push(*c),
-                    Part::Group(n) => name.push_str(groups.get(*n).map_or("", |m| m.as_str())),
+                    Part::Literal(c) => name.extend(c.encode_utf8(&mut [0; 4]).bytes()),
+                    Part::Group(n) => name.extend(groups.get(*n).map_or(&[][..], |m| m.as_bytes())),
                 }
             }
             name
         });
+        // A rule that cuts a character in two yields the empty name, which is refused.
+        let name = String::from_utf8(name.into_owned()).unwrap_or_default();
         Some(match case {
             Some('L') => name.to_lowercase(),
             Some(_) => name.to_uppercase(),
-            None => name.into_owned(),
+            None => name,
         })
     }
 }

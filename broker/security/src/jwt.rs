@@ -1,0 +1,280 @@
+//! Validates bearer tokens against an issuer's public keys, and decides when to reload those.
+
+use jsonwebtoken::crypto::{self, CryptoProvider, JwtVerifier, KeyUtils};
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::jwk::Jwk;
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, dangerous};
+use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use serde_json::Value;
+
+use crate::OAuthOptions;
+use crate::sasl::Login;
+
+/// The most that is read of a key set.
+pub const MAX_JWKS_LEN: usize = 1 << 20;
+const MAX_TOKEN_LEN: usize = 64 * 1024;
+/// A token without a key id is tried against this many keys at most.
+const MAX_KEYS_TRIED: usize = 8;
+const MIN_REFRESH_INTERVAL_MS: i64 = 10_000;
+
+/// Why a token is rejected. The peer may read it, so it repeats nothing from token or settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum TokenError {
+    #[error("the token is not a JWT signed with RS*, PS*, ES256, ES384 or EdDSA")]
+    Malformed,
+    #[error("the issuer's keys could not be loaded from sasl.oauthbearer.jwks.endpoint.url")]
+    NoKeys,
+    #[error("the issuer publishes no key with the token's key id and algorithm")]
+    UnknownKey,
+    #[error("the token's signature is invalid")]
+    Signature,
+    #[error("the token's issuer is not sasl.oauthbearer.expected.issuer")]
+    Issuer,
+    #[error("the token's audience is not in sasl.oauthbearer.expected.audience")]
+    Audience,
+    #[error("the token has no expiry time")]
+    NoExpiry,
+    #[error("the token has expired")]
+    Expired,
+    #[error("the token is not valid yet")]
+    NotYetValid,
+    #[error("the token lacks the claim that sasl.oauthbearer.sub.claim.name names")]
+    NoSubject,
+}
+
+impl TokenError {
+    /// Whether a newer key set might accept the token.
+    pub fn needs_refresh(self) -> bool {
+        matches!(self, Self::NoKeys | Self::UnknownKey)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum JwksError {
+    #[error("the key set is larger than {MAX_JWKS_LEN} bytes")]
+    TooLarge,
+    #[error("expected a JSON object with a \"keys\" array; use the issuer's jwks_uri")]
+    Malformed,
+    #[error("the key set has no RSA, EC or Ed25519 signature key")]
+    NoUsableKey,
+}
+
+/// An issuer's public signature keys. Never empty, so a bad download cannot replace a good set.
+#[derive(Debug)]
+pub struct KeySet(Vec<Key>);
+
+#[derive(Debug)]
+struct Key {
+    id: Option<String>,
+    algorithm: Option<Algorithm>,
+    public: DecodingKey,
+}
+
+impl Key {
+    fn parse(json: &Value) -> Option<Self> {
+        if json["use"].as_str().is_some_and(|usage| usage != "sig") {
+            return None;
+        }
+        let algorithm = json["alg"].as_str().map(str::parse).transpose().ok()?;
+        let jwk: Jwk = serde_json::from_value(json.clone()).ok()?;
+        let public = DecodingKey::from_jwk(&jwk).ok()?;
+        let id = json["kid"].as_str().map(str::to_owned);
+        (public.family() != AlgorithmFamily::Hmac).then_some(Self {
+            id,
+            algorithm,
+            public,
+        })
+    }
+}
+
+impl KeySet {
+    /// Reads a JWKS document, skipping keys of other kinds and uses.
+    pub fn parse(document: &[u8]) -> Result<Self, JwksError> {
+        if document.len() > MAX_JWKS_LEN {
+            return Err(JwksError::TooLarge);
+        }
+        let document = document
+            .strip_prefix("\u{feff}".as_bytes())
+            .unwrap_or(document);
+        let json: Value = serde_json::from_slice(document).map_err(|_| JwksError::Malformed)?;
+        let keys = json["keys"].as_array().ok_or(JwksError::Malformed)?;
+        let keys: Vec<Key> = keys.iter().filter_map(Key::parse).collect();
+        if keys.is_empty() {
+            Err(JwksError::NoUsableKey)
+        } else {
+            Ok(Self(keys))
+        }
+    }
+
+    /// Serves both OAUTHBEARER and HTTP Bearer.
+    pub fn validate(
+        &self,
+        token: &str,
+        options: &OAuthOptions,
+        now: i64,
+    ) -> Result<Login, TokenError> {
+        self.verify_signature(token)?;
+        // The library's own checks of the claims would read the system clock.
+        let claims: Value =
+            dangerous::insecure_decode_claims(token).map_err(|_| TokenError::Malformed)?;
+        if claims["iss"].as_str() != Some(&options.issuer) {
+            return Err(TokenError::Issuer);
+        }
+        let audiences = match &claims["aud"] {
+            Value::Array(audiences) => audiences.as_slice(),
+            audience => std::slice::from_ref(audience),
+        };
+        if !audiences
+            .iter()
+            .any(|audience| options.audiences.iter().any(|a| audience == a))
+        {
+            return Err(TokenError::Audience);
+        }
+        let expiry = time_claim(&claims, "exp").ok_or(TokenError::NoExpiry)?;
+        let expiry_with_skew = expiry.saturating_add(options.clock_skew_ms);
+        if now >= expiry_with_skew {
+            return Err(TokenError::Expired);
+        }
+        let latest_start = now.saturating_add(options.clock_skew_ms);
+        if time_claim(&claims, "nbf").is_some_and(|start| start > latest_start) {
+            return Err(TokenError::NotYetValid);
+        }
+        let subject = claims[&options.subject_claim]
+            .as_str()
+            .filter(|s| !s.trim().is_empty());
+        // A token that only the skew admits still needs a session of positive length.
+        let expires_ms = if expiry > now {
+            expiry
+        } else {
+            expiry_with_skew
+        };
+        Ok(Login::new(
+            subject.ok_or(TokenError::NoSubject)?,
+            Some(expires_ms),
+        ))
+    }
+
+    fn verify_signature(&self, token: &str) -> Result<(), TokenError> {
+        if token.len() > MAX_TOKEN_LEN {
+            return Err(TokenError::Malformed);
+        }
+        let header = jsonwebtoken::decode_header(token).map_err(|_| TokenError::Malformed)?;
+        let (message, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
+        if header.alg.family() == AlgorithmFamily::Hmac || header.crit.is_some() {
+            return Err(TokenError::Malformed);
+        }
+        // This fails only if a provider is installed already, which serves as well.
+        let _ = RING_PROVIDER.install_default();
+        let candidates = self.0.iter().filter(|key| {
+            (header.kid.is_none() || key.id == header.kid)
+                && key.public.family() == header.alg.family()
+                && key
+                    .algorithm
+                    .is_none_or(|algorithm| algorithm == header.alg)
+        });
+        let mut error = TokenError::UnknownKey;
+        for key in candidates.take(MAX_KEYS_TRIED) {
+            if let Ok(true) = crypto::verify(signature, message.as_bytes(), &key.public, header.alg)
+            {
+                return Ok(());
+            }
+            error = TokenError::Signature;
+        }
+        Err(error)
+    }
+}
+
+/// A claim in seconds, which may have a fraction, as milliseconds.
+pub(crate) fn time_claim(claims: &Value, name: &str) -> Option<i64> {
+    claims[name]
+        .as_f64()
+        .map(|seconds| (seconds * 1000.0) as i64)
+}
+
+/// When to load a key set again. The caller keeps the last good set when a load fails.
+#[derive(Debug, Clone)]
+pub struct RefreshPolicy {
+    interval_ms: i64,
+    earliest_ms: i64,
+    due_ms: i64,
+}
+
+impl RefreshPolicy {
+    pub fn new(interval_ms: i64) -> Self {
+        Self {
+            interval_ms,
+            earliest_ms: i64::MIN,
+            due_ms: i64::MIN,
+        }
+    }
+
+    /// When the next periodic load is due.
+    pub fn due_ms(&self) -> i64 {
+        self.due_ms
+    }
+
+    /// Whether to load now. If so, the load counts as failed until [`Self::succeeded`].
+    pub fn try_start(&mut self, unknown_key: bool, now: i64) -> bool {
+        let start = now >= self.due_ms || (unknown_key && now >= self.earliest_ms);
+        if start {
+            self.earliest_ms = now.saturating_add(MIN_REFRESH_INTERVAL_MS);
+            self.due_ms = self.earliest_ms;
+        }
+        start
+    }
+
+    pub fn succeeded(&mut self, now: i64) {
+        self.due_ms = now.saturating_add(self.interval_ms);
+    }
+}
+
+/// jsonwebtoken's own providers would add a second cryptography library.
+static RING_PROVIDER: CryptoProvider = CryptoProvider {
+    signer_factory: |_, _| Err(ErrorKind::InvalidAlgorithm.into()),
+    verifier_factory: |algorithm, key| Ok(Box::new(RingVerifier(*algorithm, key.clone()))),
+    key_utils: KeyUtils::new_unimplemented(),
+};
+
+struct RingVerifier(Algorithm, DecodingKey);
+
+impl JwtVerifier for RingVerifier {
+    fn algorithm(&self) -> Algorithm {
+        self.0
+    }
+}
+
+impl jsonwebtoken::signature::Verifier<Vec<u8>> for RingVerifier {
+    fn verify(
+        &self,
+        message: &[u8],
+        signed: &Vec<u8>,
+    ) -> Result<(), jsonwebtoken::signature::Error> {
+        let invalid = jsonwebtoken::signature::Error::new;
+        match self.1.kind() {
+            DecodingKeyKind::RsaModulusExponent { n, e } => {
+                let parameters = match self.0 {
+                    Algorithm::RS256 => &signature::RSA_PKCS1_2048_8192_SHA256,
+                    Algorithm::RS384 => &signature::RSA_PKCS1_2048_8192_SHA384,
+                    Algorithm::RS512 => &signature::RSA_PKCS1_2048_8192_SHA512,
+                    Algorithm::PS256 => &signature::RSA_PSS_2048_8192_SHA256,
+                    Algorithm::PS384 => &signature::RSA_PSS_2048_8192_SHA384,
+                    Algorithm::PS512 => &signature::RSA_PSS_2048_8192_SHA512,
+                    _ => return Err(invalid()),
+                };
+                // Issuers written in Java often keep BigInteger's sign byte, which ring refuses.
+                let n = n.strip_prefix(&[0]).unwrap_or(n);
+                RsaPublicKeyComponents { n, e: e.as_slice() }.verify(parameters, message, signed)
+            }
+            DecodingKeyKind::SecretOrDer(point) => {
+                let algorithm: &dyn signature::VerificationAlgorithm = match self.0 {
+                    Algorithm::ES256 => &signature::ECDSA_P256_SHA256_FIXED,
+                    Algorithm::ES384 => &signature::ECDSA_P384_SHA384_FIXED,
+                    Algorithm::EdDSA => &signature::ED25519,
+                    _ => return Err(invalid()),
+                };
+                UnparsedPublicKey::new(algorithm, point).verify(message, signed)
+            }
+        }
+        .map_err(|_| invalid())
+    }
+}

@@ -1,0 +1,135 @@
+//! How a client gets a token by OAuth's client credentials grant (RFC 6749, section 4.4).
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+
+use crate::jwt::time_claim;
+use crate::{Secret, TokenEndpoint};
+
+/// The most that is read of a token endpoint's response.
+pub const MAX_RESPONSE_LEN: usize = 1 << 20;
+pub const CONTENT_TYPE: &str = "application/x-www-form-urlencoded";
+/// Assumed if neither the response nor the token says when it expires.
+const DEFAULT_LIFETIME_MS: i64 = 300_000;
+const FORM: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'*');
+
+/// A POST to the token endpoint.
+#[derive(Debug)]
+pub struct TokenRequest {
+    /// The value of the `Authorization` header.
+    pub authorization: Secret,
+    pub body: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Token {
+    pub value: Secret,
+    pub expires_ms: i64,
+    /// When to get the next token: after 80 % of this one's lifetime, as in Kafka.
+    pub refresh_ms: i64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TokenResponseError {
+    #[error("the token endpoint responded with status {status} ({code})")]
+    Refused { status: u16, code: &'static str },
+    #[error("the token endpoint's response has no valid access_token")]
+    Malformed,
+}
+
+impl TokenResponseError {
+    pub fn is_retriable(&self) -> bool {
+        matches!(
+            self,
+            Self::Refused {
+                status: 408 | 429 | 500..,
+                ..
+            }
+        )
+    }
+}
+
+/// Like Kafka's clients by default, this does not URL-encode the id and the secret.
+pub fn token_request(endpoint: &TokenEndpoint) -> TokenRequest {
+    let pair = Secret::new(format!(
+        "{}:{}",
+        endpoint.client_id,
+        endpoint.client_secret.expose()
+    ));
+    let mut body = "grant_type=client_credentials".to_owned();
+    if let Some(scope) = &endpoint.scope {
+        body.push_str("&scope=");
+        body.extend(utf8_percent_encode(scope, FORM));
+    }
+    let authorization = format!("Basic {}", BASE64_STANDARD.encode(pair.expose())).into();
+    TokenRequest {
+        authorization,
+        body,
+    }
+}
+
+pub fn parse_token_response(
+    status: u16,
+    body: &[u8],
+    now: i64,
+) -> Result<Token, TokenResponseError> {
+    let json: Value = serde_json::from_slice(body).unwrap_or_default();
+    if !(200..300).contains(&status) {
+        // Only standard codes are repeated, since an endpoint may echo the secret in other text.
+        let codes = [
+            "invalid_request",
+            "invalid_client",
+            "invalid_grant",
+            "invalid_scope",
+            "unauthorized_client",
+            "unsupported_grant_type",
+            "access_denied",
+        ];
+        let code = codes.into_iter().find(|code| json["error"] == *code);
+        return Err(TokenResponseError::Refused {
+            status,
+            code: code.unwrap_or("no OAuth error code"),
+        });
+    }
+    let value = json["access_token"]
+        .as_str()
+        .ok_or(TokenResponseError::Malformed)?;
+    // Some issuers send the number as a string.
+    let seconds = json["expires_in"]
+        .as_i64()
+        .or_else(|| json["expires_in"].as_str()?.parse().ok());
+    let expires_ms = seconds.map(|seconds| now.saturating_add(seconds.saturating_mul(1000)));
+    Token::new(value, expires_ms, now).ok_or(TokenResponseError::Malformed)
+}
+
+impl Token {
+    /// Without `expires_ms`, the token's own `exp` claim is used. Returns `None` if the text is
+    /// empty or has characters that no token has.
+    pub fn new(text: &str, expires_ms: Option<i64>, now: i64) -> Option<Self> {
+        let text = text.trim_start_matches('\u{feff}').trim();
+        if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return None;
+        }
+        let claimed = || {
+            time_claim(
+                &jsonwebtoken::dangerous::insecure_decode_claims(text).ok()?,
+                "exp",
+            )
+        };
+        let expires_ms = expires_ms
+            .or_else(claimed)
+            .unwrap_or(now + DEFAULT_LIFETIME_MS);
+        let refresh_ms = now.saturating_add(expires_ms.saturating_sub(now).max(0) / 5 * 4);
+        Some(Self {
+            value: text.into(),
+            expires_ms,
+            refresh_ms,
+        })
+    }
+}

@@ -1,0 +1,196 @@
+//! Measures usage against a quota and computes throttle times, by Kafka's formulas.
+//!
+//! Quotas are per second. They are arguments, so a changed quota applies to the usage so far.
+
+use std::collections::{HashMap, VecDeque};
+use std::hash::Hash;
+
+/// `quota.window.size.seconds` and `quota.window.num`.
+pub const WINDOW_MS: i64 = 1_000;
+const WINDOWS: i64 = 11;
+
+/// Usage over the last eleven seconds: bytes, request time or connections.
+#[derive(Debug, Clone, Default)]
+pub struct Rate {
+    /// Oldest first.
+    samples: VecDeque<Sample>,
+}
+
+#[derive(Debug, Clone)]
+struct Sample {
+    start_ms: i64,
+    last_ms: i64,
+    total: f64,
+}
+
+impl Sample {
+    fn is_current(&self, now: i64) -> bool {
+        now - self.last_ms < WINDOWS * WINDOW_MS
+    }
+}
+
+impl Rate {
+    /// Adds usage and returns how many milliseconds to throttle for.
+    pub fn record(&mut self, amount: f64, quota: f64, now: i64) -> i32 {
+        match self.samples.back_mut() {
+            // After the clock steps back, a sample from the future would never end.
+            Some(sample) if now < sample.start_ms - WINDOW_MS => {
+                self.samples = [Sample {
+                    start_ms: now,
+                    last_ms: now,
+                    total: amount,
+                }]
+                .into();
+            }
+            Some(sample) if now - sample.start_ms < WINDOW_MS => {
+                sample.total += amount;
+                sample.last_ms = now;
+            }
+            _ => {
+                if self.samples.len() > WINDOWS as usize {
+                    self.samples.pop_front();
+                }
+                self.samples.push_back(Sample {
+                    start_ms: now,
+                    last_ms: now,
+                    total: amount,
+                });
+            }
+        }
+        self.throttle_ms(quota, now)
+    }
+
+    /// Takes back what was just recorded, when a throttled fetch is answered empty.
+    pub fn unrecord(&mut self, amount: f64) {
+        if let Some(sample) = self.samples.back_mut() {
+            sample.total = (sample.total - amount).max(0.0);
+        }
+    }
+
+    /// Adds handling time against `request_percentage`. The throttle is at most one window.
+    pub fn record_request_time(&mut self, nanos: u64, percentage: f64, now: i64) -> i32 {
+        self.record(nanos as f64 / 1e7, percentage, now)
+            .min(WINDOW_MS as i32)
+    }
+
+    /// Counts a connection and returns how long to hold it, which is at most one window. For a
+    /// quota per address, then ask [`Self::admit_held_connection`].
+    pub fn record_connection(&mut self, quota: f64, now: i64) -> i32 {
+        self.record(1.0, quota, now).min(WINDOW_MS as i32)
+    }
+
+    /// Whether a connection that was held may proceed. One that may not is no longer counted.
+    pub fn admit_held_connection(&mut self, quota: f64, now: i64) -> bool {
+        let admitted = self.throttle_ms(quota, now) == 0;
+        if !admitted && let Some(sample) = self.samples.iter_mut().rfind(|s| s.total >= 1.0) {
+            sample.total -= 1.0;
+        }
+        admitted
+    }
+
+    /// How long usage must pause for the rate to fall to `quota`.
+    pub fn throttle_ms(&self, quota: f64, now: i64) -> i32 {
+        let (total, span_ms) = self.measure(now);
+        // The cast saturates for a quota of zero, and turns the NaN of 0 / 0 into 0.
+        ((total / quota * 1000.0 - span_ms as f64).round() as i32).max(0)
+    }
+
+    pub fn per_second(&self, now: i64) -> f64 {
+        let (total, span_ms) = self.measure(now);
+        total * 1000.0 / span_ms as f64
+    }
+
+    /// The most that one fetch may return. A larger one would be throttled every time.
+    pub fn max_burst(quota: f64) -> f64 {
+        quota * ((WINDOWS - 1) * WINDOW_MS / 1000) as f64
+    }
+
+    /// The span is padded to ten whole windows, so that a first request is not a huge rate.
+    fn measure(&self, now: i64) -> (f64, i64) {
+        let current = || self.samples.iter().filter(|sample| sample.is_current(now));
+        let elapsed = current()
+            .next()
+            .map_or(0, |oldest| (now - oldest.start_ms).max(0));
+        let missing_windows = (WINDOWS - 1 - elapsed / WINDOW_MS).max(0);
+        (
+            current().map(|sample| sample.total).sum(),
+            elapsed + missing_windows * WINDOW_MS,
+        )
+    }
+}
+
+/// The bucket of KIP-599, for `controller_mutation_rate`. It starts full, holds eleven seconds of
+/// quota, and admits a request of any size unless it is in debt.
+#[derive(Debug, Clone, Default)]
+pub struct TokenBucket {
+    /// How many tokens are missing from a full bucket.
+    used: f64,
+    updated_ms: i64,
+}
+
+impl TokenBucket {
+    /// Takes tokens, or returns the milliseconds until the debt is repaid.
+    pub fn try_take(&mut self, amount: f64, quota: f64, now: i64) -> Result<(), i32> {
+        match self.take(0.0, quota, now) {
+            0 => {
+                self.used += amount;
+                Ok(())
+            }
+            throttle_ms => Err(throttle_ms),
+        }
+    }
+
+    /// Takes tokens even in debt, for requests too old to be refused. Returns the throttle time.
+    pub fn take(&mut self, amount: f64, quota: f64, now: i64) -> i32 {
+        let refill = quota * (now - self.updated_ms).max(0) as f64 / 1000.0;
+        self.used = (self.used - refill).max(0.0) + amount;
+        self.updated_ms = now;
+        ((self.used / quota * 1000.0 - (WINDOWS * WINDOW_MS) as f64).round() as i32).max(0)
+    }
+}
+
+/// A bounded table of rates or buckets. While it is full, all new keys share one entry, so that
+/// inventing client ids neither exhausts memory nor evicts anybody's usage.
+#[derive(Debug)]
+pub struct Buckets<K, V> {
+    entries: HashMap<K, (V, i64)>,
+    overflow: V,
+    capacity: usize,
+    idle_ms: i64,
+    swept_ms: i64,
+}
+
+impl<K: Hash + Eq + Clone, V: Default> Buckets<K, V> {
+    /// An entry that goes unused for `idle_ms` is dropped.
+    pub fn new(capacity: usize, idle_ms: i64) -> Self {
+        Self {
+            entries: HashMap::new(),
+            overflow: V::default(),
+            capacity,
+            idle_ms,
+            swept_ms: 0,
+        }
+    }
+
+    pub fn get(&mut self, key: &K, now: i64) -> &mut V {
+        if (now - self.swept_ms).abs() >= self.idle_ms / 4 {
+            self.entries
+                .retain(|_, (_, used_ms)| now - *used_ms < self.idle_ms);
+            self.swept_ms = now;
+        }
+        if self.entries.len() < self.capacity && !self.entries.contains_key(key) {
+            self.entries.insert(key.clone(), (V::default(), now));
+        }
+        match self.entries.get_mut(key) {
+            Some((value, used_ms)) => {
+                *used_ms = now;
+                value
+            }
+            None => &mut self.overflow,
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.entries.iter().map(|(key, (value, _))| (key, value))
+    }
+}

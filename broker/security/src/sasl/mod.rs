@@ -1,0 +1,171 @@
+//! Both sides of SASL, as state machines that take and return bytes.
+
+mod bearer;
+mod client;
+mod password;
+mod scram;
+mod session;
+
+use std::sync::Arc;
+
+pub use client::{Client, ClientError};
+pub use password::{Derivation, PasswordCheck, Verifier};
+pub use session::{Admission, HandshakeError, RequestKind, Session, Step};
+
+use crate::jwt::{KeySet, TokenError};
+use crate::{JwksSource, Mechanism, Principal, ScramCredential, ScramMechanism, SecretBytes};
+
+/// What a node currently knows of users and token issuers.
+pub trait Credentials {
+    fn scram(&self, user: &str, mechanism: ScramMechanism) -> Option<ScramCredential>;
+
+    /// The last key set that was loaded from `source`.
+    fn keys(&self, source: &JwksSource) -> Option<Arc<KeySet>>;
+}
+
+/// A successful authentication.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Login {
+    pub principal: Principal,
+    /// When the bearer token expires.
+    pub expires_ms: Option<i64>,
+    /// The stored key that the password was checked against.
+    stored_key: Option<(ScramMechanism, SecretBytes)>,
+}
+
+impl Login {
+    pub(crate) fn new(user: &str, expires_ms: Option<i64>) -> Self {
+        Self {
+            principal: Principal::user(user),
+            expires_ms,
+            stored_key: None,
+        }
+    }
+
+    fn with_credential(user: &str, mechanism: ScramMechanism, used: &ScramCredential) -> Self {
+        Self {
+            stored_key: Some((mechanism, used.stored_key.clone())),
+            ..Self::new(user, None)
+        }
+    }
+
+    /// Whether the credential that was used has been deleted. That closes a Kafka connection.
+    pub fn credential_deleted(&self, credentials: &dyn Credentials) -> bool {
+        self.stored_key.as_ref().is_some_and(|(mechanism, _)| {
+            credentials
+                .scram(self.principal.name(), *mechanism)
+                .is_none()
+        })
+    }
+
+    /// Whether the credential that was used has been replaced or deleted. That ends an HTTP
+    /// session.
+    pub fn credential_changed(&self, credentials: &dyn Credentials) -> bool {
+        self.stored_key.as_ref().is_some_and(|(mechanism, key)| {
+            credentials
+                .scram(self.principal.name(), *mechanism)
+                .is_none_or(|c| c.stored_key != *key)
+        })
+    }
+}
+
+/// A failed authentication. `Display` is for the node's logs; the peer gets
+/// [`AuthError::client_message`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AuthError {
+    /// The name is not kept, because people type passwords in its place.
+    #[error("unknown user")]
+    UnknownUser,
+    #[error("wrong password for {:?}", .0.name())]
+    WrongPassword(Principal),
+    #[error("malformed SASL message: {0}")]
+    Malformed(&'static str),
+    #[error("the authorization id differs from the authenticated user")]
+    AuthorizationId,
+    #[error("the nonce differs from the one that the server sent")]
+    Nonce,
+    #[error("delegation tokens are not supported; use OAUTHBEARER")]
+    DelegationToken,
+    #[error(transparent)]
+    Token(#[from] TokenError),
+    #[error("re-authentication cannot change the principal")]
+    PrincipalChanged,
+    #[error("re-authentication cannot change the mechanism")]
+    MechanismChanged,
+    #[error("no SASL exchange is in progress; send SaslHandshake first")]
+    IllegalState,
+}
+
+impl AuthError {
+    /// Kafka's ILLEGAL_SASL_STATE or SASL_AUTHENTICATION_FAILED.
+    pub fn code(&self) -> i16 {
+        if *self == Self::IllegalState { 34 } else { 58 }
+    }
+
+    /// Says the same for an unknown user as for a wrong password, in the words that Kafka's
+    /// clients and their users search for.
+    pub fn client_message(&self, mechanism: Option<Mechanism>) -> String {
+        match (self, mechanism) {
+            (Self::UnknownUser | Self::WrongPassword(_), Some(Mechanism::Scram(scram))) => format!(
+                "Authentication failed during authentication due to invalid credentials with SASL \
+                 mechanism {scram}"
+            ),
+            (Self::UnknownUser | Self::WrongPassword(_), _) => {
+                "Authentication failed: Invalid username or password".to_owned()
+            }
+            _ => format!("Authentication failed: {self}"),
+        }
+    }
+}
+
+fn utf8(message: &[u8]) -> Result<&str, AuthError> {
+    str::from_utf8(message).map_err(|_| AuthError::Malformed("not UTF-8"))
+}
+
+/// Splits off the GS2 header of RFC 5801. Returns the authorization id and the rest.
+fn split_gs2_header(message: &str) -> Result<(Option<String>, &str), AuthError> {
+    let (authzid, rest) = message
+        .strip_prefix("n,")
+        .or_else(|| message.strip_prefix("y,"))
+        .and_then(|rest| rest.split_once(','))
+        .ok_or(AuthError::Malformed(
+            "expected the header \"n,,\"; channel binding is not supported",
+        ))?;
+    match authzid {
+        "" | "a=" => Ok((None, rest)),
+        _ => {
+            let name = authzid
+                .strip_prefix("a=")
+                .ok_or(AuthError::Malformed("expected a="))?;
+            Ok((Some(unescape_name(name)?), rest))
+        }
+    }
+}
+
+fn escape_name(name: &str) -> String {
+    name.replace('=', "=3D").replace(',', "=2C")
+}
+
+fn unescape_name(escaped: &str) -> Result<String, AuthError> {
+    let mut parts = escaped.split('=');
+    let mut name = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let (character, rest) = match part.split_at_checked(2) {
+            Some(("2C", rest)) => (',', rest),
+            Some(("3D", rest)) => ('=', rest),
+            _ => return Err(AuthError::Malformed("a name must write \"=\" as \"=3D\"")),
+        };
+        name.push(character);
+        name.push_str(rest);
+    }
+    Ok(name)
+}
+
+/// Nobody may act as another user.
+fn check_authzid(authzid: Option<&str>, user: &str) -> Result<(), AuthError> {
+    if authzid.is_none_or(|id| id == user) {
+        Ok(())
+    } else {
+        Err(AuthError::AuthorizationId)
+    }
+}

@@ -1,0 +1,196 @@
+//! Which security settings exist, which have no effect and which are refused.
+
+use super::Lookup;
+use crate::ConfigError;
+
+const SUPPORTED: &[&str] = &[
+    "connections.max.reauth.ms",
+    "enable.ssl.certificate.verification",
+    "https.ca.location",
+    "https.ca.pem",
+    "sasl.enabled.mechanisms",
+    "sasl.jaas.config",
+    "sasl.jaas.file",
+    "sasl.mechanism",
+    "sasl.mechanisms",
+    "sasl.oauthbearer.client.credentials.client.id",
+    "sasl.oauthbearer.client.credentials.client.secret",
+    "sasl.oauthbearer.client.id",
+    "sasl.oauthbearer.client.secret",
+    "sasl.oauthbearer.clock.skew.seconds",
+    "sasl.oauthbearer.expected.audience",
+    "sasl.oauthbearer.expected.issuer",
+    "sasl.oauthbearer.extensions",
+    "sasl.oauthbearer.jwks.endpoint.refresh.ms",
+    "sasl.oauthbearer.jwks.endpoint.url",
+    "sasl.oauthbearer.method",
+    "sasl.oauthbearer.scope",
+    "sasl.oauthbearer.sub.claim.name",
+    "sasl.oauthbearer.token.endpoint.url",
+    "sasl.password",
+    "sasl.server.max.receive.size",
+    "sasl.username",
+    "security.protocol",
+    "ssl.ca.location",
+    "ssl.ca.pem",
+    "ssl.certificate.location",
+    "ssl.certificate.pem",
+    "ssl.cipher.suites",
+    "ssl.client.auth",
+    "ssl.crl.location",
+    "ssl.enabled.protocols",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.key.location",
+    "ssl.key.password",
+    "ssl.key.pem",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    "ssl.principal.mapping.rules",
+    "ssl.truststore.certificates",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+];
+
+/// Beginnings of keys that tune Java, OpenSSL or Kerberos. Files carry them along unused.
+const WITHOUT_EFFECT: &[&str] = &[
+    "enable.sasl.oauthbearer.unsecure.jwt",
+    "sasl.kerberos.",
+    "sasl.login.connect.",
+    "sasl.login.read.",
+    "sasl.login.refresh.",
+    "sasl.login.retry.",
+    "sasl.oauthbearer.config",
+    "sasl.oauthbearer.header.urlencode",
+    "sasl.oauthbearer.jwks.endpoint.retry.",
+    "sasl.oauthbearer.scope.claim.name",
+    "ssl.allow.",
+    "ssl.ca.certificate.stores",
+    "ssl.curves.list",
+    "ssl.keymanager.algorithm",
+    "ssl.protocol",
+    "ssl.provider",
+    "ssl.secure.random.implementation",
+    "ssl.sigalgs.list",
+    "ssl.trustmanager.algorithm",
+];
+
+/// Keys that name a Java class, and Kafka's own classes whose behaviour is built in.
+const CLASSES: &[(&str, &[&str])] = &[
+    ("principal.builder.class", &["DefaultKafkaPrincipalBuilder"]),
+    (
+        "sasl.client.callback.handler.class",
+        &[
+            "SaslClientCallbackHandler",
+            "OAuthBearerSaslClientCallbackHandler",
+        ],
+    ),
+    (
+        "sasl.login.callback.handler.class",
+        &["OAuthBearerLoginCallbackHandler"],
+    ),
+    (
+        "sasl.login.class",
+        &["DefaultLogin", "OAuthBearerRefreshingLogin"],
+    ),
+    (
+        "sasl.oauthbearer.jwt.retriever.class",
+        &[
+            "DefaultJwtRetriever",
+            "ClientCredentialsJwtRetriever",
+            "FileJwtRetriever",
+        ],
+    ),
+    (
+        "sasl.oauthbearer.jwt.validator.class",
+        &[
+            "DefaultJwtValidator",
+            "BrokerJwtValidator",
+            "ClientJwtValidator",
+        ],
+    ),
+    (
+        "sasl.server.callback.handler.class",
+        &[
+            "OAuthBearerValidatorCallbackHandler",
+            "PlainServerCallbackHandler",
+            "ScramServerCallbackHandler",
+        ],
+    ),
+    ("security.providers", &[]),
+    ("ssl.engine.factory.class", &["DefaultSslEngineFactory"]),
+];
+
+/// Whether a key without a listener prefix belongs to this crate. It may still be misspelt.
+pub fn is_security_key(key: &str) -> bool {
+    ["ssl.", "sasl.", "enable.sasl."]
+        .iter()
+        .any(|prefix| key.starts_with(prefix))
+        || SUPPORTED.contains(&key)
+        || CLASSES.iter().any(|(name, _)| *name == key)
+}
+
+/// Whether a key's value must never be shown. The key may have a listener prefix.
+pub fn is_secret_key(key: &str) -> bool {
+    let endings = [
+        "password",
+        ".secret",
+        "sasl.jaas.config",
+        "sasl.oauthbearer.config",
+        "ssl.key.pem",
+        "ssl.keystore.key",
+        "ssl.keystore.certificate.chain",
+        "ssl.truststore.certificates",
+        ".passphrase",
+        ".private.key.pem",
+    ];
+    endings.iter().any(|ending| key.ends_with(ending))
+}
+
+/// Refuses a security key that is unknown, or that asks for something unsupported.
+pub fn check_key(key: &str, value: &str) -> Result<(), ConfigError> {
+    let value = value.trim();
+    let refuse = |reason: &str| Err(ConfigError::new(key, reason));
+    if let Some((_, built_in)) = CLASSES.iter().find(|(name, _)| *name == key) {
+        let class = value
+            .strip_prefix("org.apache.kafka.")
+            .and_then(|c| c.rsplit('.').next());
+        if value.is_empty() || class.is_some_and(|class| built_in.contains(&class)) {
+            return Ok(());
+        }
+        return refuse(
+            "Java classes cannot be loaded; remove this setting and use SCRAM, PLAIN, \
+             sasl.oauthbearer.* or ssl.principal.mapping.rules",
+        );
+    }
+    match (key, value.to_ascii_uppercase().as_str()) {
+        ("ssl.keystore.type" | "ssl.truststore.type", "" | "PEM" | "PKCS12" | "JKS") => Ok(()),
+        ("ssl.keystore.type" | "ssl.truststore.type", _) => refuse(
+            "only PEM, PKCS12 and JKS are supported; convert the store with \
+             keytool -importkeystore -deststoretype PKCS12",
+        ),
+        ("enable.sasl.oauthbearer.unsecure.jwt", "TRUE") => {
+            refuse("unsigned tokens are not supported; set sasl.oauthbearer.token.endpoint.url")
+        }
+        _ if key.starts_with("ssl.engine.") => {
+            refuse("OpenSSL engines are not supported; use key files")
+        }
+        _ if key.starts_with("sasl.oauthbearer.assertion.") => {
+            refuse("only the client credentials grant with a client secret is supported")
+        }
+        _ if SUPPORTED.contains(&key) || WITHOUT_EFFECT.iter().any(|k| key.starts_with(k)) => {
+            Ok(())
+        }
+        _ => refuse("unknown security setting"),
+    }
+}
+
+/// A class that is silently skipped could let in peers that it would have refused.
+pub(super) fn check_classes(get: Lookup<'_>) -> Result<(), ConfigError> {
+    CLASSES
+        .iter()
+        .try_for_each(|(key, _)| get(key).map_or(Ok(()), |value| check_key(key, &value)))
+}

@@ -1,0 +1,212 @@
+//! The security settings of one listener.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use percent_encoding::percent_decode_str;
+
+use super::keys::check_classes;
+use super::{Lookup, list, text, tls_options};
+use crate::jaas::{self, LoginModule};
+use crate::principal::RULES_KEY;
+use crate::{
+    ClientAuth, ConfigError, JwksSource, ListenerSecurity, Mechanism, OAuthOptions,
+    SaslServerOptions, Secret, SecurityProtocol,
+};
+
+pub(super) const JAAS_KEY: &str = "sasl.jaas.config";
+
+/// Reads a listener's settings, where `listener.name.<name>.[<mechanism>.]key` overrides `key`.
+/// `jaas_file` is the text of the file that `sasl.jaas.file` names.
+pub fn listener_security(
+    name: &str,
+    protocol: SecurityProtocol,
+    get: Lookup<'_>,
+    jaas_file: Option<&str>,
+) -> Result<ListenerSecurity, ConfigError> {
+    read(&name.to_lowercase(), protocol, get, jaas_file).map_err(|error| ConfigError {
+        reason: format!("{} (listener {name})", error.reason),
+        ..error
+    })
+}
+
+fn read(
+    name: &str,
+    protocol: SecurityProtocol,
+    get: Lookup<'_>,
+    jaas_file: Option<&str>,
+) -> Result<ListenerSecurity, ConfigError> {
+    let prefixed = |key: &str| get(&format!("listener.name.{name}.{key}"));
+    let get = |key: &str| prefixed(key).or_else(|| get(key));
+    let mut security = ListenerSecurity {
+        protocol,
+        ..ListenerSecurity::default()
+    };
+    check_classes(&get)?;
+    if protocol.uses_tls() {
+        let mut tls = tls_options(&get)?;
+        if protocol.uses_sasl() && prefixed("ssl.client.auth").is_none() {
+            tls.client_auth = ClientAuth::None;
+        }
+        if tls.key_store.is_none() {
+            return Err(ConfigError::new(
+                "ssl.keystore.location",
+                format!("is required for {protocol}"),
+            ));
+        }
+        if tls.client_auth != ClientAuth::None && tls.trust_store.is_none() {
+            let reason = "is required to check client certificates";
+            return Err(ConfigError::new("ssl.truststore.location", reason));
+        }
+        security.tls = Some(tls);
+        security.mapping_rules = get(RULES_KEY).unwrap_or_default().parse()?;
+    }
+    if !protocol.uses_sasl() {
+        return Ok(security);
+    }
+
+    let mut sasl = SaslServerOptions::default();
+    let enabled = "sasl.enabled.mechanisms";
+    if text(&get, enabled).is_some() {
+        let mechanisms: Result<_, String> = list(&get, enabled).iter().map(|m| m.parse()).collect();
+        sasl.mechanisms = mechanisms.map_err(|reason| ConfigError::new(enabled, reason))?;
+    }
+    for mechanism in sasl.mechanisms.clone() {
+        let mechanism_name = mechanism.name().to_lowercase();
+        let get = |key: &str| prefixed(&format!("{mechanism_name}.{key}")).or_else(|| get(key));
+        check_classes(&get)?;
+        // A listener has one limit, so the shortest of its mechanisms' limits applies.
+        let limit = number(&get, "connections.max.reauth.ms", 0)?;
+        if limit > 0 && (sasl.max_reauth_ms == 0 || limit < sasl.max_reauth_ms) {
+            sasl.max_reauth_ms = limit;
+        }
+        let modules = login_modules(name, &get, jaas_file)?;
+        match mechanism {
+            Mechanism::Plain => sasl.plain_users = plain_users(&modules),
+            Mechanism::OAuthBearer => sasl.oauth = Some(oauth_options(&get)?),
+            Mechanism::Scram(_) => {}
+        }
+    }
+    security.sasl = Some(sasl);
+    Ok(security)
+}
+
+fn login_modules(
+    listener: &str,
+    get: Lookup<'_>,
+    jaas_file: Option<&str>,
+) -> Result<Vec<LoginModule>, ConfigError> {
+    let (key, modules) = match (text(get, JAAS_KEY), jaas_file) {
+        (Some(config), _) => (JAAS_KEY, jaas::parse_config(Secret::new(config).expose())),
+        (None, Some(file)) => {
+            let section = jaas::parse_file(file).and_then(|mut sections| {
+                sections
+                    .remove(&format!("{listener}.KafkaServer"))
+                    .or_else(|| sections.remove("KafkaServer"))
+                    .ok_or_else(|| "the file has no KafkaServer section".to_owned())
+            });
+            ("sasl.jaas.file", section)
+        }
+        (None, None) => return Ok(Vec::new()),
+    };
+    modules
+        .and_then(check_modules)
+        .map_err(|reason| ConfigError::new(key, reason))
+}
+
+pub(super) fn check_modules(modules: Vec<LoginModule>) -> Result<Vec<LoginModule>, String> {
+    const SUPPORTED: [&str; 3] = [
+        "plain.PlainLoginModule",
+        "scram.ScramLoginModule",
+        "oauthbearer.OAuthBearerLoginModule",
+    ];
+    for module in &modules {
+        let class = module
+            .class
+            .strip_prefix("org.apache.kafka.common.security.");
+        if !class.is_some_and(|class| SUPPORTED.contains(&class)) {
+            let problem = if module.class.ends_with("Krb5LoginModule") {
+                "GSSAPI (Kerberos) is not supported"
+            } else {
+                "unknown login module, and Java classes cannot be loaded"
+            };
+            return Err(format!(
+                "{problem}; use one of org.apache.kafka.common.security.{{{}}}",
+                SUPPORTED.join(", ")
+            ));
+        }
+    }
+    Ok(modules)
+}
+
+fn plain_users(modules: &[LoginModule]) -> BTreeMap<String, Secret> {
+    // Reversed, so that the first module that names a user wins, as in Kafka.
+    modules
+        .iter()
+        .rev()
+        .filter(|module| module.class.ends_with(".PlainLoginModule"))
+        .flat_map(|module| &module.options)
+        .filter_map(|(key, password)| {
+            Some((key.strip_prefix("user_")?.to_owned(), password.clone()))
+        })
+        .collect()
+}
+
+/// Reads the `sasl.oauthbearer.*` settings of a server.
+pub fn oauth_options(get: Lookup<'_>) -> Result<OAuthOptions, ConfigError> {
+    const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+    const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
+    let required = |key: &str| {
+        let reason =
+            "is required for OAUTHBEARER, which accepts only signed tokens meant for this cluster";
+        text(get, key).ok_or_else(|| ConfigError::new(key, reason))
+    };
+    let jwks = jwks_source(&required(URL)?).ok_or_else(|| {
+        ConfigError::new(URL, "must be an https: or file: URL, or http: on loopback")
+    })?;
+    required(AUDIENCE)?;
+    Ok(OAuthOptions {
+        jwks,
+        issuer: required("sasl.oauthbearer.expected.issuer")?,
+        audiences: list(get, AUDIENCE),
+        subject_claim: text(get, "sasl.oauthbearer.sub.claim.name").unwrap_or_else(|| "sub".into()),
+        clock_skew_ms: number(get, "sasl.oauthbearer.clock.skew.seconds", 30)?.saturating_mul(1000),
+        refresh_ms: number(get, "sasl.oauthbearer.jwks.endpoint.refresh.ms", 3_600_000)?.max(1000),
+    })
+}
+
+fn jwks_source(url: &str) -> Option<JwksSource> {
+    if let Some(path) = url.strip_prefix("file:") {
+        let path = percent_decode_str(path.strip_prefix("//").unwrap_or(path))
+            .decode_utf8()
+            .ok()?;
+        return Some(JwksSource::File(path.into_owned().into()));
+    }
+    let (scheme, rest) = url.split_once("://")?;
+    let authority = rest.split(['/', '?', '#']).next()?;
+    let host = match authority.rsplit_once(':') {
+        Some((host, port)) if port.parse::<u16>().is_ok() => host,
+        _ => authority,
+    };
+    let loopback = host.eq_ignore_ascii_case("localhost")
+        || host
+            .trim_matches(['[', ']'])
+            .parse()
+            .is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let trusted =
+        scheme.eq_ignore_ascii_case("https") || (scheme.eq_ignore_ascii_case("http") && loopback);
+    trusted.then(|| JwksSource::Url(url.to_owned()))
+}
+
+fn number(get: Lookup<'_>, key: &str, default: i64) -> Result<i64, ConfigError> {
+    let Some(value) = text(get, key) else {
+        return Ok(default);
+    };
+    let number = value.parse().ok().filter(|number| *number >= 0);
+    number.ok_or_else(|| {
+        ConfigError::new(
+            key,
+            format!("expected a whole number from 0, not {value:?}"),
+        )
+    })
+}

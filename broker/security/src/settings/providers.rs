@@ -1,0 +1,27 @@
+//! Kafka's `${provider:[path:]key}` variables.
+
+/// Takes a provider's name, the path and the key. Returns `None` if no such provider is configured.
+pub type Provider<'a> = &'a dyn Fn(&str, Option<&str>, &str) -> Result<Option<String>, String>;
+
+/// Replaces each variable once. As in Kafka, one that names no provider stays as it is written.
+///
+/// Use it only on local files: in a request it would let a peer read the node's files.
+pub fn substitute(value: &str, provider: Provider<'_>) -> Result<String, String> {
+    let mut result = String::new();
+    let mut rest = value;
+    while let Some((before, after)) = rest.split_once("${")
+        && let Some((variable, after)) = after.split_once('}')
+    {
+        let replacement = match variable.split_once(':') {
+            Some((name, reference)) => match reference.split_once(':') {
+                Some((path, key)) => provider(name, Some(path), key)?,
+                None => provider(name, None, reference)?,
+            },
+            None => None,
+        };
+        result.push_str(before);
+        result.push_str(&replacement.unwrap_or_else(|| format!("${{{variable}}}")));
+        rest = after;
+    }
+    Ok(result + rest)
+}

@@ -1,0 +1,140 @@
+//! The `ssl.*` settings.
+
+use super::{Lookup, check_key, choice, list, text};
+use crate::{ClientAuth, ConfigError, KeyStore, Secret, Source, Store, TlsOptions, TlsVersion};
+
+pub fn tls_options(get: Lookup<'_>) -> Result<TlsOptions, ConfigError> {
+    for key in ["ssl.keystore.type", "ssl.truststore.type"] {
+        check_key(key, &get(key).unwrap_or_default())?;
+    }
+    let trusted = [
+        "ssl.truststore.location",
+        "ssl.ca.location",
+        "ssl.truststore.certificates",
+        "ssl.ca.pem",
+    ];
+    let trust_store = source(get, &trusted)?
+        // With `probe`, librdkafka searches for the system's authorities.
+        .filter(|(_, source)| *source != Source::File("probe".into()))
+        .map(|(_, source)| Store {
+            source,
+            password: password(get, "ssl.truststore.password"),
+        });
+    let client_auth = [
+        ("none", ClientAuth::None),
+        ("requested", ClientAuth::Requested),
+        ("required", ClientAuth::Required),
+    ];
+    let name_check = "ssl.endpoint.identification.algorithm";
+    let booleans = [("true", true), ("false", false), ("1", true), ("0", false)];
+    Ok(TlsOptions {
+        key_store: key_store(get)?,
+        key_password: password(get, "ssl.key.password"),
+        trust_store,
+        client_auth: choice(get, "ssl.client.auth", &client_auth)?.unwrap_or_default(),
+        crl_file: text(get, "ssl.crl.location").map(Into::into),
+        protocols: protocols(get)?,
+        cipher_suites: list(get, "ssl.cipher.suites")
+            .iter()
+            .flat_map(|suites| suites.split(':'))
+            .map(str::to_owned)
+            .collect(),
+        // An empty value turns the check off; no value leaves it on.
+        verify_host_name: choice(get, name_check, &[("https", true), ("none", false)])?
+            .unwrap_or_else(|| get(name_check).is_none()),
+        verify_certificate: choice(get, "enable.ssl.certificate.verification", &booleans)?
+            .unwrap_or(true),
+    })
+}
+
+fn key_store(get: Lookup<'_>) -> Result<Option<KeyStore>, ConfigError> {
+    let key = source(
+        get,
+        &[
+            "ssl.keystore.location",
+            "ssl.keystore.key",
+            "ssl.key.location",
+            "ssl.key.pem",
+        ],
+    )?;
+    let chain = [
+        "ssl.keystore.certificate.chain",
+        "ssl.certificate.location",
+        "ssl.certificate.pem",
+    ];
+    match (key, source(get, &chain)?) {
+        (None, None) => Ok(None),
+        (Some(("ssl.keystore.location", source)), None) => {
+            let password = password(get, "ssl.keystore.password");
+            Ok(Some(KeyStore::Combined(Store { source, password })))
+        }
+        (Some(("ssl.keystore.location", _)), Some((name, _))) => Err(ConfigError::new(
+            name,
+            "cannot be set together with ssl.keystore.location",
+        )),
+        (Some((_, key)), Some((_, certificate))) => {
+            Ok(Some(KeyStore::Separate { certificate, key }))
+        }
+        (Some((name, _)), None) => Err(ConfigError::new(
+            name,
+            "needs a certificate: set ssl.keystore.certificate.chain or ssl.certificate.location",
+        )),
+        (None, Some((name, _))) => Err(ConfigError::new(
+            name,
+            "needs a private key: set ssl.keystore.key or ssl.key.location",
+        )),
+    }
+}
+
+/// The one of `keys` that is set, and what it points to.
+fn source<'k>(get: Lookup<'_>, keys: &[&'k str]) -> Result<Option<(&'k str, Source)>, ConfigError> {
+    let mut given = keys.iter().filter_map(|key| Some((*key, text(get, key)?)));
+    let Some((key, value)) = given.next() else {
+        return Ok(None);
+    };
+    if let Some((other, _)) = given.next() {
+        return Err(ConfigError::new(
+            other,
+            format!("cannot be set together with {key}"),
+        ));
+    }
+    if !key.ends_with(".location") {
+        return Ok(Some((key, Source::Pem(value.into()))));
+    }
+    // A path is shown in errors, so a private key must not be taken for one.
+    if value.contains("-----BEGIN") {
+        return Err(ConfigError::new(
+            key,
+            "expected the path of a file, but found PEM text",
+        ));
+    }
+    Ok(Some((key, Source::File(value.into()))))
+}
+
+fn password(get: Lookup<'_>, key: &str) -> Option<Secret> {
+    text(get, key).map(Secret::new)
+}
+
+fn protocols(get: Lookup<'_>) -> Result<Vec<TlsVersion>, ConfigError> {
+    const KEY: &str = "ssl.enabled.protocols";
+    let names = list(get, KEY);
+    let mut versions = Vec::new();
+    for name in &names {
+        match name.to_ascii_uppercase().as_str() {
+            "TLSV1.2" => versions.push(TlsVersion::Tls12),
+            "TLSV1.3" => versions.push(TlsVersion::Tls13),
+            // Older files list these too, and Java has disabled them as well.
+            "TLSV1" | "TLSV1.1" | "SSLV3" | "SSLV2HELLO" => {}
+            _ => {
+                return Err(ConfigError::new(
+                    KEY,
+                    format!("unknown protocol {name:?}; use TLSv1.2 or TLSv1.3"),
+                ));
+            }
+        }
+    }
+    if versions.is_empty() && !names.is_empty() {
+        return Err(ConfigError::new(KEY, "must include TLSv1.2 or TLSv1.3"));
+    }
+    Ok(versions)
+}
