@@ -15,9 +15,9 @@ use kuorum_transport::{Clock, Ended, Supervisor, http, tcp};
 
 use crate::active::Active;
 use crate::admin::{self, Admin};
+use crate::broker_client::BrokerClient;
 use crate::events;
-use crate::fleet::Fleet;
-use crate::identity::{self, Home, IdentityError};
+use crate::identity::{self, IdentityError, MetadataDir};
 use crate::probe;
 use crate::quorum::{Quorum, QuorumConfig, Threads};
 use crate::replay::Replays;
@@ -65,7 +65,7 @@ pub struct Controller {
     rpc_address: SocketAddr,
     admin_address: SocketAddr,
     /// Holds the directory lock until the controller is dropped.
-    _home: Home,
+    _directory: MetadataDir,
 }
 
 impl Controller {
@@ -74,7 +74,7 @@ impl Controller {
     /// # Errors
     /// If a directory or a port cannot be used.
     pub async fn start(config: ControllerConfig, clock: Clock) -> Result<Self, StartError> {
-        let home = identity::open(&config.metadata_log_dir, config.node_id)?;
+        let directory = identity::open(&config.metadata_log_dir, config.node_id)?;
         let rpc_listener = listen("controller.listener", &config.controller_listener).await?;
         let admin_listener = listen("admin.listener", &config.admin_listener).await?;
         let (rpc_address, admin_address) = (
@@ -84,8 +84,8 @@ impl Controller {
         let supervisor = Supervisor::new();
         let client = Client::new(CONNECT_TIMEOUT);
         let quorum = Quorum::open(
-            home.dir.clone(),
-            home.identity.clone(),
+            directory.dir.clone(),
+            directory.identity.clone(),
             quorum_config(&config),
             // Raft gets its own client, because connections run on the threads that opened them.
             Client::new(CONNECT_TIMEOUT),
@@ -113,13 +113,18 @@ impl Controller {
             .iter()
             .map(|voter| (voter.id, voter.address.to_string()))
             .collect();
-        let fleet = Fleet::new(client.clone(), clock.clone());
-        let replays = Replays::new(active.clone(), quorum.clone(), fleet.clone(), clock.clone());
+        let broker_client = BrokerClient::new(client.clone(), clock.clone());
+        let replays = Replays::new(
+            active.clone(),
+            quorum.clone(),
+            broker_client.clone(),
+            clock.clone(),
+        );
         let admin = Admin {
             active: active.clone(),
             quorum: quorum.clone(),
             replays: replays.clone(),
-            fleet: fleet.clone(),
+            broker_client: broker_client.clone(),
             client,
             clock: clock.clone(),
             config: Arc::new(config),
@@ -160,30 +165,27 @@ impl Controller {
         }
         // This task ends when the quorum stops, which the quorum reports itself.
         supervisor.spawn_errand("active controller's loop", active.clone().run());
-        let founder = quorum.clone();
-        supervisor.spawn_errand("founder of the quorum", async move {
-            founder.found(voters).await;
+        let member = quorum.clone();
+        supervisor.spawn_errand("quorum bootstrap", async move {
+            member.bootstrap(voters).await;
         });
         supervisor.spawn_until_down(
             "ticker",
             ticker::run(active.clone(), clock.clone(), rebalance),
         );
+        supervisor.spawn_until_down("broker probe", probe::run(active.clone(), clock.clone()));
         supervisor.spawn_until_down(
-            "prober of missing brokers",
-            probe::run(active.clone(), clock.clone()),
+            "partition report refresh",
+            ticker::refresh_reports(active.clone(), quorum.clone(), broker_client, clock),
         );
-        supervisor.spawn_until_down(
-            "look at the partitions' leaders",
-            ticker::look_around(active.clone(), quorum.clone(), fleet, clock),
-        );
-        supervisor.spawn_until_down("carrier of replays", replays.take_over());
+        supervisor.spawn_until_down("salvage replays", replays.resume_all());
         Ok(Self {
             quorum,
             active,
             supervisor,
             rpc_address,
             admin_address,
-            _home: home,
+            _directory: directory,
         })
     }
 
@@ -221,7 +223,7 @@ impl Controller {
         self.quorum.shut_down().await;
         let drained = self.supervisor.all_ended();
         if tokio::time::timeout(DRAIN, drained).await.is_err() {
-            tracing::warn!("some requests did not end in time");
+            tracing::warn!("some requests did not finish before shutdown");
         }
     }
 }

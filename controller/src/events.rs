@@ -19,7 +19,7 @@ use serde_json::{Map, Value};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-use crate::feed::BLIND;
+use crate::feed::CONTACT_TIMEOUT;
 use crate::quorum::Published;
 
 /// How many streams one controller serves at a time.
@@ -29,7 +29,7 @@ const CHUNK: usize = 100;
 /// Maximum idle time before a stream sends a keep-alive comment.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 /// How often an idle stream checks that the quorum is still reachable.
-const LOOK: Duration = Duration::from_secs(1);
+const CONTACT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The reconnect delay suggested to clients, in milliseconds.
 const RETRY_MS: u64 = 1_000;
 
@@ -40,7 +40,7 @@ pub fn streams() -> Arc<Semaphore> {
 
 /// Converts an event to its admin API form.
 pub fn view(event: &Event) -> kuorum_admin_api::Event {
-    let kind = serde_json::to_value(&event.what).expect("events hold nothing JSON cannot say");
+    let kind = serde_json::to_value(&event.what).expect("events serialize to JSON");
     let details = match kind {
         Value::Object(mut kind) => match kind.remove("details") {
             Some(Value::Object(details)) => details,
@@ -67,7 +67,7 @@ pub fn view(event: &Event) -> kuorum_admin_api::Event {
 /// dropped.
 pub fn frames(
     published: Arc<Published>,
-    in_sight: impl Fn() -> bool + Send + 'static,
+    is_in_contact: impl Fn() -> bool + Send + 'static,
     clock: Clock,
     going_down: CancellationToken,
     filter: EventFilter,
@@ -79,7 +79,7 @@ pub fn frames(
         let mut applied = published.watch();
         let mut at = from;
         let begun = clock.now().monotonic;
-        let (mut sighted, mut said) = (begun, begun);
+        let (mut last_contact, mut said) = (begun, begun);
         // Send an id first, so that a client can resume even if it disconnects before any event.
         yield Ok(Bytes::from(format!("id: {at}\nretry: {RETRY_MS}\n\n")));
         loop {
@@ -102,19 +102,19 @@ pub fn frames(
                     }
                 }
             }
-            if in_sight() {
+            if is_in_contact() {
                 let end = published.applied_end();
                 if at.offset() < end || end == 0 {
-                    sighted = now;
-                } else if now.since(sighted) >= BLIND {
+                    last_contact = now;
+                } else if now.since(last_contact) >= CONTACT_TIMEOUT {
                     // The client's position is ahead of this history, so the cluster was recreated.
                     let end = published.with_history(|history| history.end());
                     yield Ok(reset(at, end));
-                    (at, said, sighted) = (end, now, now);
+                    (at, said, last_contact) = (end, now, now);
                     continue;
                 }
-            } else if now.since(sighted) >= BLIND {
-                tracing::info!("ended a stream of events: this controller has lost sight of the quorum");
+            } else if now.since(last_contact) >= CONTACT_TIMEOUT {
+                tracing::info!("ended a stream of events: this controller has lost contact with the quorum");
                 return;
             }
             if now.since(said) >= HEARTBEAT {
@@ -127,7 +127,7 @@ pub fn frames(
                         return;
                     }
                 }
-                () = clock.sleep(LOOK) => {}
+                () = clock.sleep(CONTACT_CHECK_INTERVAL) => {}
                 () = going_down.cancelled() => return,
             }
         }
@@ -135,7 +135,7 @@ pub fn frames(
 }
 
 fn frame(event: &Event) -> String {
-    let json = serde_json::to_string(&view(event)).expect("events hold nothing JSON cannot say");
+    let json = serde_json::to_string(&view(event)).expect("events serialize to JSON");
     format!("id: {}\ndata: {json}\n\n", event.id)
 }
 

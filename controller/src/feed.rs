@@ -22,7 +22,7 @@ const IDLE: Duration = Duration::from_secs(1);
 const CHUNK_BYTES: usize = 256 * 1024;
 /// How long a controller may be without a leader, or a leader without a majority, before its feeds
 /// end.
-pub(crate) const BLIND: Duration = Duration::from_secs(3);
+pub(crate) const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The lines of the feed from an offset on, each ended by a newline.
 pub fn lines(
@@ -34,8 +34,8 @@ pub fn lines(
     stream! {
         let mut next = from.max(0);
         let mut applied = quorum.published().watch();
-        let mut sighted = clock.now().monotonic;
-        let mut told_all = false;
+        let mut last_contact = clock.now().monotonic;
+        let mut sent_caught_up = false;
         loop {
             applied.mark_unchanged();
             match quorum.published().next(next, CHUNK_BYTES) {
@@ -66,16 +66,16 @@ pub fn lines(
                     }
                 }
             }
-            if !told_all && next >= quorum.published().applied_end() {
+            if !sent_caught_up && next >= quorum.published().applied_end() {
                 // A starting broker waits for an `Idle` line to learn that it has caught up.
-                told_all = true;
+                sent_caught_up = true;
                 yield Ok(line(&FeedLine::Idle { offset: next - 1 }));
             }
             let now = clock.now().monotonic;
-            if in_sight(&quorum) {
-                sighted = now;
-            } else if now.since(sighted) >= BLIND {
-                tracing::info!("ended a feed: this controller has lost sight of the quorum");
+            if is_in_contact(&quorum) {
+                last_contact = now;
+            } else if now.since(last_contact) >= CONTACT_TIMEOUT {
+                tracing::info!("ended a feed: this controller has lost contact with the quorum");
                 return;
             }
             tokio::select! {
@@ -95,16 +95,16 @@ pub fn lines(
 
 /// Whether this controller is in contact with the quorum, as a leader with a majority or as a
 /// follower of a known leader.
-pub(crate) fn in_sight(quorum: &Quorum) -> bool {
+pub(crate) fn is_in_contact(quorum: &Quorum) -> bool {
     if quorum.leading().is_some() {
-        quorum.heard_of_late()
+        quorum.has_recent_majority()
     } else {
         quorum.leader().is_some()
     }
 }
 
 fn line(line: &FeedLine) -> Bytes {
-    let mut bytes = serde_json::to_vec(line).expect("records hold nothing JSON cannot say");
+    let mut bytes = serde_json::to_vec(line).expect("records serialize to JSON");
     bytes.push(b'\n');
     bytes.into()
 }

@@ -49,14 +49,14 @@ pub enum IdentityError {
     #[error("{path} cannot be used: {source}; check that it exists, is writable and has room")]
     Io { path: String, source: io::Error },
     #[error(
-        "`{0}` is no cluster id: use letters, digits, - and _, at most 64 of them, or --generate"
+        "`{0}` is not a valid cluster id: use letters, digits, - and _, at most 64 of them, or --generate"
     )]
     BadClusterId(String),
 }
 
 /// A directory whose identity is known, held by this process.
 #[derive(Debug)]
-pub struct Home {
+pub struct MetadataDir {
     /// The directory.
     pub dir: RealDir,
     /// The cluster, controller and directory ids.
@@ -126,7 +126,7 @@ pub fn format(
 ///
 /// # Errors
 /// If the directory is unformatted, belongs to another controller, is in use, or cannot be written.
-pub fn open(path: &Path, node: ControllerId) -> Result<Home, IdentityError> {
+pub fn open(path: &Path, node: ControllerId) -> Result<MetadataDir, IdentityError> {
     let dir = RealDir::new(path);
     let failed = |source| IdentityError::Io {
         path: dir.path(),
@@ -138,7 +138,7 @@ pub fn open(path: &Path, node: ControllerId) -> Result<Home, IdentityError> {
     let identity = read(&dir)?.ok_or_else(|| IdentityError::Unformatted { path: dir.path() })?;
     let identity = expect(&dir, identity, None, node)?;
     let lock = lock(&dir)?;
-    Ok(Home {
+    Ok(MetadataDir {
         dir,
         identity,
         _lock: lock,
@@ -252,10 +252,10 @@ mod tests {
             Err(IdentityError::Foreign { .. })
         ));
         assert!(matches!(open(&path, 2), Err(IdentityError::Foreign { .. })));
-        let home = open(&path, 1).unwrap();
-        assert_eq!(home.identity, first);
+        let directory = open(&path, 1).unwrap();
+        assert_eq!(directory.identity, first);
         assert!(matches!(open(&path, 1), Err(IdentityError::Locked { .. })));
-        drop(home);
+        drop(directory);
         std::fs::write(path.join(META_PROPERTIES), "version=7\n").unwrap();
         let error = open(&path, 1).unwrap_err().to_string();
         assert!(error.contains("version is 7"), "{error}");

@@ -8,21 +8,17 @@
 #[macro_use(without)]
 extern crate kuorum_mutations;
 
-pub mod controller;
-pub mod identity;
-
-mod probe;
-pub mod quorum;
-
 pub mod active;
+pub mod admin;
+pub mod broker_client;
+pub mod controller;
 mod coordinator_topics;
 pub mod events;
 pub mod feed;
 pub mod foreign_brokers;
-pub mod office_metrics;
+pub mod identity;
+mod probe;
+pub mod quorum;
 pub mod replay;
-pub mod ticker;
-
-pub mod admin;
-pub mod fleet;
 pub mod rpc;
+pub mod ticker;

@@ -137,7 +137,7 @@ async fn serve(config: ControllerConfig) -> Result<()> {
         ended = controller.failed() => {
             // Memory and disk may disagree, so exit without writing anything more.
             match ended.starts_anew {
-                true => return Err(start_anew(&ended.what)),
+                true => return Err(restart(&ended.what)),
                 false => bail!("{}; repair the cause and start this controller again", ended.what),
             }
         }
@@ -149,12 +149,14 @@ async fn serve(config: ControllerConfig) -> Result<()> {
 }
 
 /// Re-executes this process with the same arguments. Returns only on failure.
-fn start_anew(why: &str) -> anyhow::Error {
-    tracing::warn!("starting anew, as nothing is wrong with the directory");
+fn restart(why: &str) -> anyhow::Error {
+    tracing::warn!("restarting the process; the metadata directory is intact");
     logging::flush();
     let mut arguments = std::env::args_os();
     let program = arguments.next().unwrap_or_default();
     let program = std::env::current_exe().unwrap_or_else(|_| program.into());
     let cause = std::process::Command::new(program).args(arguments).exec();
-    anyhow::anyhow!("{why}; it could not be started anew ({cause}): start this controller again")
+    anyhow::anyhow!(
+        "{why}; the process could not be restarted ({cause}): start this controller again"
+    )
 }

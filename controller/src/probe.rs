@@ -16,26 +16,26 @@ use crate::active::Active;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Delays between the quick probes after a stream breaks. An exiting process closes its sockets one
 /// by one, so the first probe may still connect.
-const AT_ONCE: [Duration; 4] = [
+const QUICK_PROBES: [Duration; 4] = [
     Duration::ZERO,
     Duration::from_millis(10),
     Duration::from_millis(20),
     Duration::from_millis(40),
 ];
 /// Connect timeout. A live host refuses a connection immediately.
-const PATIENCE: Duration = Duration::from_millis(250);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Probes missing brokers while this controller is active. Runs until dropped.
 pub async fn run(active: Active, clock: Clock) {
-    let mut office = active.watch();
+    let mut epoch = active.watch();
     loop {
         tokio::select! {
-            Ok(()) = office.changed() => look(&active),
-            () = clock.sleep(INTERVAL) => look(&active),
+            Ok(()) = epoch.changed() => probe_missing(&active),
+            () = clock.sleep(INTERVAL) => probe_missing(&active),
             () = active.stream_ended() => {
-                for pause in AT_ONCE {
+                for pause in QUICK_PROBES {
                     clock.sleep(pause).await;
-                    look(&active);
+                    probe_missing(&active);
                 }
             }
         }
@@ -44,7 +44,7 @@ pub async fn run(active: Active, clock: Clock) {
 
 /// Probes each missing broker in its own task, so that an unresponsive host does not delay the
 /// others.
-fn look(active: &Active) {
+fn probe_missing(active: &Active) {
     for (broker, epoch, address) in active.missing() {
         let active = active.clone();
         tokio::spawn(async move {
@@ -57,7 +57,7 @@ fn look(active: &Active) {
 
 /// Whether every address behind `host:port` refuses a connection.
 async fn refuses(address: &str) -> bool {
-    match tokio::time::timeout(PATIENCE, tcp::connect(address)).await {
+    match tokio::time::timeout(CONNECT_TIMEOUT, tcp::connect(address)).await {
         Ok(Err(error)) => error.kind() == io::ErrorKind::ConnectionRefused,
         Ok(Ok(_)) | Err(_) => false,
     }

@@ -21,22 +21,22 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::active::Active;
-use crate::fleet::{Fleet, Held};
+use crate::broker_client::{BrokerClient, LocatedItem};
 use crate::quorum::Quorum;
 
 /// Maximum number of concurrent replays.
-const AT_ONCE: usize = 4;
+const MAX_CONCURRENT: usize = 4;
 /// The largest page, in bytes before compression.
 const PAGE_BYTES: usize = 512 * 1024;
 /// Progress is recorded in the metadata log after this many records.
-const NOTED_EVERY: u64 = 10_000;
+const CHECKPOINT_RECORDS: u64 = 10_000;
 /// A replay stops after this long without an acknowledged record or an available holder. It resumes
 /// when requested again.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for a produce request.
-const PRODUCE_DEADLINE: Duration = Duration::from_secs(10);
+const PRODUCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Backoff before retrying a failed step.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// This version addresses topics by id, so records cannot go to a recreated topic of the same name.
 const PRODUCE_VERSION: i16 = 13;
 const CLIENT_ID: &str = "kuorum-salvage-replay";
@@ -67,31 +67,31 @@ pub enum Progress {
 pub struct Replays {
     active: Active,
     quorum: Quorum,
-    fleet: Fleet,
+    broker_client: BrokerClient,
     clock: Clock,
     running: Arc<Mutex<HashMap<Key, watch::Receiver<Progress>>>>,
 }
 
-/// Too many replays run already.
+/// Too many replays are already running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{AT_ONCE} replays run already: try again later")]
+#[error("{MAX_CONCURRENT} replays are already running: try again later")]
 pub struct TooMany;
 
 /// Why a step did not work.
-enum Trouble {
+enum StepError {
     /// A retriable failure.
-    Passing(String),
+    Retriable(String),
     /// A permanent failure.
-    Lasting(String),
+    Fatal(String),
 }
 
 impl Replays {
     /// Creates an empty set of replays.
-    pub fn new(active: Active, quorum: Quorum, fleet: Fleet, clock: Clock) -> Self {
+    pub fn new(active: Active, quorum: Quorum, broker_client: BrokerClient, clock: Clock) -> Self {
         Self {
             active,
             quorum,
-            fleet,
+            broker_client,
             clock,
             running: Arc::default(),
         }
@@ -105,7 +105,7 @@ impl Replays {
     pub fn start(
         &self,
         name: &str,
-        held: Held,
+        held: LocatedItem,
         target: TopicId,
         replay: SalvageReplayImage,
     ) -> Result<watch::Receiver<Progress>, TooMany> {
@@ -114,13 +114,13 @@ impl Replays {
         if let Some(progress) = running.get(&key) {
             return Ok(progress.clone());
         }
-        if running.len() >= AT_ONCE {
+        if running.len() >= MAX_CONCURRENT {
             return Err(TooMany);
         }
         let (sender, progress) = watch::channel(Progress::Running(replay.acknowledged));
         running.insert(key.clone(), progress.clone());
-        let carrier = Carrier {
-            all: self.clone(),
+        let task = ReplayTask {
+            replays: self.clone(),
             name: name.to_owned(),
             held,
             target,
@@ -130,17 +130,17 @@ impl Replays {
         drop(running);
         tokio::spawn(async move {
             // Leaves the list however it ends.
-            let _place = Place {
-                running: Arc::clone(&carrier.all.running),
+            let _guard = RunningGuard {
+                running: Arc::clone(&task.replays.running),
                 key,
             };
-            carrier.run().await;
+            task.run().await;
         });
         Ok(progress)
     }
 
     /// Returns the number of records replayed so far, if this controller is running the replay.
-    pub fn carried(&self, name: &str, target: TopicId) -> Option<u64> {
+    pub fn replayed_so_far(&self, name: &str, target: TopicId) -> Option<u64> {
         let running = self.running.lock();
         match *running.get(&(name.to_owned(), target))?.borrow() {
             Progress::Running(replayed) => Some(replayed),
@@ -150,30 +150,30 @@ impl Replays {
 
     /// Resumes unfinished replays one at a time: those of a previous controller on activation, and
     /// later any that lost their task. Runs until dropped.
-    pub async fn take_over(self) {
-        let mut office = self.active.watch();
+    pub async fn resume_all(self) {
+        let mut epoch = self.active.watch();
         loop {
-            if office.borrow_and_update().is_some() {
+            if epoch.borrow_and_update().is_some() {
                 let image = self.quorum.image();
                 for (name, target, _) in image.running_replays() {
-                    if self.carried(name, target).is_none() {
-                        self.carry_on(name, target).await;
+                    if self.replayed_so_far(name, target).is_none() {
+                        self.resume(name, target).await;
                     }
                 }
             }
             tokio::select! {
-                changed = office.changed() => if changed.is_err() {
+                changed = epoch.changed() => if changed.is_err() {
                     return;
                 },
-                () = self.clock.sleep(PATIENCE) => {}
+                () = self.clock.sleep(STALL_TIMEOUT) => {}
             }
         }
     }
 
     /// Resumes one replay. Returns when it ends or this controller cannot continue it.
-    async fn carry_on(&self, name: &str, target: TopicId) {
+    async fn resume(&self, name: &str, target: TopicId) {
         let began = self.clock.now().monotonic;
-        while self.active.office().is_some() {
+        while self.active.epoch().is_some() {
             let image = self.quorum.image();
             // A request may have restarted and finished the replay in the meantime.
             let running = image
@@ -184,12 +184,12 @@ impl Replays {
             };
             let acknowledged = replay.acknowledged;
             let stored_as = stored_as(name);
-            let mut survey = self.fleet.salvaged(&image, stored_as).await;
+            let mut survey = self.broker_client.salvaged(&image, stored_as).await;
             let started = match survey.take(stored_as, &replay.history) {
                 Some(held) => self
                     .start(name, held, target, replay)
                     .map_err(|error| error.to_string()),
-                None => Err("nobody who answers holds the item".to_owned()),
+                None => Err("no reachable broker holds the item".to_owned()),
             };
             let why = match started {
                 Ok(mut progress) => {
@@ -202,19 +202,19 @@ impl Replays {
                 }
                 Err(why) => why,
             };
-            if self.clock.now().monotonic.since(began) >= PATIENCE {
+            if self.clock.now().monotonic.since(began) >= STALL_TIMEOUT {
                 return self.give_up(name, target, acknowledged, &why).await;
             }
-            self.clock.sleep(PAUSE).await;
+            self.clock.sleep(RETRY_BACKOFF).await;
         }
     }
 
     /// Records that a replay is stopped until it is requested again.
     pub async fn give_up(&self, name: &str, target: TopicId, replayed: u64, why: &str) {
-        tracing::warn!(item = name, %target, replayed, why, "a replay stopped");
+        tracing::warn!(item = name, %target, replayed, why, "replay stopped");
         if let Err(error) = self.active.stop_replay(name, target, replayed).await {
             // The next active controller resumes the replay, unless its target was deleted.
-            tracing::debug!(item = name, %target, %error.message, "that it stopped could not be noted");
+            tracing::debug!(item = name, %target, %error.message, "cannot record that the replay stopped");
         }
     }
 }
@@ -225,42 +225,42 @@ pub fn stored_as(name: &str) -> &str {
     name.split_once('.').map_or(name, |(id, _)| id)
 }
 
-struct Place {
+struct RunningGuard {
     running: Arc<Mutex<HashMap<Key, watch::Receiver<Progress>>>>,
     key: Key,
 }
 
-impl Drop for Place {
+impl Drop for RunningGuard {
     fn drop(&mut self) {
         self.running.lock().remove(&self.key);
     }
 }
 
-struct Carrier {
-    all: Replays,
+struct ReplayTask {
+    replays: Replays,
     /// The name the replay is stored under in the metadata.
     name: String,
-    held: Held,
+    held: LocatedItem,
     target: TopicId,
     replay: SalvageReplayImage,
     progress: watch::Sender<Progress>,
 }
 
 /// A connection to the target partition's leader.
-struct Desk {
+struct LeaderConnection {
     connection: Connection,
     image: Arc<MetadataImage>,
 }
 
-impl Carrier {
+impl ReplayTask {
     async fn run(mut self) {
         let id = self.name.clone();
-        tracing::info!(item = id, target = %self.target, records = self.held.item.records, from = self.replay.acknowledged, "a replay begins");
-        let (mut replayed, mut moved) = (self.replay.acknowledged, self.now());
+        tracing::info!(item = id, target = %self.target, records = self.held.item.records, from = self.replay.acknowledged, "replay started");
+        let (mut replayed, mut last_progress) = (self.replay.acknowledged, self.now());
         let (why, refused) = loop {
-            if self.all.active.office().is_none() {
-                let why = "another controller is active now and carries it on".to_owned();
-                tracing::info!(item = id, target = %self.target, replayed, why, "a replay is left");
+            if self.replays.active.epoch().is_none() {
+                let why = "another controller is active now and resumes the replay".to_owned();
+                tracing::info!(item = id, target = %self.target, replayed, why, "replay handed over");
                 self.progress.send_replace(Progress::Stopped {
                     replayed,
                     why,
@@ -268,35 +268,37 @@ impl Carrier {
                 });
                 return;
             }
-            let trouble = match self.carry(&mut replayed, &mut moved).await {
+            let failure = match self.copy_records(&mut replayed, &mut last_progress).await {
                 Ok(()) => {
                     match self
-                        .all
+                        .replays
                         .active
                         .finish_replay(&id, self.target, replayed)
                         .await
                     {
                         Ok(result) => {
-                            tracing::info!(item = id, target = %self.target, records = result.records, "a replay is done");
+                            tracing::info!(item = id, target = %self.target, records = result.records, "replay finished");
                             self.progress.send_replace(Progress::Done(result.records));
                             return;
                         }
-                        Err(error) => Trouble::Passing(error.message),
+                        Err(error) => StepError::Retriable(error.message),
                     }
                 }
-                Err(trouble) => trouble,
+                Err(failure) => failure,
             };
-            match trouble {
-                Trouble::Lasting(why) => break (why, true),
-                Trouble::Passing(why) if self.now() - moved >= PATIENCE => break (why, false),
-                Trouble::Passing(why) => {
-                    tracing::debug!(item = id, why, "a replay tries again");
-                    self.all.clock.sleep(PAUSE).await;
+            match failure {
+                StepError::Fatal(why) => break (why, true),
+                StepError::Retriable(why) if self.now() - last_progress >= STALL_TIMEOUT => {
+                    break (why, false);
+                }
+                StepError::Retriable(why) => {
+                    tracing::debug!(item = id, why, "retrying a replay step");
+                    self.replays.clock.sleep(RETRY_BACKOFF).await;
                     self.find_holders().await;
                 }
             }
         };
-        self.all.give_up(&id, self.target, replayed, &why).await;
+        self.replays.give_up(&id, self.target, replayed, &why).await;
         self.progress.send_replace(Progress::Stopped {
             replayed,
             why,
@@ -305,18 +307,18 @@ impl Carrier {
     }
 
     fn now(&self) -> Duration {
-        self.all.clock.now().monotonic.0
+        self.replays.clock.now().monotonic.0
     }
 
     /// Refreshes the item's holders, since brokers may have left or returned.
     async fn find_holders(&mut self) {
-        let image = self.all.quorum.image();
+        let image = self.replays.quorum.image();
         let id = &self.held.stored_as;
-        let mut survey = self.all.fleet.salvaged(&image, id).await;
+        let mut survey = self.replays.broker_client.salvaged(&image, id).await;
         let Some(held) = survey.take(id, &self.replay.history) else {
             return;
         };
-        let is_too_short = self.held.item.records < self.asked_for();
+        let is_too_short = self.held.item.records < self.requested_records();
         // Switch to a copy of a different length only if the current one is shorter than requested.
         if held.item.records == self.held.item.records || is_too_short {
             self.held = held;
@@ -324,67 +326,73 @@ impl Carrier {
     }
 
     /// Returns the number of records to replay. It grows if a later request found a longer copy.
-    fn asked_for(&self) -> u64 {
-        let image = self.all.quorum.image();
+    fn requested_records(&self) -> u64 {
+        let image = self.replays.quorum.image();
         let known = image.salvage_replay(&self.name, self.target);
         known.map_or(self.replay.records, |known| known.records)
     }
 
     /// Produces records until all are committed in the target or a step fails.
-    async fn carry(&self, replayed: &mut u64, moved: &mut Duration) -> Result<(), Trouble> {
+    async fn copy_records(
+        &self,
+        replayed: &mut u64,
+        last_progress: &mut Duration,
+    ) -> Result<(), StepError> {
         let records = self.held.item.records;
-        let mut desk = self.find_leader().await?;
-        let mut next = self.reached(&desk).await?;
-        let max_bytes = self.page_bytes(&desk.image)?;
-        let mut noted = next;
+        let mut session = self.find_leader().await?;
+        let mut next = self.committed_records(&session).await?;
+        let max_bytes = self.page_bytes(&session.image)?;
+        let mut checkpointed = next;
         while next < records {
             let page = self
-                .all
-                .fleet
+                .replays
+                .broker_client
                 .salvaged_batch(
-                    &desk.image,
+                    &session.image,
                     &self.held,
                     next,
                     max_bytes,
                     self.replay.producer_id,
                 )
                 .await
-                .ok_or_else(|| Trouble::Passing("no holder of the item answers".to_owned()))?;
+                .ok_or_else(|| {
+                    StepError::Retriable("no broker that holds the item responded".to_owned())
+                })?;
             let count = checked(&page, next, self.replay.producer_id)?;
-            self.produce(&mut desk, page).await?;
+            self.produce(&mut session, page).await?;
             next += count;
             *replayed = next;
-            *moved = self.now();
+            *last_progress = self.now();
             self.progress.send_replace(Progress::Running(next));
-            if next - noted >= NOTED_EVERY {
-                noted = next;
-                self.note(next).await?;
+            if next - checkpointed >= CHECKPOINT_RECORDS {
+                checkpointed = next;
+                self.checkpoint(next).await?;
             }
         }
-        let wanted = self.asked_for().max(next);
+        let wanted = self.requested_records().max(next);
         if records < wanted {
-            return Err(Trouble::Passing(format!(
-                "the copies that can be read have {records} records, and the item had {wanted} when it was asked for"
+            return Err(StepError::Retriable(format!(
+                "the copies that can be read have {records} records, and the item had {wanted} when the replay was requested"
             )));
         }
         *replayed = records;
         Ok(())
     }
 
-    async fn note(&self, acknowledged: u64) -> Result<(), Trouble> {
-        let noted = self
-            .all
+    async fn checkpoint(&self, acknowledged: u64) -> Result<(), StepError> {
+        let checkpointed = self
+            .replays
             .active
             .acknowledge_replay(&self.name, self.target, acknowledged)
             .await;
-        noted.map_err(|error| match ErrorCode::from(error.code) {
-            ErrorCode::ResourceNotFound => Trouble::Lasting("the target was deleted".to_owned()),
-            _ => Trouble::Passing(error.message),
+        checkpointed.map_err(|error| match ErrorCode::from(error.code) {
+            ErrorCode::ResourceNotFound => StepError::Fatal("the target was deleted".to_owned()),
+            _ => StepError::Retriable(error.message),
         })
     }
 
-    async fn find_leader(&self) -> Result<Desk, Trouble> {
-        let image = self.all.quorum.image();
+    async fn find_leader(&self) -> Result<LeaderConnection, StepError> {
+        let image = self.replays.quorum.image();
         let leader = self.leader(&image)?;
         let address = image
             .broker(leader)
@@ -394,52 +402,54 @@ impl Carrier {
                     .or_else(|| broker.listener("CLIENT"))
             })
             .map(|listener| format!("{}:{}", listener.host, listener.port))
-            .ok_or_else(|| Trouble::Passing(format!("broker {leader} has no address")))?;
-        let deadline = self.deadline(PRODUCE_DEADLINE);
+            .ok_or_else(|| StepError::Retriable(format!("broker {leader} has no address")))?;
+        let deadline = self.deadline(PRODUCE_TIMEOUT);
         let connection = Connection::connect(&address, Some(CLIENT_ID), deadline)
             .await
-            .map_err(|error| Trouble::Passing(error.to_string()))?;
-        Ok(Desk { connection, image })
+            .map_err(|error| StepError::Retriable(error.to_string()))?;
+        Ok(LeaderConnection { connection, image })
     }
 
-    fn leader(&self, image: &MetadataImage) -> Result<BrokerId, Trouble> {
+    fn leader(&self, image: &MetadataImage) -> Result<BrokerId, StepError> {
         let partition = image
             .partition(self.target, self.replay.partition)
-            .ok_or_else(|| Trouble::Lasting("the target was deleted".to_owned()))?;
+            .ok_or_else(|| StepError::Fatal("the target was deleted".to_owned()))?;
         partition
             .leader
-            .ok_or_else(|| Trouble::Passing("the target's partition has no leader".to_owned()))
+            .ok_or_else(|| StepError::Retriable("the target's partition has no leader".to_owned()))
     }
 
-    fn page_bytes(&self, image: &MetadataImage) -> Result<usize, Trouble> {
+    fn page_bytes(&self, image: &MetadataImage) -> Result<usize, StepError> {
         let topic = image
             .topic_by_id(self.target)
-            .ok_or_else(|| Trouble::Lasting("the target was deleted".to_owned()))?;
+            .ok_or_else(|| StepError::Fatal("the target was deleted".to_owned()))?;
         let largest = image.effective_topic_config(&topic.name).max_message_bytes;
         Ok(usize::try_from(largest).unwrap_or(0).min(PAGE_BYTES))
     }
 
-    fn deadline(&self, patience: Duration) -> kuorum_transport::Instant {
-        self.all
+    fn deadline(&self, timeout: Duration) -> kuorum_transport::Instant {
+        self.replays
             .clock
-            .instant(self.all.clock.now().monotonic + patience)
+            .instant(self.replays.clock.now().monotonic + timeout)
     }
 
     /// Returns the number of records already committed in the replay's target partition.
-    async fn reached(&self, desk: &Desk) -> Result<u64, Trouble> {
-        let leader = self.leader(&desk.image)?;
+    async fn committed_records(&self, session: &LeaderConnection) -> Result<u64, StepError> {
+        let leader = self.leader(&session.image)?;
         let report = self
-            .all
-            .fleet
+            .replays
+            .broker_client
             .producer(
-                &desk.image,
+                &session.image,
                 leader,
                 self.replay.producer_id,
                 self.target,
                 self.replay.partition,
             )
             .await
-            .ok_or_else(|| Trouble::Passing("the target's leader does not answer".to_owned()))?;
+            .ok_or_else(|| {
+                StepError::Retriable("the target's leader did not respond".to_owned())
+            })?;
         let Some(last) = report.last_sequence else {
             // The producer state has expired (after a day), or nothing was written yet.
             return Ok(self.replay.acknowledged);
@@ -448,15 +458,19 @@ impl Carrier {
             .last_offset
             .is_some_and(|offset| offset >= report.high_watermark)
         {
-            return Err(Trouble::Passing(
-                "what was written before is not committed yet".to_owned(),
+            return Err(StepError::Retriable(
+                "earlier replayed records are not committed yet".to_owned(),
             ));
         }
         Ok(u64::try_from(last).map_or(0, |last| last + 1))
     }
 
-    async fn produce(&self, desk: &mut Desk, records: Bytes) -> Result<(), Trouble> {
-        let timeout_ms = i32::try_from(PRODUCE_DEADLINE.as_millis()).unwrap_or(i32::MAX);
+    async fn produce(
+        &self,
+        session: &mut LeaderConnection,
+        records: Bytes,
+    ) -> Result<(), StepError> {
+        let timeout_ms = i32::try_from(PRODUCE_TIMEOUT.as_millis()).unwrap_or(i32::MAX);
         let request = ProduceRequest {
             transactional_id: None,
             acks: ACKS,
@@ -470,22 +484,22 @@ impl Carrier {
                 ..TopicProduceData::default()
             }],
         };
-        let deadline = self.deadline(PRODUCE_DEADLINE + Duration::from_secs(1));
-        let response = desk
+        let deadline = self.deadline(PRODUCE_TIMEOUT + Duration::from_secs(1));
+        let response = session
             .connection
             .call(PRODUCE_VERSION, &request, deadline)
             .await
-            .map_err(|error| Trouble::Passing(error.to_string()))?;
-        let answer = response
+            .map_err(|error| StepError::Retriable(error.to_string()))?;
+        let response = response
             .responses
             .first()
             .and_then(|topic| topic.partition_responses.first())
-            .ok_or_else(|| Trouble::Passing("the leader's answer says nothing".to_owned()))?;
-        let code = ErrorCode::from(answer.error_code);
+            .ok_or_else(|| StepError::Retriable("the leader's response is empty".to_owned()))?;
+        let code = ErrorCode::from(response.error_code);
         if code == ErrorCode::None {
             return Ok(());
         }
-        let words = match &answer.error_message {
+        let words = match &response.error_message {
             Some(message) => format!("{}: {message}", code.name()),
             None => code.name().to_owned(),
         };
@@ -493,27 +507,27 @@ impl Carrier {
             // Another task may be replaying the same records. The retry reads the progress from the
             // leader.
             ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownTopicId => {
-                Trouble::Passing(words)
+                StepError::Retriable(words)
             }
-            code if code.is_retriable() => Trouble::Passing(words),
-            _ => Trouble::Lasting(format!("the target refuses a record: {words}")),
+            code if code.is_retriable() => StepError::Retriable(words),
+            _ => StepError::Fatal(format!("the target refuses a record: {words}")),
         })
     }
 }
 
 /// Validates a page from a holder and returns its record count.
-fn checked(page: &[u8], index: u64, producer: ProducerId) -> Result<u64, Trouble> {
-    let wrong = |what: &str| Trouble::Passing(format!("a holder's page {what}"));
+fn checked(page: &[u8], index: u64, producer: ProducerId) -> Result<u64, StepError> {
+    let wrong = |what: &str| StepError::Retriable(format!("a broker's batch {what}"));
     let batch = BatchView::parse(page).map_err(|error| wrong(&error.to_string()))?;
     let sequence = i32::try_from(index)
         .map(Sequence)
-        .map_err(|_| Trouble::Lasting("an item of more than 2^31 records".to_owned()))?;
+        .map_err(|_| StepError::Fatal("an item of more than 2^31 records".to_owned()))?;
     let fits = batch.size() == page.len()
         && batch.crc_is_valid()
         && batch.producer_id() == producer
         && batch.base_sequence() == sequence;
     match u64::try_from(batch.record_count()) {
         Ok(count) if fits && count > 0 => Ok(count),
-        _ => Err(wrong("is not what was asked for")),
+        _ => Err(wrong("does not match the request")),
     }
 }

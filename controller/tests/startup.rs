@@ -7,11 +7,11 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
-struct Home {
+struct MetadataDir {
     dir: TempDir,
 }
 
-impl Home {
+impl MetadataDir {
     fn new() -> Self {
         Self {
             dir: TempDir::new().expect("a temporary directory"),
@@ -73,7 +73,7 @@ fn complains(output: &Output, words: &[&str]) {
 
 #[test]
 fn configuration() {
-    let home = Home::new();
+    let directory = MetadataDir::new();
     type Changes<'a> = &'a [(&'a str, &'a str)];
     let rows: [(Changes<'_>, &[&str]); 4] = [
         (
@@ -91,17 +91,17 @@ fn configuration() {
         ),
     ];
     for (changes, words) in rows {
-        let config = home.file(changes);
+        let config = directory.file(changes);
         complains(&controller(&["run"], &config), words);
     }
-    let config = home.file(&[("node.id", "one"), ("metadata.log.dir", "")]);
+    let config = directory.file(&[("node.id", "one"), ("metadata.log.dir", "")]);
     for output in [controller(&["run"], &config), format(&config, "one")] {
         complains(&output, &["2 problems"]);
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(said.contains("node.id"), "{said}");
         assert!(said.contains("metadata.log.dir has no value"), "{said}");
     }
-    let nowhere = home.dir.path().join("nowhere.properties");
+    let nowhere = directory.dir.path().join("nowhere.properties");
     complains(
         &controller(&["run"], &nowhere),
         &["nowhere.properties", "cannot read"],
@@ -110,8 +110,8 @@ fn configuration() {
 
 #[test]
 fn directories() {
-    let home = Home::new();
-    let config = home.file(&[]);
+    let directory = MetadataDir::new();
+    let config = directory.file(&[]);
     complains(
         &controller(&["run"], &config),
         &["not formatted", "kuorum-controller format"],
@@ -123,7 +123,7 @@ fn directories() {
         "formatting twice changes nothing: {again:?}"
     );
     complains(&format(&config, "two"), &["belongs to", "one"]);
-    let renamed = home.file(&[
+    let renamed = directory.file(&[
         ("node.id", "2"),
         ("controller.quorum.voters", "2@127.0.0.1:1"),
     ]);
@@ -132,21 +132,21 @@ fn directories() {
         &["belongs to controller 1", "metadata.log.dir"],
     );
 
-    let file = home.dir.path().join("a-file");
+    let file = directory.dir.path().join("a-file");
     fs::write(&file, "").expect("written");
-    let config = home.file(&[("metadata.log.dir", file.to_str().expect("a plain path"))]);
+    let config = directory.file(&[("metadata.log.dir", file.to_str().expect("a plain path"))]);
     complains(&format(&config, "one"), &["a-file"]);
 }
 
 #[test]
 fn ports() {
-    let home = Home::new();
+    let directory = MetadataDir::new();
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = taken.local_addr().expect("bound").to_string();
-    let config = home.file(&[]);
+    let config = directory.file(&[]);
     assert!(format(&config, "one").status.success());
     for listener in ["controller.listener", "admin.listener"] {
-        let config = home.file(&[(listener, &address)]);
+        let config = directory.file(&[(listener, &address)]);
         complains(&controller(&["run"], &config), &[&address, listener]);
     }
 }
@@ -160,18 +160,18 @@ fn essential_tasks() {
         "state machine of the quorum",
         "writer of the metadata log",
         "active controller's loop",
-        "active controller's desk",
+        "active controller's proposer",
         "ticker",
-        "prober of missing brokers",
-        "look at the partitions' leaders",
-        "carrier of replays",
-        "founder of the quorum",
+        "broker probe",
+        "partition report refresh",
+        "salvage replays",
+        "quorum bootstrap",
         "controller.listener",
         "admin.listener",
     ];
     for what in rows {
-        let home = Home::new();
-        let config = home.file(&[]);
+        let directory = MetadataDir::new();
+        let config = directory.file(&[]);
         assert!(format(&config, "one").status.success());
         let output = Command::new("timeout")
             .args(["60", env!("CARGO_BIN_EXE_kuorum-controller"), "run"])

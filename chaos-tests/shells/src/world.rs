@@ -191,7 +191,7 @@ impl Cluster {
             return Some(format!("the controllers have applied {ends:?} entries"));
         }
         let offices = inner.running.values();
-        let offices = offices.filter(|running| running.active.office().is_some());
+        let offices = offices.filter(|running| running.active.epoch().is_some());
         let offices = offices.count();
         if offices != 1 {
             return Some(format!("{offices} controllers are in office"));

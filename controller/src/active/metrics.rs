@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 
 /// The counters and histograms. Clones share them.
 #[derive(Clone, Debug)]
-pub struct OfficeMetrics {
+pub struct ActiveMetrics {
     elections: Counter,
     elr_elections: Counter,
     unclean_elections: Counter,
@@ -54,7 +54,7 @@ impl Elections {
     }
 }
 
-impl Default for OfficeMetrics {
+impl Default for ActiveMetrics {
     fn default() -> Self {
         // 100 µs to 53 s.
         let times = || Histogram::new(exponential_buckets(0.0001, 3.0, 13));
@@ -68,7 +68,7 @@ impl Default for OfficeMetrics {
     }
 }
 
-impl OfficeMetrics {
+impl ActiveMetrics {
     /// Records an applied entry with its elections. `after` is the time since its first decision.
     pub(crate) fn applied(&self, elections: Elections, after: Duration) {
         let seconds = after.as_secs_f64();
@@ -92,12 +92,12 @@ impl OfficeMetrics {
             ),
             (
                 "electionfromeligibleleaderreplicas",
-                "Of them from the eligible leader replicas",
+                "Leaders elected from the eligible leader replicas",
                 &self.elr_elections,
             ),
             (
                 "uncleanleaderelections",
-                "Of them that may lack acknowledged records",
+                "Leaders elected uncleanly, which may lack acknowledged records",
                 &self.unclean_elections,
             ),
         ];
@@ -106,12 +106,12 @@ impl OfficeMetrics {
         }
         registry.register(
             format!("{STATS}_leaderelectiontime_seconds"),
-            "From the decision that elects leaders until a majority has it and it is applied here",
+            "Time from deciding a leader election until it is committed and applied",
             self.election_seconds.clone(),
         );
         registry.register(
             "kafka_server_raftmetrics_commit_latency_seconds",
-            "From any decision until a majority has it and it is applied here",
+            "Time from deciding a metadata change until it is committed and applied",
             self.commit_seconds.clone(),
         );
     }

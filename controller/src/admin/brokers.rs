@@ -12,10 +12,10 @@ use kuorum_metadata::{BrokerImage, MetadataImage};
 use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 
-use super::asked::Json;
-use super::extract::{Nothing, Path, Query};
+use super::context::Json;
+use super::extract::{NoParameters, Path, Query};
 use super::page::{filtered, number_key, page};
-use super::problem::Refused;
+use super::problem::ApiError;
 use super::{Admin, mismatched};
 
 /// A broker's leader, replica and in-sync replica counts.
@@ -32,7 +32,7 @@ struct Load {
 pub(super) async fn list(
     State(admin): State<Admin>,
     Query(query): Query<BrokerQuery>,
-) -> Result<Json<Page<Broker>>, Refused> {
+) -> Result<Json<Page<Broker>>, ApiError> {
     let image = admin.quorum.image();
     let (loads, silent) = (loads(&image), admin.active.silent());
     let brokers = image.brokers().map(|broker| view(broker, &loads, &silent));
@@ -50,11 +50,11 @@ pub(super) async fn list(
 pub(super) async fn get(
     State(admin): State<Admin>,
     Path(id): Path<i32>,
-    _: Query<Nothing>,
-) -> Result<Json<Broker>, Refused> {
+    _: Query<NoParameters>,
+) -> Result<Json<Broker>, ApiError> {
     let image = admin.quorum.image();
     let broker = image.broker(BrokerId(id)).ok_or_else(|| {
-        Refused::kafka(
+        ApiError::kafka(
             ErrorCode::BrokerIdNotRegistered,
             format!("no broker {id} is registered"),
         )
@@ -70,7 +70,7 @@ pub(super) async fn get(
 pub(super) async fn drain(
     State(admin): State<Admin>,
     Path(id): Path<i32>,
-) -> Result<Json<Broker>, Refused> {
+) -> Result<Json<Broker>, ApiError> {
     set_draining(&admin, id, true).await
 }
 
@@ -80,7 +80,7 @@ pub(super) async fn drain(
 pub(super) async fn undrain(
     State(admin): State<Admin>,
     Path(id): Path<i32>,
-) -> Result<Json<Broker>, Refused> {
+) -> Result<Json<Broker>, ApiError> {
     set_draining(&admin, id, false).await
 }
 
@@ -90,7 +90,7 @@ pub(super) async fn undrain(
 pub(super) async fn unregister(
     State(admin): State<Admin>,
     Path(id): Path<i32>,
-) -> Result<StatusCode, Refused> {
+) -> Result<StatusCode, ApiError> {
     let command = Command::UnregisterBroker {
         broker_id: BrokerId(id),
     };
@@ -99,11 +99,11 @@ pub(super) async fn unregister(
     };
     match outcome.is_ok() {
         true => Ok(StatusCode::NO_CONTENT),
-        false => Err(Refused::outcome(&outcome)),
+        false => Err(ApiError::outcome(&outcome)),
     }
 }
 
-async fn set_draining(admin: &Admin, id: i32, draining: bool) -> Result<Json<Broker>, Refused> {
+async fn set_draining(admin: &Admin, id: i32, draining: bool) -> Result<Json<Broker>, ApiError> {
     let command = Command::DrainBroker {
         broker_id: BrokerId(id),
         draining,
@@ -112,13 +112,13 @@ async fn set_draining(admin: &Admin, id: i32, draining: bool) -> Result<Json<Bro
         return Err(mismatched());
     };
     if !outcome.is_ok() {
-        return Err(Refused::outcome(&outcome));
+        return Err(ApiError::outcome(&outcome));
     }
     let image = admin.quorum.image();
     let broker = image.broker(BrokerId(id)).ok_or_else(|| {
-        Refused::kafka(
+        ApiError::kafka(
             ErrorCode::BrokerIdNotRegistered,
-            format!("broker {id} was forgotten since"),
+            format!("broker {id} has been unregistered meanwhile"),
         )
     })?;
     Ok(Json(view(broker, &loads(&image), &admin.active.silent())))

@@ -12,10 +12,10 @@ use kuorum_metadata::image::{ConfigSource as Origin, EffectiveValue};
 use kuorum_metadata::record::ConfigResource;
 use kuorum_protocol::error_code::ErrorCode;
 
-use super::asked::Json;
+use super::context::Json;
 use super::extract::{Body, Path, Query};
 use super::page::{filtered, page};
-use super::problem::Refused;
+use super::problem::ApiError;
 use super::topics::{config_pointer, unknown};
 use super::{Admin, mismatched};
 
@@ -26,7 +26,7 @@ pub(super) async fn get_topic(
     State(admin): State<Admin>,
     Path(name): Path<String>,
     Query(query): Query<NameQuery>,
-) -> Result<Json<Page<ConfigEntry>>, Refused> {
+) -> Result<Json<Page<ConfigEntry>>, ApiError> {
     let image = admin.quorum.image();
     image.topic(&name).ok_or_else(|| unknown(&image, &name))?;
     entries(
@@ -43,7 +43,7 @@ pub(super) async fn patch_topic(
     State(admin): State<Admin>,
     Path(name): Path<String>,
     Body(patch): Body<ConfigPatch>,
-) -> Result<Json<Page<ConfigEntry>>, Refused> {
+) -> Result<Json<Page<ConfigEntry>>, ApiError> {
     alter(&admin, ConfigResource::Topic(name.clone()), patch).await?;
     let values = of_topic(&admin.quorum.image(), &name);
     entries(&NameQuery::default(), "", values)
@@ -55,7 +55,7 @@ pub(super) async fn patch_topic(
 pub(super) async fn get_cluster(
     State(admin): State<Admin>,
     Query(query): Query<NameQuery>,
-) -> Result<Json<Page<ConfigEntry>>, Refused> {
+) -> Result<Json<Page<ConfigEntry>>, ApiError> {
     entries(&query, "cluster/configs", of_cluster(&admin.quorum.image()))
 }
 
@@ -65,15 +65,19 @@ pub(super) async fn get_cluster(
 pub(super) async fn patch_cluster(
     State(admin): State<Admin>,
     Body(patch): Body<ConfigPatch>,
-) -> Result<Json<Page<ConfigEntry>>, Refused> {
+) -> Result<Json<Page<ConfigEntry>>, ApiError> {
     alter(&admin, ConfigResource::ClusterDefault, patch).await?;
     let values = of_cluster(&admin.quorum.image());
     entries(&NameQuery::default(), "", values)
 }
 
-async fn alter(admin: &Admin, resource: ConfigResource, patch: ConfigPatch) -> Result<(), Refused> {
+async fn alter(
+    admin: &Admin,
+    resource: ConfigResource,
+    patch: ConfigPatch,
+) -> Result<(), ApiError> {
     if let Some(twice) = patch.set.keys().find(|key| patch.unset.contains(*key)) {
-        return Err(Refused::kafka(
+        return Err(ApiError::kafka(
             ErrorCode::InvalidRequest,
             format!("{twice} cannot be set and unset at once"),
         )
@@ -106,18 +110,18 @@ async fn alter(admin: &Admin, resource: ConfigResource, patch: ConfigPatch) -> R
     if result.outcome.is_ok() {
         return Ok(());
     }
-    let refused = Refused::outcome(&result.outcome);
+    let refused = ApiError::outcome(&result.outcome);
     if refused.kafka_code() != Some(ErrorCode::InvalidConfig) {
         return Err(refused);
     }
-    let sentence = result.outcome.message.unwrap_or_default();
-    let is_unset = unset_keys.iter().any(|key| sentence.contains(key.as_str()));
-    let set_at_fault = set_keys.iter().any(|key| sentence.contains(key.as_str()));
+    let message = result.outcome.message.unwrap_or_default();
+    let is_unset = unset_keys.iter().any(|key| message.contains(key.as_str()));
+    let set_at_fault = set_keys.iter().any(|key| message.contains(key.as_str()));
     Err(refused.in_field(match is_unset && !set_at_fault {
         // The order of the keys is not preserved, so the index is known only for a single key.
         true if unset_keys.len() == 1 => "/unset/0".to_owned(),
         true => "/unset".to_owned(),
-        false => config_pointer("/set", &set_keys, &sentence),
+        false => config_pointer("/set", &set_keys, &message),
     }))
 }
 
@@ -127,7 +131,7 @@ fn refuse_typos(
     image: &MetadataImage,
     resource: &ConfigResource,
     patch: &ConfigPatch,
-) -> Result<(), Refused> {
+) -> Result<(), ApiError> {
     let stored = image.configs_of(resource);
     for (index, name) in patch.unset.iter().enumerate() {
         let (key, meant) = match resource {
@@ -138,8 +142,8 @@ fn refuse_typos(
             _ => (config_def::file_key(name), config_def::did_you_mean(name)),
         };
         if key.is_none() && stored.is_none_or(|stored| !stored.contains_key(name)) {
-            let sentence = config_def::unknown_key(name, meant);
-            return Err(Refused::kafka(ErrorCode::InvalidConfig, sentence)
+            let message = config_def::unknown_key(name, meant);
+            return Err(ApiError::kafka(ErrorCode::InvalidConfig, message)
                 .in_field(format!("/unset/{index}")));
         }
     }
@@ -178,7 +182,7 @@ fn entries(
     query: &NameQuery,
     list: &str,
     mut values: Vec<WithFallback>,
-) -> Result<Json<Page<ConfigEntry>>, Refused> {
+) -> Result<Json<Page<ConfigEntry>>, ApiError> {
     values.retain(|(value, _)| query.matches(value.key.name));
     values.sort_by_key(|(value, _)| value.key.name);
     let entries = values.into_iter().map(|(value, fallback)| ConfigEntry {

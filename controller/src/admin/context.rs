@@ -17,33 +17,33 @@ use serde_json::Serializer;
 use serde_json::ser::Formatter;
 
 use super::Admin;
-use super::problem::{Own, Refused};
+use super::problem::{ApiError, ProblemCode};
 
 /// The longest id that a caller may give its request.
 const LONGEST_ID: usize = 64;
 
 tokio::task_local! {
-    static ASKED: Asked;
+    static CONTEXT: RequestContext;
 }
 
 /// The request context, captured before nested routers strip path prefixes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Asked {
+pub(super) struct RequestContext {
     pub(super) uri: Uri,
     /// The caller's request id, or a generated one. Forwarded requests keep it.
     pub(super) id: String,
     pub(super) int64_as_string: bool,
 }
 
-impl Asked {
+impl RequestContext {
     /// Returns the context of the current request.
-    pub(super) fn now() -> Self {
-        ASKED.try_with(Clone::clone).unwrap_or_default()
+    pub(super) fn current() -> Self {
+        CONTEXT.try_with(Clone::clone).unwrap_or_default()
     }
 }
 
 /// Middleware that makes the request context available to inner layers and handlers.
-pub(super) async fn remember(
+pub(super) async fn scope(
     State(admin): State<Admin>,
     mut request: Request,
     next: Next,
@@ -57,22 +57,23 @@ pub(super) async fn remember(
     };
     let uri = request.uri().clone();
     let int64_as_string = take_int64(request.uri_mut());
-    let asked = Asked {
+    let context = RequestContext {
         uri: uri.clone(),
         id: id.clone(),
         int64_as_string: int64_as_string == Some(true),
     };
     let method = request.method().clone();
-    let answering = async {
+    let handle = async {
         match int64_as_string {
             Some(_) => next.run(request).await,
-            None => Refused::new(Own::InvalidQuery, "int64 is string or number").into_response(),
+            None => ApiError::new(ProblemCode::InvalidQuery, "int64 must be string or number")
+                .into_response(),
         }
     };
-    let mut response = ASKED.scope(asked, answering).await;
+    let mut response = CONTEXT.scope(context, handle).await;
     if method != Method::GET || response.status() == StatusCode::INTERNAL_SERVER_ERROR {
         let (path, status) = (uri.path(), response.status().as_u16());
-        tracing::info!(request_id = id, %method, path, status, "an admin request was answered");
+        tracing::info!(request_id = id, %method, path, status, "handled an admin request");
     }
     if let Ok(id) = HeaderValue::try_from(id) {
         let name = HeaderName::from_static(HEADER_REQUEST_ID);
@@ -83,22 +84,25 @@ pub(super) async fn remember(
 
 /// Rejects input that the handler would silently ignore, since the caller may have meant to set
 /// `dry_run`.
-pub(super) async fn nothing_ignored(request: Request, next: Next) -> Response {
+pub(super) async fn reject_ignored_input(request: Request, next: Next) -> Response {
     match ignored(&request) {
         None => next.run(request).await,
         Some(refusal) => refusal.into_response(),
     }
 }
 
-fn ignored(request: &Request) -> Option<Refused> {
+fn ignored(request: &Request) -> Option<ApiError> {
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     let parameters = request.uri().query().is_some_and(|query| !query.is_empty());
     if parameters && !is_read {
-        let detail = "what changes something takes no parameters but in its body";
-        return Some(Refused::new(Own::InvalidQuery, detail));
+        let detail = "this method takes no query parameters; put them in the body";
+        return Some(ApiError::new(ProblemCode::InvalidQuery, detail));
     }
     if *request.method() == Method::DELETE && !request.body().is_end_stream() {
-        return Some(Refused::new(Own::InvalidBody, "DELETE takes no body"));
+        return Some(ApiError::new(
+            ProblemCode::InvalidBody,
+            "DELETE takes no body",
+        ));
     }
     None
 }
@@ -130,25 +134,25 @@ pub(super) struct Json<T>(pub(super) T);
 
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
-        match written(&self.0, Asked::now().int64_as_string) {
+        match to_json(&self.0, RequestContext::current().int64_as_string) {
             Ok(mut bytes) => {
                 // A trailing newline helps in terminals.
                 bytes.push(b'\n');
                 ([(header::CONTENT_TYPE, "application/json")], bytes).into_response()
             }
             Err(error) => {
-                tracing::error!(%error, "an answer cannot be written as JSON");
+                tracing::error!(%error, "cannot serialize a response");
                 StatusCode::INTERNAL_SERVER_ERROR.into_response()
             }
         }
     }
 }
 
-fn written<T: Serialize>(answer: &T, int64_as_string: bool) -> serde_json::Result<Vec<u8>> {
+fn to_json<T: Serialize>(value: &T, int64_as_string: bool) -> serde_json::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     match int64_as_string {
-        true => answer.serialize(&mut Serializer::with_formatter(&mut bytes, Int64AsString))?,
-        false => serde_json::to_writer(&mut bytes, answer)?,
+        true => value.serialize(&mut Serializer::with_formatter(&mut bytes, Int64AsString))?,
+        false => serde_json::to_writer(&mut bytes, value)?,
     }
     Ok(bytes)
 }
@@ -175,7 +179,7 @@ mod tests {
 
     #[test]
     fn int64_is_taken_out_of_the_query() {
-        for (asked, taken, left) in [
+        for (target, taken, left) in [
             ("/topics", Some(false), "/topics"),
             ("/topics?page_size=3", Some(false), "/topics?page_size=3"),
             ("/topics?int64=string", Some(true), "/topics"),
@@ -189,9 +193,9 @@ mod tests {
             ("/topics?int64", None, "/topics?int64"),
             ("/topics?int64x=1", Some(false), "/topics?int64x=1"),
         ] {
-            let mut uri: Uri = asked.parse().unwrap();
-            assert_eq!(take_int64(&mut uri), taken, "{asked}");
-            assert_eq!(uri.to_string(), left, "{asked}");
+            let mut uri: Uri = target.parse().unwrap();
+            assert_eq!(take_int64(&mut uri), taken, "{target}");
+            assert_eq!(uri.to_string(), left, "{target}");
         }
     }
 
@@ -245,7 +249,7 @@ mod tests {
                 r#"{"partition":3,"start":"9223372036854775807","bytes":"7","share":0.5}"#,
             ),
         ] {
-            let text = String::from_utf8(written(&row, as_string).unwrap()).unwrap();
+            let text = String::from_utf8(to_json(&row, as_string).unwrap()).unwrap();
             assert_eq!(text, expected);
         }
     }

@@ -8,8 +8,8 @@ use kuorum_metadata::rpc::internal::ListQuery;
 
 use super::Admin;
 use super::page::{after, page};
-use super::problem::{Own, Refused};
-use crate::fleet::Coordinated;
+use super::problem::{ApiError, ProblemCode};
+use crate::broker_client::Coordinated;
 
 /// A page, with the brokers and partitions whose items may be missing from it.
 pub(super) struct Listed<T> {
@@ -22,16 +22,16 @@ pub(super) struct Listed<T> {
 /// `wanted` if given.
 pub(super) async fn list<T: Coordinated>(
     admin: &Admin,
-    asked: &PageQuery,
+    requested: &PageQuery,
     name: &str,
     filter: ListQuery,
     wanted: Option<impl Fn(&T) -> bool>,
-) -> Result<Listed<T>, Refused> {
+) -> Result<Listed<T>, ApiError> {
     // Validate the token and page size before querying brokers.
-    let after = after(asked, name)?.unwrap_or_default();
-    let size = asked.page_size.unwrap_or(MAX_PAGE_SIZE);
+    let after = after(requested, name)?.unwrap_or_default();
+    let size = requested.page_size.unwrap_or(MAX_PAGE_SIZE);
     // Fetch one extra item to detect whether there is a next page.
-    let at_once = match wanted {
+    let batch_size = match wanted {
         Some(_) => MAX_PAGE_SIZE + 1,
         None => size + 1,
     };
@@ -39,16 +39,16 @@ pub(super) async fn list<T: Coordinated>(
     let (mut found, mut unreachable, mut missing) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     let mut query = ListQuery {
         after,
-        limit: Some(at_once),
+        limit: Some(batch_size),
         ..filter
     };
     loop {
-        let told = admin.fleet.coordinated::<T>(&image, &query).await;
-        unreachable.extend(told.unreachable);
-        missing.extend(told.missing);
-        let is_all = told.items.len() < at_once;
-        // Items beyond `at_once` may have gaps, because each broker stops at that limit.
-        for (name, item) in told.items.into_iter().take(at_once) {
+        let merged = admin.broker_client.coordinated::<T>(&image, &query).await;
+        unreachable.extend(merged.unreachable);
+        missing.extend(merged.missing);
+        let is_all = merged.items.len() < batch_size;
+        // Items beyond `batch_size` may have gaps, because each broker stops at that limit.
+        for (name, item) in merged.items.into_iter().take(batch_size) {
             query.after = name;
             if wanted.as_ref().is_none_or(|wanted| wanted(&item)) {
                 found.push(item);
@@ -59,7 +59,7 @@ pub(super) async fn list<T: Coordinated>(
         }
     }
     Ok(Listed {
-        page: page(asked, name, found.into_iter(), |item| {
+        page: page(requested, name, found.into_iter(), |item| {
             item.name().to_owned()
         })?,
         unreachable_brokers: unreachable.iter().map(|broker| broker.0).collect(),
@@ -68,12 +68,15 @@ pub(super) async fn list<T: Coordinated>(
 }
 
 /// Matches a state name case-insensitively and returns Kafka's spelling.
-pub(super) fn state(asked: &str, states: &'static [&'static str]) -> Result<&'static str, Refused> {
+pub(super) fn state(
+    requested: &str,
+    states: &'static [&'static str],
+) -> Result<&'static str, ApiError> {
     let mut known = states.iter();
-    let found = known.find(|state| state.eq_ignore_ascii_case(asked));
+    let found = known.find(|state| state.eq_ignore_ascii_case(requested));
     found.copied().ok_or_else(|| {
-        let detail = format!("state is one of {}, not {asked:?}", states.join(", "));
-        Refused::new(Own::InvalidQuery, detail)
+        let detail = format!("state is one of {}, not {requested:?}", states.join(", "));
+        ApiError::new(ProblemCode::InvalidQuery, detail)
     })
 }
 

@@ -12,14 +12,14 @@ use kuorum_metadata::rpc::internal::PartitionReport;
 use kuorum_protocol::PartitionIndex;
 use kuorum_protocol::error_code::ErrorCode;
 
-use super::asked::Json;
+use super::context::Json;
 use super::extract::Body;
-use super::problem::{Own, Refused};
+use super::problem::{ApiError, ProblemCode};
 use super::{Admin, mismatched};
-use crate::fleet::Known;
+use crate::broker_client::CachedReport;
 
 /// How long to wait for uncleanly elected leaders to report their epoch start offsets.
-const LOSS_DEADLINE: Duration = Duration::from_secs(2);
+const LOSS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often to poll the new leaders.
 const LOSS_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -32,25 +32,25 @@ const LOSS_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) async fn elect(
     State(admin): State<Admin>,
     Body(request): Body<ElectionRequest>,
-) -> Result<Json<ElectionReport>, Refused> {
+) -> Result<Json<ElectionReport>, ApiError> {
     if request.kind == ElectionType::Unclean {
         let refuse =
-            |code: ErrorCode, why: &str| Err(Refused::kafka(code, why).in_field("/partitions"));
+            |code: ErrorCode, why: &str| Err(ApiError::kafka(code, why).in_field("/partitions"));
         let named = request.partitions.as_deref().unwrap_or_default();
         let Some(first) = named.first() else {
             return refuse(
                 ErrorCode::InvalidRequest,
-                "an unclean election names its partitions",
+                "an unclean election must list its partitions",
             );
         };
         if named.iter().any(|other| other.topic != first.topic) {
             return refuse(
                 ErrorCode::InvalidRequest,
-                "an unclean election is of one topic, whose name confirms it",
+                "an unclean election is limited to one topic, whose name confirms it",
             );
         }
         if request.confirm.as_deref() != Some(first.topic.as_str()) {
-            return Err(Refused::new(Own::ConfirmationRequired,
+            return Err(ApiError::new(ProblemCode::ConfirmationRequired,
                 "an unclean election loses every record that the new leader does not have, acknowledged or not: \
                  repeat the topic's name in confirm",
             )
@@ -65,7 +65,7 @@ pub(super) async fn elect(
         let image = admin.quorum.image();
         for named in request.partitions.iter().flatten() {
             let topic_id = image.topic(&named.topic).map(|topic| topic.id);
-            let last = topic_id.and_then(|id| admin.fleet.last_known(id, named.partition));
+            let last = topic_id.and_then(|id| admin.broker_client.last_known(id, named.partition));
             known.extend(last.map(|last| (named.partition, last)));
         }
     }
@@ -91,8 +91,8 @@ pub(super) async fn elect(
     {
         let alone = results.len() == 1;
         let mut refused = match alone {
-            true => Refused::outcome(&first.outcome),
-            false => Refused::kafka(first.outcome.code(), "no partition was given a leader"),
+            true => ApiError::outcome(&first.outcome),
+            false => ApiError::kafka(first.outcome.code(), "no partition was given a leader"),
         };
         for (index, result) in results.iter().enumerate() {
             let why = result.outcome.message.clone();
@@ -128,18 +128,18 @@ pub(super) async fn elect(
         })
         .collect();
     if is_unclean {
-        tell_losses(&admin, &image, &mut items, &known).await;
+        estimate_losses(&admin, &image, &mut items, &known).await;
     }
     Ok(Json(ElectionReport { items }))
 }
 
 /// Estimates data loss by comparing the new leaders' epoch start offsets with the old leaders' last
 /// reports.
-async fn tell_losses(
+async fn estimate_losses(
     admin: &Admin,
     image: &MetadataImage,
     items: &mut [ElectionOutcome],
-    known: &BTreeMap<PartitionIndex, Known>,
+    known: &BTreeMap<PartitionIndex, CachedReport>,
 ) {
     let elected: Vec<PartitionIndex> = items
         .iter()
@@ -152,7 +152,7 @@ async fn tell_losses(
     let mut starts: BTreeMap<PartitionIndex, i64> = BTreeMap::new();
     let asking = async {
         loop {
-            let survey = admin.fleet.survey(image, topic.id, &elected).await;
+            let survey = admin.broker_client.survey(image, topic.id, &elected).await;
             for (index, (report, _)) in survey.reports {
                 let epoch = topic
                     .partition(index)
@@ -170,7 +170,7 @@ async fn tell_losses(
     };
     tokio::select! {
         () = asking => {}
-        () = admin.clock.sleep(LOSS_DEADLINE) => {}
+        () = admin.clock.sleep(LOSS_TIMEOUT) => {}
     }
     let now = admin.clock.now().monotonic;
     for item in items.iter_mut().filter(|item| item.elected) {
@@ -189,12 +189,10 @@ fn loss(start: Option<i64>, known: Option<&PartitionReport>, ms_ago: Option<u64>
     let (records, acknowledged) = (beyond(known_end_offset), beyond(known_high_watermark));
     let summary = match (start, records, acknowledged, ms_ago) {
         (None, ..) => {
-            "how much is lost is not known: the new leader has not said yet where it begins"
-                .to_owned()
+            "the loss is unknown: the new leader has not reported its start offset yet".to_owned()
         }
         (Some(start), Some(0), _, Some(ms_ago)) => format!(
-            "the new leader begins at offset {start} and has all that was known {} ago; whatever was written after that is \
-             lost, and nobody knows how much that is",
+            "the new leader begins at offset {start} and has all that was known {} ago; whatever was written after that is lost, and the amount is unknown",
             age(ms_ago)
         ),
         (Some(start), Some(records), Some(acknowledged), Some(ms_ago)) => format!(
@@ -203,8 +201,7 @@ fn loss(start: Option<i64>, known: Option<&PartitionReport>, ms_ago: Option<u64>
             age(ms_ago)
         ),
         (Some(start), ..) => format!(
-            "the new leader begins at offset {start}; how much the leader before had beyond that is not known: nobody \
-             had asked it"
+            "the new leader begins at offset {start}; the loss is unknown, because there is no report from the previous leader"
         ),
     };
     Loss {
@@ -280,14 +277,14 @@ mod tests {
                 Some(i64::MAX),
                 "record(s)",
             ),
-            (Some(80), Some(report(None, None)), None, None, "not known"),
-            (Some(80), None, None, None, "not known"),
+            (Some(80), Some(report(None, None)), None, None, "unknown"),
+            (Some(80), None, None, None, "unknown"),
             (
                 None,
                 Some(report(Some(100), Some(100))),
                 None,
                 None,
-                "not known",
+                "unknown",
             ),
         ] {
             let loss = loss(start, known.as_ref(), known.as_ref().map(|_| 43_210));

@@ -14,10 +14,10 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 
 use super::Admin;
-use super::asked::Json;
+use super::context::Json;
 use super::extract::{Path, Query};
 use super::page::{number_key, page};
-use super::problem::Refused;
+use super::problem::ApiError;
 use super::topics::unknown;
 
 /// A partition's leader epochs, oldest first.
@@ -28,18 +28,18 @@ pub(super) async fn list(
     State(admin): State<Admin>,
     Path((name, index)): Path<(String, PartitionIndex)>,
     Query(query): Query<PageQuery>,
-) -> Result<Json<EpochPage>, Refused> {
+) -> Result<Json<EpochPage>, ApiError> {
     let image = admin.quorum.image();
     let topic = image.topic(&name).ok_or_else(|| unknown(&image, &name))?;
     let partition = topic.partition(index).ok_or_else(|| {
-        Refused::kafka(
+        ApiError::kafka(
             ErrorCode::UnknownTopicOrPartition,
             format!("topic {name:?} has no partition {index}"),
         )
     })?;
     let leader = partition.leader.and_then(|leader| image.broker(leader));
     let report = match leader {
-        Some(leader) => admin.fleet.epochs(leader, &name, index).await,
+        Some(leader) => admin.broker_client.epochs(leader, &name, index).await,
         None => None,
     };
     let list = format!("{name}/{index}/epochs");

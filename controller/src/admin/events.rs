@@ -16,12 +16,12 @@ use kuorum_protocol::{BrokerId, Timestamp};
 use std::sync::Arc;
 
 use super::Admin;
-use super::asked::{Asked, Json};
+use super::context::{Json, RequestContext};
 use super::extract::Query;
 use super::page::page;
-use super::problem::{Own, Refused};
+use super::problem::{ApiError, ProblemCode};
 use crate::events::{frames, view};
-use crate::feed::in_sight;
+use crate::feed::is_in_contact;
 
 const PATH: &str = "/api/v1/events";
 const EVENT_STREAM: &str = "text/event-stream";
@@ -51,7 +51,7 @@ pub(super) async fn list(
     State(admin): State<Admin>,
     headers: HeaderMap,
     Query(query): Query<EventQuery>,
-) -> Result<Response, Refused> {
+) -> Result<Response, ApiError> {
     let filter = filter(&query)?;
     let after = query.after.map(id("after")).transpose()?;
     if is_stream(PATH, &headers) {
@@ -95,15 +95,15 @@ fn stream(
     query: &EventQuery,
     filter: EventFilter,
     after: Option<EventId>,
-) -> Result<Response, Refused> {
+) -> Result<Response, ApiError> {
     if query.page_size.is_some() || query.page_token.is_some() || query.order.is_some() {
         return Err(invalid(
-            "page_size, page_token and order belong to a list, not to a stream",
+            "page_size, page_token and order do not apply to a stream",
         ));
     }
-    if Asked::now().int64_as_string {
+    if RequestContext::current().int64_as_string {
         return Err(invalid(
-            "int64=string belongs to a list, not to a stream: its ids are text anyway",
+            "int64=string does not apply to a stream, whose ids are already text",
         ));
     }
     let last = headers
@@ -113,18 +113,18 @@ fn stream(
             id("Last-Event-ID")(last.unwrap_or(-1))
         })
         .transpose()?;
-    if !in_sight(&admin.quorum) {
-        return Err(Refused::no_controller(
+    if !is_in_contact(&admin.quorum) {
+        return Err(ApiError::no_controller(
             None,
-            "this controller has lost sight of the quorum: ask another one",
+            "this controller has lost contact with the quorum: try another one",
         ));
     }
     let permit = Arc::clone(&admin.event_streams)
         .try_acquire_owned()
         .map_err(|_| {
-            Refused::kafka(
+            ApiError::kafka(
                 ErrorCode::ThrottlingQuotaExceeded,
-                "this controller serves as many streams of events as it can",
+                "this controller has reached its limit of event streams",
             )
         })?;
     let published = Arc::clone(admin.quorum.published());
@@ -137,7 +137,7 @@ fn stream(
     let quorum = admin.quorum.clone();
     let frames = frames(
         published,
-        move || in_sight(&quorum),
+        move || is_in_contact(&quorum),
         admin.clock.clone(),
         admin.going_down.clone(),
         filter,
@@ -159,20 +159,20 @@ fn key(number: i64) -> String {
     format!("{number:020}")
 }
 
-fn id(parameter: &'static str) -> impl Fn(i64) -> Result<EventId, Refused> {
+fn id(parameter: &'static str) -> impl Fn(i64) -> Result<EventId, ApiError> {
     move |number| match number {
         0.. => Ok(EventId(number)),
         _ => Err(invalid(format!(
-            "{parameter} is the id of an event, a number from 0"
+            "{parameter} must be an event id, a non-negative integer"
         ))),
     }
 }
 
-fn invalid(sentence: impl Into<String>) -> Refused {
-    Refused::new(Own::InvalidQuery, sentence)
+fn invalid(message: impl Into<String>) -> ApiError {
+    ApiError::new(ProblemCode::InvalidQuery, message)
 }
 
-fn filter(query: &EventQuery) -> Result<EventFilter, Refused> {
+fn filter(query: &EventQuery) -> Result<EventFilter, ApiError> {
     let kinds = query
         .kind
         .iter()
@@ -189,7 +189,7 @@ fn filter(query: &EventQuery) -> Result<EventFilter, Refused> {
         })
         .collect::<Result<_, _>>()?;
     if query.partition.is_some() && query.topic.is_none() {
-        return Err(invalid("partition says nothing without topic"));
+        return Err(invalid("partition requires topic"));
     }
     Ok(EventFilter {
         kinds,

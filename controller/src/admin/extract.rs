@@ -13,7 +13,7 @@ use serde::de::{DeserializeOwned, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_path_to_error::Segment;
 
-use super::problem::{Own, Refused};
+use super::problem::{ApiError, ProblemCode};
 
 /// Extracts a JSON body, rejecting invalid input with a problem response.
 pub(super) struct Body<T>(pub(super) T);
@@ -43,20 +43,20 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
 }
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
-    type Rejection = Refused;
+    type Rejection = ApiError;
 
-    async fn from_request(request: Request, state: &S) -> Result<Self, Refused> {
+    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         if !is_json(request.headers()) {
             let detail = "a body needs Content-Type: application/json";
-            return Err(Refused::new(Own::UnsupportedMediaType, detail));
+            return Err(ApiError::new(ProblemCode::UnsupportedMediaType, detail));
         }
         let body = Bytes::from_request(request, state).await;
         let body = body.map_err(|rejection| {
             let code = match rejection.status() {
-                StatusCode::PAYLOAD_TOO_LARGE => Own::BodyTooLarge,
-                _ => Own::InvalidBody,
+                StatusCode::PAYLOAD_TOO_LARGE => ProblemCode::BodyTooLarge,
+                _ => ProblemCode::InvalidBody,
             };
-            Refused::new(code, rejection.body_text())
+            ApiError::new(code, rejection.body_text())
         })?;
         read(&body).map(Self)
     }
@@ -70,22 +70,22 @@ fn is_json(headers: &HeaderMap) -> bool {
     kind == "application/json" || (kind.starts_with("application/") && kind.ends_with("+json"))
 }
 
-fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refused> {
+fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     let mut json = serde_json::Deserializer::from_slice(body);
     let refuse = |error: &serde_json::Error, pointer: Option<String>| {
-        let sentence = error.to_string();
-        let (between, sentence) = match wrong_kind(&sentence) {
-            Some(sentence) => (" ", sentence),
-            None => (": ", sentence),
+        let message = error.to_string();
+        let (between, message) = match wrong_kind(&message) {
+            Some(message) => (" ", message),
+            None => (": ", message),
         };
         match pointer {
             None if between == " " => {
-                Refused::new(Own::InvalidBody, format!("the body {sentence}"))
+                ApiError::new(ProblemCode::InvalidBody, format!("the body {message}"))
             }
-            None => Refused::new(Own::InvalidBody, sentence),
+            None => ApiError::new(ProblemCode::InvalidBody, message),
             Some(pointer) => {
-                let detail = format!("{pointer}{between}{sentence}");
-                Refused::new(Own::InvalidBody, detail).field(pointer, sentence)
+                let detail = format!("{pointer}{between}{message}");
+                ApiError::new(ProblemCode::InvalidBody, detail).field(pointer, message)
             }
         }
     };
@@ -97,9 +97,9 @@ fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refused> {
 
 /// Rewrites serde's type mismatch errors, which mention Rust types, in JSON terms: `must be an
 /// object, not the string "payments"`.
-fn wrong_kind(sentence: &str) -> Option<String> {
-    let found = sentence.strip_prefix("invalid type: ");
-    let found = found.or(sentence.strip_prefix("invalid value: "))?;
+fn wrong_kind(message: &str) -> Option<String> {
+    let found = message.strip_prefix("invalid type: ");
+    let found = found.or(message.strip_prefix("invalid value: "))?;
     let found = found
         .rsplit_once(" at line ")
         .map_or(found, |(found, _)| found);
@@ -141,9 +141,9 @@ fn pointer_to(error: &serde_path_to_error::Error<serde_json::Error>) -> Option<S
         .collect();
     // For a missing or duplicate field, the path ends at the enclosing object. Take the field name
     // from serde's message.
-    let sentence = error.inner().to_string();
-    let named = sentence.strip_prefix("missing field `");
-    let named = named.or(sentence.strip_prefix("duplicate field `"));
+    let message = error.inner().to_string();
+    let named = message.strip_prefix("missing field `");
+    let named = named.or(message.strip_prefix("duplicate field `"));
     if let Some((name, _)) = named.and_then(|rest| rest.split_once('`')) {
         pointer.push_str(&pointer_part(name));
     }
@@ -159,12 +159,15 @@ pub(super) fn pointer_part(key: &str) -> String {
 pub(super) struct Path<T>(pub(super) T);
 
 impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T> {
-    type Rejection = Refused;
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Refused> {
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
         match axum::extract::Path::<T>::from_request_parts(parts, state).await {
             Ok(axum::extract::Path(value)) => Ok(Self(value)),
-            Err(rejection) => Err(Refused::new(Own::InvalidPath, rejection.body_text())),
+            Err(rejection) => Err(ApiError::new(
+                ProblemCode::InvalidPath,
+                rejection.body_text(),
+            )),
         }
     }
 }
@@ -173,12 +176,15 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T>
 pub(super) struct Query<T>(pub(super) T);
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
-    type Rejection = Refused;
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Refused> {
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
         match axum::extract::Query::<T>::from_request_parts(parts, state).await {
             Ok(axum::extract::Query(value)) => Ok(Self(value)),
-            Err(rejection) => Err(Refused::new(Own::InvalidQuery, rejection.body_text())),
+            Err(rejection) => Err(ApiError::new(
+                ProblemCode::InvalidQuery,
+                rejection.body_text(),
+            )),
         }
     }
 }
@@ -186,7 +192,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
 /// The query of an endpoint without parameters. Rejects any that are given.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Nothing {}
+pub(super) struct NoParameters {}
 
 #[cfg(test)]
 mod tests {

@@ -7,15 +7,15 @@ use kuorum_metadata::control::command::{FeatureUpdate, UpdateFeatures};
 use kuorum_metadata::control::features::FEATURES;
 use kuorum_metadata::control::{Command, CommandReply};
 
-use super::asked::Json;
-use super::extract::{Body, Nothing, Query};
-use super::problem::Refused;
+use super::context::Json;
+use super::extract::{Body, NoParameters, Query};
+use super::problem::ApiError;
 use super::{Admin, mismatched};
 
 /// The cluster's feature levels, and the highest that the active controller supports.
 #[utoipa::path(get, operation_id = "getFeatures", tag = "features", path = "/api/v1/cluster/features",
     responses((status = 200, body = Features)))]
-pub(super) async fn get(State(admin): State<Admin>, _: Query<Nothing>) -> Json<Features> {
+pub(super) async fn get(State(admin): State<Admin>, _: Query<NoParameters>) -> Json<Features> {
     Json(view(&admin.quorum.image()))
 }
 
@@ -26,7 +26,7 @@ pub(super) async fn get(State(admin): State<Admin>, _: Query<Nothing>) -> Json<F
 pub(super) async fn upgrade(
     State(admin): State<Admin>,
     Body(request): Body<FeatureUpgrade>,
-) -> Result<Json<Features>, Refused> {
+) -> Result<Json<Features>, ApiError> {
     let updates = request.levels.into_iter();
     let updates = updates.map(|(feature, level)| FeatureUpdate {
         feature,
@@ -42,7 +42,7 @@ pub(super) async fn upgrade(
     };
     match outcome.is_ok() {
         true => Ok(Json(view(&admin.quorum.image()))),
-        false => Err(Refused::outcome(&outcome)),
+        false => Err(ApiError::outcome(&outcome)),
     }
 }
 

@@ -12,10 +12,10 @@ use kuorum_metadata::rpc::RpcError;
 use kuorum_metadata::rpc::internal::ListQuery;
 use kuorum_protocol::error_code::ErrorCode;
 
-use super::asked::Json;
-use super::extract::{Body, Nothing, Path, Query};
+use super::context::Json;
+use super::extract::{Body, NoParameters, Path, Query};
 use super::page::filtered;
-use super::problem::Refused;
+use super::problem::ApiError;
 use super::{Admin, coordinated};
 
 /// Kafka's group state names.
@@ -36,10 +36,10 @@ const STATES: [&str; 7] = [
 pub(super) async fn list(
     State(admin): State<Admin>,
     Query(query): Query<GroupQuery>,
-) -> Result<Json<GroupPage>, Refused> {
+) -> Result<Json<GroupPage>, ApiError> {
     let state = query.state.as_deref();
     let state = state
-        .map(|asked| coordinated::state(asked, &STATES))
+        .map(|requested| coordinated::state(requested, &STATES))
         .transpose()?;
     let names = NameQuery {
         name: query.name.clone(),
@@ -66,22 +66,22 @@ pub(super) async fn list(
 pub(super) async fn get(
     State(admin): State<Admin>,
     Path(group): Path<String>,
-    _: Query<Nothing>,
-) -> Result<Json<GroupDetail>, Refused> {
+    _: Query<NoParameters>,
+) -> Result<Json<GroupDetail>, ApiError> {
     let image = admin.quorum.image();
-    let found = admin.fleet.group(&image, &group).await;
+    let found = admin.broker_client.group(&image, &group).await;
     found.map(Json).map_err(refused)
 }
 
 /// Resets the offsets of a group without members. With `dry_run`, only returns the new offsets.
 #[utoipa::path(put, operation_id = "resetGroupOffsets", tag = "groups", path = "/api/v1/groups/{group}/offsets", params(("group" = String, Path)),
     request_body = ResetOffsets, responses((status = 200, body = OffsetsReset),
-    (status = 409, description = "Somebody is in it: `detail` says who, and nothing was changed")))]
+    (status = 409, description = "The group has members: `detail` lists them, and nothing was changed")))]
 pub(super) async fn reset(
     State(admin): State<Admin>,
     Path(group): Path<String>,
     Body(mut reset): Body<ResetOffsets>,
-) -> Result<Json<OffsetsReset>, Refused> {
+) -> Result<Json<OffsetsReset>, ApiError> {
     check(&reset)?;
     if reset.to == ResetTo::Timestamp {
         reset.value = reset.value.map(moment::milliseconds);
@@ -89,7 +89,7 @@ pub(super) async fn reset(
     let image = admin.quorum.image();
     let cluster_id = &admin.quorum.identity().cluster_id;
     let changed = admin
-        .fleet
+        .broker_client
         .reset_group(&image, cluster_id, &group, &reset)
         .await;
     let items = changed.map_err(refused)?;
@@ -104,33 +104,33 @@ pub(super) async fn reset(
     }))
 }
 
-fn check(reset: &ResetOffsets) -> Result<(), Refused> {
+fn check(reset: &ResetOffsets) -> Result<(), ApiError> {
     let wants_value = !matches!(reset.to, ResetTo::Earliest | ResetTo::Latest);
     let detail = match (wants_value, reset.value) {
-        (true, None) => "value is missing: offset, timestamp and shift say nothing without it",
+        (true, None) => "value is missing: offset, timestamp and shift require it",
         (false, Some(_)) => "earliest and latest take no value",
         (true, Some(value)) if value < 0 && reset.to != ResetTo::Shift => {
             "only shift takes a value below 0"
         }
-        _ => return names_something(reset),
+        _ => return reject_empty_lists(reset),
     };
-    Err(Refused::kafka(ErrorCode::InvalidRequest, detail).in_field("/value"))
+    Err(ApiError::kafka(ErrorCode::InvalidRequest, detail).in_field("/value"))
 }
 
 /// Rejects empty topic or partition lists, which the caller might expect to mean "all".
-fn names_something(reset: &ResetOffsets) -> Result<(), Refused> {
+fn reject_empty_lists(reset: &ResetOffsets) -> Result<(), ApiError> {
     let topics = reset.topics.as_deref();
     if topics.is_some_and(<[_]>::is_empty) {
-        let detail =
-            "topics is empty; left out it means everything that the group has committed offsets of";
-        return Err(Refused::kafka(ErrorCode::InvalidRequest, detail).in_field("/topics"));
+        let detail = "topics is empty; omit it to reset all of the group's committed offsets";
+        return Err(ApiError::kafka(ErrorCode::InvalidRequest, detail).in_field("/topics"));
     }
     for (index, chosen) in topics.into_iter().flatten().enumerate() {
         if chosen.partitions.as_deref().is_some_and(<[_]>::is_empty) {
             let topic = &chosen.topic;
-            let detail = format!("partitions of {topic:?} is empty; left out it means all of them");
+            let detail =
+                format!("partitions of {topic:?} is empty; omit it to reset all partitions");
             let field = format!("/topics/{index}/partitions");
-            return Err(Refused::kafka(ErrorCode::InvalidRequest, detail).in_field(field));
+            return Err(ApiError::kafka(ErrorCode::InvalidRequest, detail).in_field(field));
         }
     }
     Ok(())
@@ -139,23 +139,26 @@ fn names_something(reset: &ResetOffsets) -> Result<(), Refused> {
 /// Deletes a group without members, including its committed offsets.
 #[utoipa::path(delete, operation_id = "deleteGroup", tag = "groups", path = "/api/v1/groups/{group}", params(("group" = String, Path)), responses(
     (status = 204, description = "Deleted"),
-    (status = 409, description = "Somebody is in it: `detail` says who")))]
+    (status = 409, description = "The group has members: `detail` lists them")))]
 pub(super) async fn delete(
     State(admin): State<Admin>,
     Path(group): Path<String>,
-) -> Result<StatusCode, Refused> {
+) -> Result<StatusCode, ApiError> {
     let image = admin.quorum.image();
     let cluster_id = &admin.quorum.identity().cluster_id;
-    let deleted = admin.fleet.delete_group(&image, cluster_id, &group).await;
+    let deleted = admin
+        .broker_client
+        .delete_group(&image, cluster_id, &group)
+        .await;
     deleted.map_err(refused)?;
     tracing::info!(group, "a consumer group was deleted on request");
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// Converts a coordinator error to a problem response.
-fn refused(error: RpcError) -> Refused {
+fn refused(error: RpcError) -> ApiError {
     let is_topic = error.code == ErrorCode::UnknownTopicOrPartition.code();
-    let refused = Refused::from(error);
+    let refused = ApiError::from(error);
     match is_topic {
         true => refused.in_field("/topics"),
         false => refused,

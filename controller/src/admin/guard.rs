@@ -10,21 +10,21 @@ use axum::response::{IntoResponse, Response};
 use kuorum_metadata::config_def::ListenAddress;
 
 use super::Admin;
-use super::problem::{Own, Refused};
+use super::problem::{ApiError, ProblemCode};
 
 /// Checks Host and Origin.
 pub(super) async fn check(State(admin): State<Admin>, request: Request, next: Next) -> Response {
-    let stranger = match admin.config.admin_allow_unauthenticated {
+    let foreign_header = match admin.config.admin_allow_unauthenticated {
         // The operator chose to expose the listener, but not to allow requests from third-party web
         // pages.
         true => cross_site(request.headers()),
         false => foreign(request.headers(), &admin.config.admin_listener.host),
     };
-    match stranger {
+    match foreign_header {
         None => next.run(request).await,
-        Some(what) => Refused::new(
-            Own::ForeignHost,
-            format!("{what} is not this controller: ask it by the address it listens on"),
+        Some(what) => ApiError::new(
+            ProblemCode::ForeignHost,
+            format!("{what} is not this controller: use the address that it listens on"),
         )
         .into_response(),
     }
@@ -58,8 +58,8 @@ fn foreign(headers: &HeaderMap, own: &str) -> Option<String> {
             .is_some_and(is_own)
     };
     let mut origins = all(header::ORIGIN);
-    let stranger = origins.find(|origin| !site(origin))?;
-    Some(format!("Origin {stranger}"))
+    let foreign_header = origins.find(|origin| !site(origin))?;
+    Some(format!("Origin {foreign_header}"))
 }
 
 /// Lowercases a header value, because host names are case-insensitive.

@@ -5,9 +5,9 @@
 //! served from memory, while runtime state such as offsets, groups and transactions is fetched from
 //! brokers.
 
-mod asked;
 mod brokers;
 mod configs;
+mod context;
 mod coordinated;
 mod elections;
 mod epochs;
@@ -19,7 +19,6 @@ mod guard;
 mod health;
 mod metrics;
 mod openapi;
-mod orphans;
 mod page;
 mod partitions;
 mod problem;
@@ -29,7 +28,6 @@ mod relay;
 mod salvage;
 mod topics;
 mod transactions;
-mod voters;
 
 use std::sync::Arc;
 
@@ -50,23 +48,23 @@ use tokio_util::sync::CancellationToken;
 use utoipa::OpenApi;
 
 use crate::active::Active;
-use crate::fleet::Fleet;
+use crate::broker_client::BrokerClient;
 use crate::quorum::Quorum;
 use crate::replay::Replays;
 
-use problem::{Own, Refused};
+use problem::{ApiError, ProblemCode};
 
 /// The largest body of an admin request.
 const BODY_BYTES: usize = 1024 * 1024;
 /// How long one request may take.
-const DEADLINE: std::time::Duration = std::time::Duration::from_secs(30);
+const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// What the handlers need.
 #[derive(Clone, Debug)]
 pub struct Admin {
     pub active: Active,
     pub quorum: Quorum,
-    pub fleet: Fleet,
+    pub broker_client: BrokerClient,
     pub replays: Replays,
     pub client: Client,
     pub clock: Clock,
@@ -89,7 +87,7 @@ pub fn router(admin: Admin) -> Router {
         .layer(middleware::from_fn_with_state(admin.clone(), guard::check))
         .layer(middleware::from_fn_with_state(
             admin.clone(),
-            asked::remember,
+            context::scope,
         ))
         .with_state(admin)
 }
@@ -104,7 +102,7 @@ pub fn relayed(admin: Admin) -> Router {
         .layer(middleware::from_fn(deadline))
         .layer(middleware::from_fn_with_state(
             admin.clone(),
-            asked::remember,
+            context::scope,
         ))
         .with_state(admin)
 }
@@ -112,12 +110,12 @@ pub fn relayed(admin: Admin) -> Router {
 /// Declares the paths under `/api/v1`, generating both the routes and their `/openapi.json`
 /// description.
 macro_rules! paths {
-    ($($method:ident $path:literal $room:ident::$answer:ident;)+) => {
+    ($($method:ident $path:literal $module:ident::$handler:ident;)+) => {
         fn routes() -> Router<Admin> {
             // Layered per route, so that a wrong method is reported before any other error.
             Router::new()$(.route(
                 $path,
-                $method($room::$answer).route_layer(middleware::from_fn(asked::nothing_ignored)),
+                $method($module::$handler).route_layer(middleware::from_fn(context::reject_ignored_input)),
             ))+
         }
 
@@ -125,10 +123,10 @@ macro_rules! paths {
         #[derive(Debug, OpenApi)]
         #[openapi(
             info(title = "Kuorum admin API"),
-            paths($($room::$answer),+),
+            paths($($module::$handler),+),
             components(schemas(Problem))
         )]
-        struct Described;
+        struct ApiDoc;
 
         /// The method and path of each route.
         #[cfg(test)]
@@ -190,26 +188,26 @@ fn api(admin: Admin) -> Router<Admin> {
 }
 
 async fn deadline(request: Request, next: Next) -> Response {
-    match tokio::time::timeout(DEADLINE, next.run(request)).await {
+    match tokio::time::timeout(REQUEST_TIMEOUT, next.run(request)).await {
         Ok(response) => response,
         Err(_) => {
-            Refused::kafka(ErrorCode::RequestTimedOut, "the request took too long").into_response()
+            ApiError::kafka(ErrorCode::RequestTimedOut, "the request took too long").into_response()
         }
     }
 }
 
-async fn unknown_path() -> Refused {
-    Refused::new(Own::NotFound, "there is nothing at this path")
+async fn unknown_path() -> ApiError {
+    ApiError::new(ProblemCode::NotFound, "no resource exists at this path")
 }
 
-async fn wrong_method(method: Method) -> Refused {
-    let detail = format!("{method} is not possible here");
-    Refused::new(Own::MethodNotAllowed, detail)
+async fn wrong_method(method: Method) -> ApiError {
+    let detail = format!("{method} is not allowed on this path");
+    ApiError::new(ProblemCode::MethodNotAllowed, detail)
 }
 
 impl Admin {
     /// Executes a command on this controller, which must be the active one.
-    async fn decide(&self, command: Command) -> Result<CommandReply, Refused> {
+    async fn decide(&self, command: Command) -> Result<CommandReply, ApiError> {
         let (reply, _) = self.active.command(command).await?;
         Ok(reply)
     }
@@ -217,9 +215,9 @@ impl Admin {
 
 /// Returns the error for a reply variant that does not match its command, which would be a bug in
 /// `control`.
-fn mismatched() -> Refused {
-    Refused::kafka(
+fn mismatched() -> ApiError {
+    ApiError::kafka(
         ErrorCode::UnknownServerError,
-        "the decision and its answer do not match",
+        "internal error: the reply does not match the command",
     )
 }

@@ -13,47 +13,40 @@ use utoipa::openapi::path::Operation;
 use utoipa::openapi::schema::Type;
 use utoipa::openapi::{self, Content, Object, Ref, RefOr};
 
-use super::Described;
-use super::extract::{Nothing, Query};
-use super::relay::{LOCAL, LOCAL_IF_NEED_BE};
+use super::ApiDoc;
+use super::extract::{NoParameters, Query};
+use super::relay::{LOCAL, LOCAL_FALLBACK};
 
-const ABOUT: &str = "Every controller answers; the active one decides. With `?int64=string`, \
-                     whole numbers are strings, but for those of the format `int32`.";
+const ABOUT: &str = "Any controller accepts requests and forwards them to the active one. With `?int64=string`, all integers except those of the format `int32` are strings.";
 
 /// Default descriptions of the error statuses.
-const REFUSALS: [(u16, &str); 10] = [
-    (400, "Something in the request is not as it should be"),
-    (
-        403,
-        "A policy forbids it, or the page of another site may have asked",
-    ),
-    (404, "Something that the request names is not there"),
-    (409, "It cannot be done as things are"),
-    (413, "The body has more than 1 MiB"),
-    (415, "The body is not said to be JSON"),
-    (429, "The controller has too much to do already"),
-    (500, "A mistake in the software; the logs say more"),
-    (503, "Nobody can answer now, and nothing was done"),
-    (
-        504,
-        "It took too long, and nobody knows whether it was done",
-    ),
+const ERROR_DESCRIPTIONS: [(u16, &str); 10] = [
+    (400, "The request is invalid"),
+    (403, "Forbidden by a policy, or a cross-site request"),
+    (404, "The resource does not exist"),
+    (409, "The request conflicts with the current state"),
+    (413, "The body is larger than 1 MiB"),
+    (415, "The Content-Type is not JSON"),
+    (429, "The controller is overloaded"),
+    (500, "An internal error; see the controller's log"),
+    (503, "Temporarily unavailable; nothing was changed"),
+    (504, "The request timed out, and its outcome is unknown"),
 ];
 
 /// Paths whose request body is optional.
-const MAY_LACK_A_BODY: [&str; 1] = ["/api/v1/salvage/{id}/replay"];
+const OPTIONAL_BODY_PATHS: [&str; 1] = ["/api/v1/salvage/{id}/replay"];
 
 static DOCUMENT: LazyLock<openapi::OpenApi> = LazyLock::new(describe);
 
 /// Returns this OpenAPI description.
 #[utoipa::path(get, operation_id = "getOpenApi", tag = "openapi", path = "/api/v1/openapi.json",
     responses((status = 200, body = Value, description = "OpenAPI 3.1")))]
-pub(super) async fn get(_: Query<Nothing>) -> Response {
+pub(super) async fn get(_: Query<NoParameters>) -> Response {
     Json(&*DOCUMENT).into_response()
 }
 
 fn describe() -> openapi::OpenApi {
-    let mut document = Described::openapi();
+    let mut document = ApiDoc::openapi();
     document.info.description = Some(ABOUT.to_owned());
     for (path, item) in &mut document.paths.paths {
         let reads = item.get.iter_mut().map(|operation| (operation, false));
@@ -74,18 +67,18 @@ fn describe() -> openapi::OpenApi {
 /// Adds the shared responses to an operation and fills in their schemas.
 fn complete(operation: &mut Operation, path: &str, is_change: bool) {
     if let Some(body) = &mut operation.request_body
-        && MAY_LACK_A_BODY.contains(&path)
+        && OPTIONAL_BODY_PATHS.contains(&path)
     {
         body.required = None;
     }
     let answers = &mut operation.responses.responses;
-    for (status, meaning) in REFUSALS {
+    for (status, meaning) in ERROR_DESCRIPTIONS {
         let is_shared = match status {
             400 | 403 | 500 | 504 => true,
             404 => path.contains('{'),
             413 | 429 => is_change,
             415 => operation.request_body.is_some(),
-            503 => !LOCAL.contains(&path) && !LOCAL_IF_NEED_BE.contains(&path),
+            503 => !LOCAL.contains(&path) && !LOCAL_FALLBACK.contains(&path),
             _ => false,
         };
         let status = status.to_string();
@@ -111,14 +104,14 @@ fn complete(operation: &mut Operation, path: &str, is_change: bool) {
             header.description = Some(about.to_owned());
             answer.headers.insert(name.to_owned(), header);
         };
-        let id = "The request's id, in the controllers' logs too";
+        let id = "The request id, which also appears in the controllers' logs";
         header(HEADER_REQUEST_ID, Type::String, id);
         if matches!(status.as_str(), "429" | "503") {
-            let about = "Seconds to wait before asking again";
+            let about = "Seconds to wait before retrying";
             header("retry-after", Type::Integer, about);
         }
         if status.starts_with('2') && !LOCAL.contains(&path) {
-            let about = "The offset of the metadata that it was read from";
+            let about = "The metadata offset at which the response was read";
             header(HEADER_METADATA_OFFSET, Type::Integer, about);
         }
     }

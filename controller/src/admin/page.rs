@@ -7,7 +7,7 @@ use std::fmt::Debug;
 
 use kuorum_admin_api::{MAX_PAGE_SIZE, Page, PageQuery, PlaceQuery};
 
-use super::problem::{Own, Refused};
+use super::problem::{ApiError, ProblemCode};
 
 /// One page of `items`, which are in the order of their keys. `list` is the list's name, filters
 /// included.
@@ -16,7 +16,7 @@ pub(super) fn page<T>(
     list: &str,
     items: impl Iterator<Item = T>,
     key: impl Fn(&T) -> String,
-) -> Result<Page<T>, Refused> {
+) -> Result<Page<T>, ApiError> {
     let size = query.page_size.unwrap_or(MAX_PAGE_SIZE);
     let after = after(query, list)?;
     let mut page: Vec<T> = Vec::new();
@@ -50,23 +50,25 @@ pub(super) fn filtered(name: &str, filter: Option<impl Debug>) -> String {
 }
 
 /// The topic, and perhaps the partition, that a list is filtered by.
-pub(super) fn place(query: &PlaceQuery) -> Result<Option<(&str, Option<i32>)>, Refused> {
+pub(super) fn partition_filter(
+    query: &PlaceQuery,
+) -> Result<Option<(&str, Option<i32>)>, ApiError> {
     let topic = query.topic.as_deref();
     match query.partition {
-        Some(_) if topic.is_none() => Err(Refused::new(
-            Own::InvalidQuery,
-            "partition says nothing without topic",
+        Some(_) if topic.is_none() => Err(ApiError::new(
+            ProblemCode::InvalidQuery,
+            "partition requires topic",
         )),
         partition => Ok(topic.map(|topic| (topic, partition))),
     }
 }
 
 /// Validates the page size and returns the previous page's last key from the page token.
-pub(super) fn after(query: &PageQuery, list: &str) -> Result<Option<String>, Refused> {
+pub(super) fn after(query: &PageQuery, list: &str) -> Result<Option<String>, ApiError> {
     let size = query.page_size.unwrap_or(MAX_PAGE_SIZE);
     if size == 0 || size > MAX_PAGE_SIZE {
-        return Err(Refused::new(
-            Own::InvalidQuery,
+        return Err(ApiError::new(
+            ProblemCode::InvalidQuery,
             format!("page_size is a number from 1 to {MAX_PAGE_SIZE}, not {size}"),
         ));
     }
@@ -90,7 +92,7 @@ pub(super) fn token(list: &str, last: &str) -> String {
         .collect()
 }
 
-fn read_token(token: &str, list: &str) -> Result<String, Refused> {
+fn read_token(token: &str, list: &str) -> Result<String, ApiError> {
     let decoded = (token.is_ascii() && token.len().is_multiple_of(2))
         .then(|| {
             (0..token.len())
@@ -108,10 +110,10 @@ fn read_token(token: &str, list: &str) -> Result<String, Refused> {
         .ok_or_else(invalid_token)
 }
 
-pub(super) fn invalid_token() -> Refused {
-    Refused::new(
-        Own::InvalidPageToken,
-        "page_token is not one that this list gave out",
+pub(super) fn invalid_token() -> ApiError {
+    ApiError::new(
+        ProblemCode::InvalidPageToken,
+        "page_token was not issued for this list",
     )
 }
 

@@ -12,12 +12,12 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex};
 
 use super::Admin;
-use super::asked::Json;
-use super::extract::{Nothing, Path, Query};
+use super::context::Json;
+use super::extract::{NoParameters, Path, Query};
 use super::page::{number_key, page};
-use super::problem::Refused;
+use super::problem::ApiError;
 use super::topics::unknown;
-use crate::fleet::Survey;
+use crate::broker_client::Survey;
 
 /// Lists a topic's partitions, one page at a time, with live state from their leaders.
 #[utoipa::path(get, operation_id = "listPartitions", tag = "partitions", path = "/api/v1/topics/{topic}/partitions", params(("topic" = String, Path), PageQuery), responses(
@@ -26,7 +26,7 @@ pub(super) async fn list(
     State(admin): State<Admin>,
     Path(name): Path<String>,
     Query(query): Query<PageQuery>,
-) -> Result<Json<PartitionPage>, Refused> {
+) -> Result<Json<PartitionPage>, ApiError> {
     let image = admin.quorum.image();
     let topic = image.topic(&name).ok_or_else(|| unknown(&image, &name))?;
     let list = format!("topics/{name}/partitions");
@@ -36,7 +36,7 @@ pub(super) async fn list(
     } = page(&query, &list, topic.partitions.keys().copied(), |index| {
         number_key(*index)
     })?;
-    let survey = admin.fleet.survey(&image, topic.id, &indexes).await;
+    let survey = admin.broker_client.survey(&image, topic.id, &indexes).await;
     Ok(Json(PartitionPage {
         items: indexes
             .into_iter()
@@ -54,17 +54,17 @@ pub(super) async fn list(
 pub(super) async fn get(
     State(admin): State<Admin>,
     Path((name, index)): Path<(String, PartitionIndex)>,
-    _: Query<Nothing>,
-) -> Result<Json<PartitionDetail>, Refused> {
+    _: Query<NoParameters>,
+) -> Result<Json<PartitionDetail>, ApiError> {
     let image = admin.quorum.image();
     let topic = image.topic(&name).ok_or_else(|| unknown(&image, &name))?;
     let partition = topic.partition(index).ok_or_else(|| {
-        Refused::kafka(
+        ApiError::kafka(
             ErrorCode::UnknownTopicOrPartition,
             format!("topic {name:?} has no partition {index}"),
         )
     })?;
-    let survey = admin.fleet.survey(&image, topic.id, &[index]).await;
+    let survey = admin.broker_client.survey(&image, topic.id, &[index]).await;
     Ok(Json(PartitionDetail {
         partition: view(&image, topic, index, partition, &survey),
         unreachable_brokers: unreachable(&survey),

@@ -12,22 +12,22 @@ use kuorum_metadata::control::command::Outcome;
 use kuorum_metadata::rpc::RpcError;
 use kuorum_protocol::error_code::ErrorCode;
 
-use super::asked::{Asked, Json};
+use super::context::{Json, RequestContext};
 
-macro_rules! own_codes {
+macro_rules! problem_codes {
     ($($variant:ident = $status:ident, $code:literal, $meaning:literal;)+) => {
         /// Error codes that have no Kafka equivalent.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub(super) enum Own {
+        pub(super) enum ProblemCode {
             $(
                 #[doc = $meaning]
                 $variant,
             )+
         }
 
-        impl Own {
+        impl ProblemCode {
             /// Its code and its HTTP status.
-            fn told(self) -> (&'static str, StatusCode) {
+            fn code_and_status(self) -> (&'static str, StatusCode) {
                 match self {
                     $(Self::$variant => ($code, StatusCode::$status),)+
                 }
@@ -36,33 +36,33 @@ macro_rules! own_codes {
 
         /// Code, status and meaning, for the page that lists them.
         #[cfg(test)]
-        const OWN: &[(&str, StatusCode, &str)] = &[$(($code, StatusCode::$status, $meaning),)+];
+        const PROBLEM_CODES: &[(&str, StatusCode, &str)] = &[$(($code, StatusCode::$status, $meaning),)+];
     };
 }
 
-own_codes! {
-    AmbiguousItem = CONFLICT, "AMBIGUOUS_ITEM", "brokers hold different records under this id of a salvaged item; `detail` lists the ids that tell them apart";
-    BeingReplayed = CONFLICT, "BEING_REPLAYED", "a salvaged item is not deleted while it is being replayed";
-    BodyTooLarge = PAYLOAD_TOO_LARGE, "BODY_TOO_LARGE", "the body has more than 1 MiB";
-    ConfirmationRequired = BAD_REQUEST, "CONFIRMATION_REQUIRED", "what is asked for cannot be undone: `confirm` must repeat the name of what it concerns";
+problem_codes! {
+    AmbiguousItem = CONFLICT, "AMBIGUOUS_ITEM", "brokers hold different salvaged records under this id; `detail` lists an unambiguous id for each";
+    BeingReplayed = CONFLICT, "BEING_REPLAYED", "a salvaged item cannot be deleted while it is being replayed";
+    BodyTooLarge = PAYLOAD_TOO_LARGE, "BODY_TOO_LARGE", "the body is larger than 1 MiB";
+    ConfirmationRequired = BAD_REQUEST, "CONFIRMATION_REQUIRED", "the operation cannot be undone, so `confirm` must repeat the resource's name";
     FewerPartitionsThanNeeded = BAD_REQUEST, "FEWER_PARTITIONS_THAN_NEEDED", "the target of a replay lacks the partition that the records were in";
-    ForeignHost = FORBIDDEN, "FOREIGN_HOST", "`Host` or `Origin` names somebody else: a web page of another site may have sent the request";
-    InvalidBody = BAD_REQUEST, "INVALID_BODY", "the body is no JSON object of the fields that this path takes";
-    InvalidPageToken = BAD_REQUEST, "INVALID_PAGE_TOKEN", "`page_token` was not given out by this list";
-    InvalidPath = BAD_REQUEST, "INVALID_PATH", "a part of the path is not what it should be, a number for one";
-    InvalidQuery = BAD_REQUEST, "INVALID_QUERY", "a parameter is unknown, or its value is not possible";
-    MethodNotAllowed = METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", "there is something at this path, and not for this method";
-    NotFound = NOT_FOUND, "NOT_FOUND", "there is nothing at this path";
-    ReplayRefused = CONFLICT, "REPLAY_REFUSED", "the target of a replay does not take a record; `detail` says why, and how many are there";
+    ForeignHost = FORBIDDEN, "FOREIGN_HOST", "`Host` or `Origin` names another host, so this may be a cross-site request";
+    InvalidBody = BAD_REQUEST, "INVALID_BODY", "the body is not a JSON object with this endpoint's fields";
+    InvalidPageToken = BAD_REQUEST, "INVALID_PAGE_TOKEN", "`page_token` was not issued for this list";
+    InvalidPath = BAD_REQUEST, "INVALID_PATH", "a path parameter is invalid, such as text in place of a number";
+    InvalidQuery = BAD_REQUEST, "INVALID_QUERY", "a query parameter is unknown or has an invalid value";
+    MethodNotAllowed = METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", "the resource does not support this method";
+    NotFound = NOT_FOUND, "NOT_FOUND", "no resource exists at this path";
+    ReplayRefused = CONFLICT, "REPLAY_REFUSED", "the replay's target rejected a record; `detail` gives the reason and the number replayed";
     UnsupportedMediaType = UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_MEDIA_TYPE", "a body needs `Content-Type: application/json`";
 }
 
 /// An error that is rendered as a [`Problem`] response.
 #[derive(Clone, Debug)]
-pub(super) struct Refused(Box<Refusal>);
+pub(super) struct ApiError(Box<ErrorDetails>);
 
 #[derive(Clone, Debug)]
-struct Refusal {
+struct ErrorDetails {
     status: StatusCode,
     code: &'static str,
     detail: String,
@@ -73,15 +73,15 @@ struct Refusal {
     leader: Option<u64>,
 }
 
-impl Refused {
+impl ApiError {
     /// Creates an error with a Kuorum-specific code.
-    pub(super) fn new(code: Own, detail: impl Into<String>) -> Self {
-        let (code, status) = code.told();
+    pub(super) fn new(code: ProblemCode, detail: impl Into<String>) -> Self {
+        let (code, status) = code.code_and_status();
         Self::with(status, code, detail)
     }
 
     fn with(status: StatusCode, code: &'static str, detail: impl Into<String>) -> Self {
-        Self(Box::new(Refusal {
+        Self(Box::new(ErrorDetails {
             status,
             code,
             detail: detail.into(),
@@ -97,18 +97,18 @@ impl Refused {
     pub(super) fn kafka(code: ErrorCode, detail: impl Into<String>) -> Self {
         let status = status_of(code);
         let mut refused = Self::with(status, name_of(code), detail);
-        let refusal = &mut *refused.0;
-        refusal.kafka = Some(code);
+        let details = &mut *refused.0;
+        details.kafka = Some(code);
         // Kafka treats both as retriable, but here a missing topic is final and a timed-out request
         // may have succeeded.
         let is_final = matches!(status, StatusCode::NOT_FOUND | StatusCode::GATEWAY_TIMEOUT);
-        refusal.retriable = code.is_retriable() && !is_final;
+        details.retriable = code.is_retriable() && !is_final;
         if matches!(
             status,
             StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS
         ) {
-            refusal.retry_after = Some(Duration::from_secs(1));
-            refusal.retriable = true;
+            details.retry_after = Some(Duration::from_secs(1));
+            details.retriable = true;
         }
         refused
     }
@@ -131,14 +131,14 @@ impl Refused {
     }
 
     /// Creates the error for a change whose outcome is unknown.
-    pub(super) fn may_be_done(why: &str) -> Self {
-        let detail = format!("{why}: it may have been carried out, so look before you ask again");
+    pub(super) fn unknown_outcome(why: &str) -> Self {
+        let detail = format!("{why}: it may have been carried out, so check before you retry");
         Self::kafka(ErrorCode::RequestTimedOut, detail)
     }
 
     /// Marks the error as retriable.
     #[must_use]
-    pub(super) fn for_now(mut self) -> Self {
+    pub(super) fn retriable(mut self) -> Self {
         self.0.retriable = true;
         self
     }
@@ -172,10 +172,12 @@ impl Refused {
     }
 }
 
-impl From<RpcError> for Refused {
+impl From<RpcError> for ApiError {
     fn from(error: RpcError) -> Self {
         if error.may_be_done {
-            return Self::may_be_done("the active controller left its office meanwhile");
+            return Self::unknown_outcome(
+                "the active controller lost leadership during the request",
+            );
         }
         let mut refused = Self::kafka(ErrorCode::from(error.code), error.message);
         refused.0.leader = error.active_controller;
@@ -183,34 +185,34 @@ impl From<RpcError> for Refused {
     }
 }
 
-impl IntoResponse for Refused {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let refusal = *self.0;
-        let asked = Asked::now();
+        let details = *self.0;
+        let context = RequestContext::current();
         let problem = Problem {
             kind: format!(
                 "urn:kuorum:problem:{}",
-                refusal.code.to_ascii_lowercase().replace('_', "-")
+                details.code.to_ascii_lowercase().replace('_', "-")
             ),
-            title: title(refusal.code),
-            status: refusal.status.as_u16(),
-            detail: refusal.detail,
-            instance: asked.uri.path().to_owned(),
-            request_id: asked.id,
-            code: refusal.code.to_owned(),
-            kafka_error: refusal.kafka.map(|code| KafkaError {
+            title: title(details.code),
+            status: details.status.as_u16(),
+            detail: details.detail,
+            instance: context.uri.path().to_owned(),
+            request_id: context.id,
+            code: details.code.to_owned(),
+            kafka_error: details.kafka.map(|code| KafkaError {
                 code: code.into(),
                 name: code.name().to_owned(),
             }),
-            retriable: refusal.retriable,
-            retry_after_ms: refusal.retry_after.map(|after| after.as_millis() as u64),
-            errors: refusal.errors,
-            leader: refusal.leader,
+            retriable: details.retriable,
+            retry_after_ms: details.retry_after.map(|after| after.as_millis() as u64),
+            errors: details.errors,
+            leader: details.leader,
         };
-        let mut response = (refusal.status, Json(problem)).into_response();
+        let mut response = (details.status, Json(problem)).into_response();
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
-        if let Some(after) = refusal.retry_after {
+        if let Some(after) = details.retry_after {
             headers.insert(
                 header::RETRY_AFTER,
                 HeaderValue::from(after.as_secs().max(1)),
@@ -297,7 +299,7 @@ mod tests {
     }
 
     fn with_tables(page: &str) -> String {
-        let own = OWN.iter().map(|(code, status, meaning)| {
+        let own = PROBLEM_CODES.iter().map(|(code, status, meaning)| {
             let status = status.as_u16();
             format!("| `{code}` | {status} | {meaning} |\n")
         });

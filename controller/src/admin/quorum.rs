@@ -3,14 +3,15 @@
 use axum::extract::State;
 use kuorum_admin_api::{Quorum, QuorumRole, QuorumVoter};
 
-use super::asked::Json;
-use super::extract::{Nothing, Query};
-use super::{Admin, voters};
+use super::Admin;
+use super::context::Json;
+use super::extract::{NoParameters, Query};
+use super::health::voters;
 
 /// Describes the quorum as seen by the responding controller, which is the active one if there is
 /// one.
 #[utoipa::path(get, operation_id = "getQuorum", tag = "quorum", path = "/api/v1/quorum", responses((status = 200, body = Quorum)))]
-pub(super) async fn get(State(admin): State<Admin>, _: Query<Nothing>) -> Json<Quorum> {
+pub(super) async fn get(State(admin): State<Admin>, _: Query<NoParameters>) -> Json<Quorum> {
     let checked = voters::check(&admin).await;
     let status = admin.quorum.status();
     let image = admin.quorum.image();
@@ -32,7 +33,7 @@ pub(super) async fn get(State(admin): State<Admin>, _: Query<Nothing>) -> Json<Q
                 } else {
                     QuorumRole::Follower
                 },
-                reachable: Some(checked.iter().any(|it| it.id == *id && it.answers())),
+                reachable: Some(checked.iter().any(|it| it.id == *id && it.responds())),
                 address: voter.address.clone(),
                 directory_id: voter.directory_id.to_string(),
                 log_end_offset: reached,

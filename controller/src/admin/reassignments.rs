@@ -16,12 +16,12 @@ use kuorum_metadata::{MetadataImage, PartitionImage, TopicImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 
-use super::asked::Json;
+use super::context::Json;
 use super::extract::{Body, Path, Query};
-use super::page::{filtered, number_key, page, place};
-use super::problem::Refused;
+use super::page::{filtered, number_key, page, partition_filter};
+use super::problem::ApiError;
 use super::{Admin, mismatched};
-use crate::fleet::Survey;
+use crate::broker_client::Survey;
 
 /// Lists ongoing reassignments by topic and partition, one page at a time, with progress reported
 /// by the leaders.
@@ -30,15 +30,15 @@ use crate::fleet::Survey;
 pub(super) async fn list(
     State(admin): State<Admin>,
     Query(query): Query<PlaceQuery>,
-) -> Result<Json<ReassignmentPage>, Refused> {
+) -> Result<Json<ReassignmentPage>, ApiError> {
     let image = admin.quorum.image();
-    let list = filtered("reassignments", place(&query)?);
-    let asked = &query;
+    let list = filtered("reassignments", partition_filter(&query)?);
+    let to_command = &query;
     let moving = image.topics().flat_map(|topic| {
         let partitions = topic.partitions.iter();
         partitions
             .filter(move |(index, partition)| {
-                partition.is_reassigning() && asked.matches(&topic.name, **index)
+                partition.is_reassigning() && to_command.matches(&topic.name, **index)
             })
             .map(move |(index, _)| (topic, *index))
     });
@@ -54,7 +54,7 @@ pub(super) async fn list(
         wanted.entry(topic.id).or_default().push(*index);
     }
     let surveys = wanted.iter().map(async |(id, indexes)| {
-        let survey = admin.fleet.survey(&image, *id, indexes).await;
+        let survey = admin.broker_client.survey(&image, *id, indexes).await;
         (*id, survey)
     });
     let surveys: BTreeMap<TopicId, Survey> = futures_util::future::join_all(surveys)
@@ -84,16 +84,16 @@ pub(super) async fn list(
 /// Starts reassignments, or previews them with `dry_run`. If any partition is invalid, the whole
 /// request is rejected.
 #[utoipa::path(post, operation_id = "runReassignments", tag = "reassignments", path = "/api/v1/reassignments", request_body = ReassignmentRequest, responses(
-    (status = 202, body = ReassignmentReport), (status = 200, body = ReassignmentReport, description = "With dry_run"),
+    (status = 202, body = ReassignmentReport), (status = 200, body = ReassignmentReport, description = "The result of a dry run"),
     (status = 404)))]
 pub(super) async fn run(
     State(admin): State<Admin>,
     Body(request): Body<ReassignmentRequest>,
-) -> Result<Response, Refused> {
+) -> Result<Response, ApiError> {
     let image = admin.quorum.image();
     let (wanted, named) = wanted(&image, &request)?;
     let command = Command::Reassign(Reassign {
-        partitions: wanted.iter().map(asked).collect(),
+        partitions: wanted.iter().map(to_command).collect(),
         allow_replication_factor_change: request.allow_replication_factor_change,
         all_or_nothing: true,
         throttle: request.throttle,
@@ -108,8 +108,8 @@ pub(super) async fn run(
         .filter(|(_, result)| !result.outcome.is_ok())
         .peekable();
     if let Some((_, first)) = failed.peek() {
-        let mut refused = Refused::outcome(&first.outcome);
-        for (place, result) in failed {
+        let mut refused = ApiError::outcome(&first.outcome);
+        for (location, result) in failed {
             let message = result.outcome.message.clone();
             let message = message.unwrap_or_else(|| result.outcome.code().name().to_owned());
             refused = match message.split_once(": ") {
@@ -118,9 +118,9 @@ pub(super) async fn run(
                     return Err(refused.field("/throttle", detail));
                 }
                 Some(("replicas", detail)) if named => {
-                    refused.field(format!("/partitions/{place}/replicas"), detail)
+                    refused.field(format!("/partitions/{location}/replicas"), detail)
                 }
-                _ if named => refused.field(format!("/partitions/{place}"), message),
+                _ if named => refused.field(format!("/partitions/{location}"), message),
                 _ => refused,
             };
         }
@@ -148,7 +148,7 @@ pub(super) async fn run(
 pub(super) async fn cancel(
     State(admin): State<Admin>,
     Path((topic, partition)): Path<(String, PartitionIndex)>,
-) -> Result<StatusCode, Refused> {
+) -> Result<StatusCode, ApiError> {
     let command = Command::Reassign(Reassign {
         partitions: vec![ReassignPartition {
             topic,
@@ -163,7 +163,7 @@ pub(super) async fn cancel(
     let result = results.pop().ok_or_else(mismatched)?;
     match result.outcome.is_ok() {
         true => Ok(StatusCode::NO_CONTENT),
-        false => Err(Refused::outcome(&result.outcome)),
+        false => Err(ApiError::outcome(&result.outcome)),
     }
 }
 
@@ -172,9 +172,9 @@ pub(super) async fn cancel(
 fn wanted(
     image: &MetadataImage,
     request: &ReassignmentRequest,
-) -> Result<(Vec<PartitionAssignment>, bool), Refused> {
+) -> Result<(Vec<PartitionAssignment>, bool), ApiError> {
     let refuse = |field: &str, detail: &str| {
-        Err(Refused::kafka(ErrorCode::InvalidRequest, detail).in_field(field))
+        Err(ApiError::kafka(ErrorCode::InvalidRequest, detail).in_field(field))
     };
     match (&request.partitions, &request.topics, &request.brokers) {
         (Some(partitions), None, None) if !partitions.is_empty() => Ok((partitions.clone(), true)),
@@ -189,7 +189,7 @@ fn wanted(
             }
             let brokers: Vec<BrokerId> = brokers.iter().copied().map(BrokerId).collect();
             let planned = reassignment::plan(image, topics, &brokers).map_err(|refusal| {
-                let refused = Refused::kafka(refusal.code, &refusal.message);
+                let refused = ApiError::kafka(refusal.code, &refusal.message);
                 match refusal.message.split_once(": ") {
                     Some((field, detail)) => refused.field(format!("/{field}"), detail),
                     None => refused,
@@ -217,7 +217,7 @@ fn wanted(
     }
 }
 
-fn asked(wanted: &PartitionAssignment) -> ReassignPartition {
+fn to_command(wanted: &PartitionAssignment) -> ReassignPartition {
     ReassignPartition {
         topic: wanted.topic.clone(),
         partition: wanted.partition,

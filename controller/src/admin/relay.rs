@@ -19,20 +19,20 @@ use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, HEADER_FROM, HEADER_TO, HEADER_VER
 use kuorum_transport::http::client;
 use tokio::time::timeout;
 
-use super::asked::Asked;
+use super::context::RequestContext;
 use super::events;
-use super::problem::{Own, Refused};
+use super::problem::{ApiError, ProblemCode};
 use super::{Admin, BODY_BYTES};
 use crate::quorum::{ControllerId, controller_name};
 use crate::rpc::RELAY;
 
 /// Timeout for the active controller's response, and for each chunk of its body.
-const DEADLINE: Duration = Duration::from_secs(28);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(28);
 /// How long a deposed controller still has to respond, enough to report its loss of leadership
 /// unless it is frozen.
-const LAST_WORD: Duration = Duration::from_secs(1);
+const DEPOSED_GRACE: Duration = Duration::from_secs(1);
 /// Timeout for a majority to confirm this controller's leadership before a read.
-const BARRIER: Duration = Duration::from_secs(2);
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Hop-by-hop response headers, which are not forwarded.
 const HOP_BY_HOP: [&str; 9] = [
     "connection",
@@ -48,7 +48,7 @@ const HOP_BY_HOP: [&str; 9] = [
 /// Paths that every controller serves itself.
 pub(super) const LOCAL: [&str; 1] = ["/api/v1/openapi.json"];
 /// Paths that a controller serves itself if the active controller is unavailable.
-pub(super) const LOCAL_IF_NEED_BE: [&str; 2] = ["/api/v1/cluster/health", "/api/v1/quorum"];
+pub(super) const LOCAL_FALLBACK: [&str; 2] = ["/api/v1/cluster/health", "/api/v1/quorum"];
 
 /// Handles the request locally if this controller is active, and forwards it otherwise.
 pub(super) async fn to_active(
@@ -56,26 +56,26 @@ pub(super) async fn to_active(
     request: Request,
     next: Next,
 ) -> Response {
-    let asked = Asked::now();
-    let path = asked.uri.path();
+    let context = RequestContext::current();
+    let path = context.uri.path();
     if LOCAL.contains(&path) || events::is_stream(path, request.headers()) {
         return next.run(request).await;
     }
-    let local_if_need_be = LOCAL_IF_NEED_BE.contains(&path);
+    let local_fallback = LOCAL_FALLBACK.contains(&path);
     if admin.active.may_decide() {
         // Writes wait for a majority anyway. Reads need a barrier to confirm that this controller
         // is still the leader.
         if request.method() == Method::GET {
-            let barrier = timeout(BARRIER, admin.quorum.read_barrier());
-            if !matches!(barrier.await, Ok(Ok(()))) && !local_if_need_be {
-                return Refused::no_controller(
+            let barrier = timeout(BARRIER_TIMEOUT, admin.quorum.read_barrier());
+            if !matches!(barrier.await, Ok(Ok(()))) && !local_fallback {
+                return ApiError::no_controller(
                     None,
                     "a majority of the controllers cannot be reached",
                 )
                 .into_response();
             }
         }
-        return answer_here(&admin, request, next).await;
+        return handle_locally(&admin, request, next).await;
     }
     let me = admin.quorum.identity().controller_id;
     let hops = request.headers().contains_key(HEADER_HOPS);
@@ -88,25 +88,25 @@ pub(super) async fn to_active(
         Some((leader, address)) if !hops => {
             let (parts, body) = request.into_parts();
             let Ok(bytes) = axum::body::to_bytes(body, BODY_BYTES).await else {
-                let detail = format!("a body has at most {BODY_BYTES} bytes");
-                return Refused::new(Own::BodyTooLarge, detail).into_response();
+                let detail = format!("the body is larger than {BODY_BYTES} bytes");
+                return ApiError::new(ProblemCode::BodyTooLarge, detail).into_response();
             };
-            let unanswered = match pass_on(&admin, leader, &address, &parts, bytes.clone()).await {
-                Ok(answer) => return answer,
-                Err(unanswered) => unanswered,
+            let failure = match forward(&admin, leader, &address, &parts, bytes.clone()).await {
+                Ok(response) => return response,
+                Err(failure) => failure,
             };
-            if unanswered.was_sent && parts.method != Method::GET {
-                return Refused::may_be_done(&unanswered.why).into_response();
+            if failure.was_sent && parts.method != Method::GET {
+                return ApiError::unknown_outcome(&failure.why).into_response();
             }
             let request = Request::from_parts(parts, Body::from(bytes));
-            (request, unanswered.why)
+            (request, failure.why)
         }
         Some((leader, _)) => {
             let why = format!("controller {leader} has just become active");
             (request, why)
         }
         None if !admin.quorum.is_initialised() => {
-            let why = super::health::unfounded(admin.config.voters.len());
+            let why = super::health::not_bootstrapped(admin.config.voters.len());
             (request, why)
         }
         None => {
@@ -114,34 +114,34 @@ pub(super) async fn to_active(
             (request, why.to_owned())
         }
     };
-    if local_if_need_be {
-        return answer_here(&admin, request, next).await;
+    if local_fallback {
+        return handle_locally(&admin, request, next).await;
     }
-    Refused::no_controller(active_id(&admin), why).into_response()
+    ApiError::no_controller(active_id(&admin), why).into_response()
 }
 
 /// Why the active controller did not respond.
-struct Unanswered {
+struct ForwardError {
     /// Whether the request may have reached it.
     was_sent: bool,
     why: String,
 }
 
 /// Forwards a request to the active controller.
-async fn pass_on(
+async fn forward(
     admin: &Admin,
     leader: ControllerId,
     address: &str,
     head: &Parts,
     body: Bytes,
-) -> Result<Response, Unanswered> {
-    let asked = Asked::now();
-    let target = asked
+) -> Result<Response, ForwardError> {
+    let context = RequestContext::current();
+    let target = context
         .uri
         .path_and_query()
         .map_or("/", |target| target.as_str());
     let identity = admin.quorum.identity();
-    let mut passed_on = admin
+    let mut forwarded = admin
         .client
         .request(head.method.clone(), address, &format!("{RELAY}{target}"))
         .header(HEADER_CLUSTER_ID, &identity.cluster_id)
@@ -149,41 +149,45 @@ async fn pass_on(
         .header(HEADER_TO, controller_name(leader))
         .header(HEADER_VERSION, VERSION)
         .header(HEADER_HOPS, "1")
-        .header(HEADER_REQUEST_ID, &asked.id)
+        .header(HEADER_REQUEST_ID, &context.id)
         .body(body);
     if let Some(kind) = head.headers.get(header::CONTENT_TYPE) {
-        passed_on = passed_on.header(header::CONTENT_TYPE, kind);
+        forwarded = forwarded.header(header::CONTENT_TYPE, kind);
     }
     tokio::select! {
-        answer = timeout(DEADLINE, passed_on.send()) => match answer {
-            Ok(Ok(answer)) => Ok(pass_back(answer)),
-            Ok(Err(error)) => Err(Unanswered {
+        response = timeout(REQUEST_TIMEOUT, forwarded.send()) => match response {
+            Ok(Ok(response)) => Ok(into_response(response)),
+            Ok(Err(error)) => Err(ForwardError {
                 was_sent: !error.is_connect(),
-                why: format!("controller {leader} is active and does not answer: {error}"),
+                why: format!("controller {leader} is active but did not respond: {error}"),
             }),
-            Err(_) => Err(Unanswered {
+            Err(_) => Err(ForwardError {
                 was_sent: true,
-                why: format!("controller {leader} is active and does not answer"),
+                why: format!("controller {leader} is active but did not respond"),
             }),
         },
-        () = replaced(admin, leader) => Err(Unanswered {
+        () = replaced(admin, leader) => Err(ForwardError {
             was_sent: true,
-            why: format!("controller {leader} did not answer and is no longer active"),
+            why: format!("controller {leader} did not respond and is no longer active"),
         }),
     }
 }
 
-/// Waits until a controller other than `asked` leads, and then for `LAST_WORD`.
-async fn replaced(admin: &Admin, asked: ControllerId) {
+/// Waits until a controller other than `previous` leads, and then for `DEPOSED_GRACE`.
+async fn replaced(admin: &Admin, previous: ControllerId) {
     let mut changes = admin.quorum.changes();
-    while admin.quorum.leader().is_none_or(|leader| leader == asked) {
+    while admin
+        .quorum
+        .leader()
+        .is_none_or(|leader| leader == previous)
+    {
         if !changes.changed().await {
             // The local quorum member has stopped, so only the request's own timeout can end the
             // wait.
             return std::future::pending().await;
         }
     }
-    admin.clock.sleep(LAST_WORD).await;
+    admin.clock.sleep(DEPOSED_GRACE).await;
 }
 
 fn active_id(admin: &Admin) -> Option<u64> {
@@ -191,7 +195,7 @@ fn active_id(admin: &Admin) -> Option<u64> {
     admin.quorum.leader().filter(|leader| *leader != me)
 }
 
-async fn answer_here(admin: &Admin, request: Request, next: Next) -> Response {
+async fn handle_locally(admin: &Admin, request: Request, next: Next) -> Response {
     let mut response = next.run(request).await;
     let offset = admin.quorum.published().applied_end() - 1;
     response.headers_mut().insert(
@@ -201,19 +205,19 @@ async fn answer_here(admin: &Admin, request: Request, next: Next) -> Response {
     response
 }
 
-fn pass_back(upstream: Response<client::Body>) -> Response {
+fn into_response(upstream: Response<client::Body>) -> Response {
     let (head, body) = upstream.into_parts();
-    let mut response = Response::new(Body::from_stream(content(body)));
+    let mut response = Response::new(Body::from_stream(stream_body(body)));
     *response.status_mut() = head.status;
     *response.headers_mut() = end_to_end(&head.headers);
     response
 }
 
 /// Streams a response body of any length, with a timeout per chunk.
-fn content(mut body: client::Body) -> impl Stream<Item = io::Result<Bytes>> {
+fn stream_body(mut body: client::Body) -> impl Stream<Item = io::Result<Bytes>> {
     async_stream::stream! {
         loop {
-            match timeout(DEADLINE, body.try_next()).await {
+            match timeout(REQUEST_TIMEOUT, body.try_next()).await {
                 Ok(Ok(Some(chunk))) => yield Ok(chunk),
                 Ok(Ok(None)) => return,
                 Ok(Err(error)) => {
@@ -251,8 +255,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_keeps_all_but_what_is_about_a_connection() {
-        let told = [
+    fn only_hop_by_hop_headers_are_dropped() {
+        let headers = [
             ("allow", "GET,HEAD"),
             ("connection", "keep-alive, X-Of-This-Hop"),
             ("content-disposition", "attachment"),
@@ -263,14 +267,14 @@ mod tests {
             ("warning", "two"),
             ("x-of-this-hop", "1"),
         ];
-        let told = told.map(|(name, value)| {
+        let headers = headers.map(|(name, value)| {
             let (name, value) = (
                 HeaderName::from_static(name),
                 HeaderValue::from_static(value),
             );
             (name, value)
         });
-        let mut kept: Vec<String> = end_to_end(&HeaderMap::from_iter(told))
+        let mut kept: Vec<String> = end_to_end(&HeaderMap::from_iter(headers))
             .iter()
             .map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()))
             .collect();

@@ -24,11 +24,11 @@ use kuorum_storage::salvage::ItemId;
 use serde::Deserialize;
 
 use super::Admin;
-use super::asked::Json;
-use super::extract::{Body, Nothing, Path, Query};
-use super::page::{filtered, page, place};
-use super::problem::{Own, Refused};
-use crate::fleet::{Held, history_of};
+use super::context::Json;
+use super::extract::{Body, NoParameters, Path, Query};
+use super::page::{filtered, page, partition_filter};
+use super::problem::{ApiError, ProblemCode};
+use crate::broker_client::{LocatedItem, history_of};
 use crate::replay::{Progress, stored_as};
 
 /// How long a replay request waits for the replay to finish.
@@ -42,29 +42,29 @@ const CHUNK: usize = 4 * 1024 * 1024;
 pub(super) async fn list(
     State(admin): State<Admin>,
     Query(query): Query<PlaceQuery>,
-) -> Result<Json<SalvagePage>, Refused> {
+) -> Result<Json<SalvagePage>, ApiError> {
     let image = admin.quorum.image();
-    let place = place(&query)?;
-    let list = filtered("salvage", place);
+    let location = partition_filter(&query)?;
+    let list = filtered("salvage", location);
     let asked = query.page();
     // Validate the token and page size before querying brokers.
     let mut after = super::page::after(&asked, &list)?.unwrap_or_default();
     if after.chars().any(|letter| !is_plain(letter)) {
-        return Err(Refused::new(
-            Own::InvalidPageToken,
-            "page_token is not one that this list gave out",
+        return Err(ApiError::new(
+            ProblemCode::InvalidPageToken,
+            "page_token was not issued for this list",
         ));
     }
     let size = query.page_size.unwrap_or(MAX_PAGE_SIZE);
     // One extra item shows whether there is a next page. Brokers cannot filter, so a filtered list
     // requests full pages.
-    let at_once = match place.is_some() {
+    let at_once = match location.is_some() {
         true => MAX_PAGE_SIZE,
         false => (size + 1).min(MAX_PAGE_SIZE),
     };
     let (mut found, mut unreachable) = (Vec::new(), BTreeSet::new());
     loop {
-        let survey = admin.fleet.salvage(&image, &after, at_once).await;
+        let survey = admin.broker_client.salvage(&image, &after, at_once).await;
         unreachable.extend(survey.unreachable);
         let is_all = survey.items.len() < at_once;
         // Items beyond `at_once` may have gaps, because each broker stops at that limit.
@@ -102,8 +102,8 @@ fn is_plain(letter: char) -> bool {
 pub(super) async fn get(
     State(admin): State<Admin>,
     Path(id): Path<String>,
-    _: Query<Nothing>,
-) -> Result<Json<SalvageDetail>, Refused> {
+    _: Query<NoParameters>,
+) -> Result<Json<SalvageDetail>, ApiError> {
     let image = admin.quorum.image();
     let (held, unreachable_brokers) = find(&admin, &image, &id).await?;
     Ok(Json(SalvageDetail {
@@ -113,13 +113,17 @@ pub(super) async fn get(
 }
 
 /// Looks up an item on the brokers. Also returns the brokers that did not respond.
-async fn find(admin: &Admin, image: &MetadataImage, id: &str) -> Result<(Held, Vec<i32>), Refused> {
+async fn find(
+    admin: &Admin,
+    image: &MetadataImage,
+    id: &str,
+) -> Result<(LocatedItem, Vec<i32>), ApiError> {
     let stored_as = parse(id)?.to_string();
-    let mut survey = admin.fleet.salvaged(image, &stored_as).await;
+    let mut survey = admin.broker_client.salvaged(image, &stored_as).await;
     let unreachable: Vec<i32> = survey.unreachable.iter().map(|broker| broker.0).collect();
     let mut namesakes = survey.items.remove(&stored_as).unwrap_or_default();
     if id != stored_as {
-        namesakes.retain(|held| held.unmistakable_id() == id);
+        namesakes.retain(|held| held.qualified_id() == id);
     }
     match namesakes.pop() {
         Some(held) if namesakes.is_empty() => Ok((held, unreachable)),
@@ -129,10 +133,10 @@ async fn find(admin: &Admin, image: &MetadataImage, id: &str) -> Result<(Held, V
                 .chain([held])
                 .map(|held| held.item.id)
                 .collect();
-            Err(Refused::new(
-                Own::AmbiguousItem,
+            Err(ApiError::new(
+                ProblemCode::AmbiguousItem,
                 format!(
-                    "brokers hold different records under this id: say which with {}",
+                    "brokers hold different records under this id: choose one with {}",
                     ids.join(" or ")
                 ),
             ))
@@ -142,20 +146,20 @@ async fn find(admin: &Admin, image: &MetadataImage, id: &str) -> Result<(Held, V
 }
 
 /// Parses an item id into the id that brokers store it under.
-fn parse(id: &str) -> Result<ItemId, Refused> {
+fn parse(id: &str) -> Result<ItemId, ApiError> {
     // Treat a malformed id as not found.
     stored_as(id).parse().map_err(|_| missing(id, &[]))
 }
 
-fn missing(id: &str, unreachable: &[i32]) -> Refused {
+fn missing(id: &str, unreachable: &[i32]) -> ApiError {
     let none = format!("there is no salvaged item {id:?}");
     if unreachable.is_empty() {
-        return Refused::kafka(ErrorCode::ResourceNotFound, none);
+        return ApiError::kafka(ErrorCode::ResourceNotFound, none);
     }
     let silent = names(unreachable);
     let detail =
-        format!("{none} on the brokers that answered; broker {silent} did not, and may hold it");
-    Refused::kafka(ErrorCode::ResourceNotFound, detail).for_now()
+        format!("{none} on the brokers that responded; broker {silent} did not, and may hold it");
+    ApiError::kafka(ErrorCode::ResourceNotFound, detail).retriable()
 }
 
 fn names(brokers: &[i32]) -> String {
@@ -172,19 +176,19 @@ fn causes(admin: &Admin) -> Causes {
             let EventKind::UncleanElection { leader_epoch, .. } = &event.what else {
                 return None;
             };
-            let place = (
+            let location = (
                 event.topic_id?.to_string(),
                 event.partition?,
                 leader_epoch.0,
             );
-            Some((place, event.id.0))
+            Some((location, event.id.0))
         });
         events.collect()
     })
 }
 
-fn view(admin: &Admin, image: &MetadataImage, causes: &Causes, held: Held) -> SalvageItem {
-    let Held {
+fn view(admin: &Admin, image: &MetadataImage, causes: &Causes, held: LocatedItem) -> SalvageItem {
+    let LocatedItem {
         item, stored_as, ..
     } = held;
     let history = history_of(&item);
@@ -193,14 +197,14 @@ fn view(admin: &Admin, image: &MetadataImage, causes: &Causes, held: Held) -> Sa
         .filter(|(_, _, replay)| replay.history.agrees_with(&history))
         .filter_map(|(name, target, replay)| {
             let topic = image.topic_by_id(target)?;
-            let carried = admin.replays.carried(name, target).unwrap_or(0);
-            let reached = replay.acknowledged.max(carried);
+            let replayed_so_far = admin.replays.replayed_so_far(name, target).unwrap_or(0);
+            let reached = replay.acknowledged.max(replayed_so_far);
             Some(report(&item.id, topic, replay, reached))
         })
         .collect();
-    let place = (item.topic_id.clone(), item.partition, item.unclean_epoch);
+    let location = (item.topic_id.clone(), item.partition, item.unclean_epoch);
     SalvageItem {
-        cause: causes.get(&place).copied(),
+        cause: causes.get(&location).copied(),
         replays,
         ..item
     }
@@ -235,22 +239,22 @@ pub(super) async fn records(
     State(admin): State<Admin>,
     Path(id): Path<String>,
     Query(query): Query<PageQuery>,
-) -> Result<Json<SalvageRecords>, Refused> {
+) -> Result<Json<SalvageRecords>, ApiError> {
     let list = format!("salvage/{id}/records");
     let image = admin.quorum.image();
     let from = match super::page::after(&query, &list)? {
         None => 0,
         Some(next) => next.parse().map_err(|_| {
-            Refused::new(
-                Own::InvalidPageToken,
-                "page_token is not one that this list gave out",
+            ApiError::new(
+                ProblemCode::InvalidPageToken,
+                "page_token was not issued for this list",
             )
         })?,
     };
     let (held, _) = find(&admin, &image, &id).await?;
     let limit = query.page_size.unwrap_or(MAX_PAGE_SIZE);
     let records = admin
-        .fleet
+        .broker_client
         .salvaged_records(&image, &held, from, limit)
         .await;
     let records = records.ok_or_else(|| no_holder(&held))?;
@@ -262,9 +266,9 @@ pub(super) async fn records(
     }))
 }
 
-fn no_holder(held: &Held) -> Refused {
+fn no_holder(held: &LocatedItem) -> ApiError {
     let holders: Vec<i32> = held.holders.iter().map(|BrokerId(id)| *id).collect();
-    Refused::kafka(
+    ApiError::kafka(
         ErrorCode::BrokerNotAvailable,
         format!(
             "broker {} holds the item and cannot read it now",
@@ -295,7 +299,7 @@ pub(super) async fn segment(
     State(admin): State<Admin>,
     Path(id): Path<String>,
     Query(query): Query<SegmentQuery>,
-) -> Result<Response, Refused> {
+) -> Result<Response, ApiError> {
     let image = admin.quorum.image();
     let (held, _) = find(&admin, &image, &id).await?;
     let end = query
@@ -307,7 +311,7 @@ pub(super) async fn segment(
         let mut at = query.from;
         while at < end {
             let wanted = usize::try_from(end - at).unwrap_or(CHUNK).min(CHUNK);
-            match admin.fleet.salvaged_bytes(&image, &held, at, wanted).await {
+            match admin.broker_client.salvaged_bytes(&image, &held, at, wanted).await {
                 Some(chunk) if !chunk.is_empty() => {
                     at += chunk.len() as u64;
                     yield Ok(chunk);
@@ -338,14 +342,14 @@ pub(super) async fn segment(
 /// when the replay finishes, or with its progress after a few seconds. The replay then continues in
 /// the background, and repeating the request waits for it again.
 #[utoipa::path(post, operation_id = "replaySalvage", tag = "salvage", path = "/api/v1/salvage/{id}/replay", params(("id" = String, Path)), request_body = ReplaySalvage, responses(
-    (status = 200, body = SalvageReplay, description = "Done, now or before"),
-    (status = 202, body = SalvageReplay, description = "Going on"),
+    (status = 200, body = SalvageReplay, description = "The replay has finished"),
+    (status = 202, body = SalvageReplay, description = "The replay is running"),
     (status = 409)))]
 pub(super) async fn replay(
     State(admin): State<Admin>,
     Path(id): Path<String>,
     request: Request,
-) -> Result<Response, Refused> {
+) -> Result<Response, ApiError> {
     let has_body = request
         .headers()
         .get(header::CONTENT_LENGTH)
@@ -358,13 +362,13 @@ pub(super) async fn replay(
     replay_into(&admin, &id, asked).await
 }
 
-async fn replay_into(admin: &Admin, id: &str, asked: ReplaySalvage) -> Result<Response, Refused> {
+async fn replay_into(admin: &Admin, id: &str, asked: ReplaySalvage) -> Result<Response, ApiError> {
     let parsed = parse(id)?;
     let image = admin.quorum.image();
     let found = find(admin, &image, id).await;
     let target = match (&asked.target, image.topic_by_id(parsed.topic_id)) {
         (Some(name), _) => image.topic(name).ok_or_else(|| {
-            Refused::kafka(
+            ApiError::kafka(
                 ErrorCode::UnknownTopicOrPartition,
                 format!("there is no topic {name:?} to replay into"),
             )
@@ -374,9 +378,9 @@ async fn replay_into(admin: &Admin, id: &str, asked: ReplaySalvage) -> Result<Re
         (None, None) => {
             // Report a missing item before a missing topic.
             found?;
-            return Err(Refused::kafka(
+            return Err(ApiError::kafka(
                 ErrorCode::UnknownTopicId,
-                "the topic these records were of is deleted: name another one",
+                "the records' original topic has been deleted: name another one",
             )
             .in_field("/target"));
         }
@@ -404,12 +408,13 @@ async fn replay_into(admin: &Admin, id: &str, asked: ReplaySalvage) -> Result<Re
         .await
         .map_err(|error| match ErrorCode::from(error.code) {
             ErrorCode::InvalidPartitions => {
-                Refused::new(Own::FewerPartitionsThanNeeded, error.message).in_field("/target")
+                ApiError::new(ProblemCode::FewerPartitionsThanNeeded, error.message)
+                    .in_field("/target")
             }
             ErrorCode::InvalidTopicException | ErrorCode::UnknownTopicId => {
-                Refused::from(error).in_field("/target")
+                ApiError::from(error).in_field("/target")
             }
-            _ => Refused::from(error),
+            _ => ApiError::from(error),
         })?;
     if reserved.replayed.is_some() {
         return Ok(Json(report(id, target, &reserved, 0)).into_response());
@@ -429,7 +434,7 @@ async fn replay_into(admin: &Admin, id: &str, asked: ReplaySalvage) -> Result<Re
                 let reached = reserved.acknowledged;
                 admin.replays.give_up(&name, target.id, reached, &why).await;
             }
-            return Err(Refused::kafka(ErrorCode::ThrottlingQuotaExceeded, why));
+            return Err(ApiError::kafka(ErrorCode::ThrottlingQuotaExceeded, why));
         }
     };
     let ended = progress.wait_for(|progress| !matches!(progress, Progress::Running(_)));
@@ -450,13 +455,13 @@ async fn replay_into(admin: &Admin, id: &str, asked: ReplaySalvage) -> Result<Re
             replayed,
             why,
             refused: true,
-        } => Err(Refused::new(
-            Own::ReplayRefused,
+        } => Err(ApiError::new(
+            ProblemCode::ReplayRefused,
             format!("{replayed} records are replayed, then: {why}"),
         )),
-        Progress::Stopped { replayed, why, .. } => Err(Refused::kafka(
+        Progress::Stopped { replayed, why, .. } => Err(ApiError::kafka(
             ErrorCode::BrokerNotAvailable,
-            format!("{replayed} records are replayed, then: {why}; asked for again it goes on"),
+            format!("{replayed} records are replayed, then: {why}; repeat the request to resume"),
         )),
     }
 }
@@ -468,7 +473,7 @@ async fn replay_into(admin: &Admin, id: &str, asked: ReplaySalvage) -> Result<Re
 pub(super) async fn delete(
     State(admin): State<Admin>,
     Path(id): Path<String>,
-) -> Result<Json<SalvageDeleted>, Refused> {
+) -> Result<Json<SalvageDeleted>, ApiError> {
     let image = admin.quorum.image();
     let (held, mut unreachable_brokers) = find(&admin, &image, &id).await?;
     let history = history_of(&held.item);
@@ -477,11 +482,14 @@ pub(super) async fn delete(
     };
     let mut replays = image.salvage_replays(&held.stored_as);
     if replays.any(|(_, _, replay)| is_running(replay)) {
-        let detail = "it is being replayed, and would come back in part only: wait until that is done or has stopped";
-        return Err(Refused::new(Own::BeingReplayed, detail));
+        let detail = "the item is being replayed: wait until the replay finishes or stops";
+        return Err(ApiError::new(ProblemCode::BeingReplayed, detail));
     }
     let cluster_id = &admin.quorum.identity().cluster_id;
-    let (deleted, unreachable) = admin.fleet.delete_salvaged(&image, cluster_id, &held).await;
+    let (deleted, unreachable) = admin
+        .broker_client
+        .delete_salvaged(&image, cluster_id, &held)
+        .await;
     unreachable_brokers.extend(unreachable.iter().map(|broker| broker.0));
     unreachable_brokers.sort_unstable();
     if deleted.is_empty() {

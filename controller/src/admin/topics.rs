@@ -13,10 +13,10 @@ use kuorum_metadata::image::is_internal_topic;
 use kuorum_metadata::{MetadataImage, TopicImage};
 use kuorum_protocol::error_code::ErrorCode;
 
-use super::asked::Json;
-use super::extract::{Body, Nothing, Path, Query, pointer_part};
+use super::context::Json;
+use super::extract::{Body, NoParameters, Path, Query, pointer_part};
 use super::page::{filtered, page};
-use super::problem::{Own, Refused};
+use super::problem::{ApiError, ProblemCode};
 use super::{Admin, mismatched};
 
 /// Lists topics by name, without contacting brokers.
@@ -25,7 +25,7 @@ use super::{Admin, mismatched};
 pub(super) async fn list(
     State(admin): State<Admin>,
     Query(query): Query<NameQuery>,
-) -> Result<Json<Page<Topic>>, Refused> {
+) -> Result<Json<Page<Topic>>, ApiError> {
     let image = admin.quorum.image();
     let topics = image.topics().filter(|topic| query.matches(&topic.name));
     let list = filtered("topics", query.name.as_ref());
@@ -42,8 +42,8 @@ pub(super) async fn list(
 pub(super) async fn get(
     State(admin): State<Admin>,
     Path(name): Path<String>,
-    _: Query<Nothing>,
-) -> Result<Json<Topic>, Refused> {
+    _: Query<NoParameters>,
+) -> Result<Json<Topic>, ApiError> {
     let image = admin.quorum.image();
     let topic = image.topic(&name).ok_or_else(|| unknown(&image, &name))?;
     Ok(Json(view(&image, topic)))
@@ -51,25 +51,25 @@ pub(super) async fn get(
 
 /// Creates a topic.
 #[utoipa::path(post, operation_id = "createTopic", tag = "topics", path = "/api/v1/topics", request_body = CreateTopic, responses(
-    (status = 201, body = Topic, description = "Created", headers(("location" = String, description = "Its path"))),
-    (status = 200, body = Topic, description = "With dry_run"),
-    (status = 404, description = "It was deleted at once"), (status = 409)))]
+    (status = 201, body = Topic, description = "Created", headers(("location" = String, description = "The path of the new resource"))),
+    (status = 200, body = Topic, description = "The result of a dry run"),
+    (status = 404, description = "The topic was deleted right after its creation"), (status = 409)))]
 pub(super) async fn create(
     State(admin): State<Admin>,
     Body(request): Body<CreateTopic>,
-) -> Result<Response, Refused> {
+) -> Result<Response, ApiError> {
     // The Kafka protocol uses −1 for the default. In this API the field is omitted instead.
     if request.partitions.is_some_and(|count| count < 1) {
-        return Err(Refused::kafka(
+        return Err(ApiError::kafka(
             ErrorCode::InvalidPartitions,
-            "a topic has at least one partition",
+            "a topic needs at least one partition",
         )
         .in_field("/partitions"));
     }
     if request.replication_factor.is_some_and(|count| count < 1) {
-        return Err(Refused::kafka(
+        return Err(ApiError::kafka(
             ErrorCode::InvalidReplicationFactor,
-            "a partition has at least one replica",
+            "a partition needs at least one replica",
         )
         .in_field("/replication_factor"));
     }
@@ -93,7 +93,7 @@ pub(super) async fn create(
     };
     let result = results.pop().ok_or_else(mismatched)?;
     if !result.outcome.is_ok() {
-        let refused = Refused::outcome(&result.outcome);
+        let refused = ApiError::outcome(&result.outcome);
         let detail = result.outcome.message.unwrap_or_default();
         let pointer = match refused.kafka_code() {
             Some(ErrorCode::InvalidTopicException | ErrorCode::TopicAlreadyExists) => {
@@ -147,7 +147,7 @@ pub(super) async fn create(
 pub(super) async fn delete(
     State(admin): State<Admin>,
     Path(name): Path<String>,
-) -> Result<StatusCode, Refused> {
+) -> Result<StatusCode, ApiError> {
     let command = Command::DeleteTopics(DeleteTopics {
         topics: vec![TopicSelector::Name(name.clone())],
     });
@@ -158,7 +158,7 @@ pub(super) async fn delete(
     if result.outcome.is_ok() {
         Ok(StatusCode::NO_CONTENT)
     } else {
-        Err(Refused::outcome(&result.outcome))
+        Err(ApiError::outcome(&result.outcome))
     }
 }
 
@@ -169,7 +169,7 @@ pub(super) async fn add_partitions(
     State(admin): State<Admin>,
     Path(name): Path<String>,
     Body(request): Body<AddPartitions>,
-) -> Result<Json<AddPartitionsReport>, Refused> {
+) -> Result<Json<AddPartitionsReport>, ApiError> {
     let image = admin.quorum.image();
     let topic = image.topic(&name).ok_or_else(|| unknown(&image, &name))?;
     let before = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
@@ -183,7 +183,7 @@ pub(super) async fn add_partitions(
             validate_only,
         })
     };
-    let run = async |validate_only| -> Result<(), Refused> {
+    let run = async |validate_only| -> Result<(), ApiError> {
         let CommandReply::CreatePartitions(mut results) =
             admin.decide(command(validate_only)).await?
         else {
@@ -193,7 +193,7 @@ pub(super) async fn add_partitions(
         if result.outcome.is_ok() {
             return Ok(());
         }
-        let refused = Refused::outcome(&result.outcome);
+        let refused = ApiError::outcome(&result.outcome);
         Err(match refused.kafka_code() {
             Some(ErrorCode::InvalidPartitions | ErrorCode::PolicyViolation) => {
                 refused.in_field("/count")
@@ -214,7 +214,7 @@ pub(super) async fn add_partitions(
         return Ok(Json(report));
     }
     if request.confirm.as_deref() != Some(name.as_str()) {
-        return Err(Refused::new(Own::ConfirmationRequired,
+        return Err(ApiError::new(ProblemCode::ConfirmationRequired,
             format!(
                 "{:.0} % of all keys will go to another partition than before and lose their order with earlier records: repeat the topic's name in confirm",
                 report.keys_moved * 100.0
@@ -243,10 +243,10 @@ fn keys_moved(before: i32, after: i32) -> f64 {
 
 /// Returns a JSON Pointer to the config key that the error message mentions, or to the whole map if
 /// unclear.
-pub(super) fn config_pointer(map: &str, keys: &[String], sentence: &str) -> String {
+pub(super) fn config_pointer(map: &str, keys: &[String], message: &str) -> String {
     let named = keys
         .iter()
-        .filter(|key| sentence.contains(key.as_str()))
+        .filter(|key| message.contains(key.as_str()))
         .max_by_key(|key| key.len());
     match named.or(keys.first().filter(|_| keys.len() == 1)) {
         Some(key) => map.to_owned() + &pointer_part(key),
@@ -255,16 +255,16 @@ pub(super) fn config_pointer(map: &str, keys: &[String], sentence: &str) -> Stri
 }
 
 /// Maximum number of topics to search for a "did you mean" suggestion.
-const LIKELY: usize = 1_000;
+const MAX_SUGGESTION_CANDIDATES: usize = 1_000;
 
 /// Returns the unknown-topic error, with a suggestion if a similar name exists.
-pub(super) fn unknown(image: &MetadataImage, name: &str) -> Refused {
-    let topics = image.topics().take(LIKELY);
+pub(super) fn unknown(image: &MetadataImage, name: &str) -> ApiError {
+    let topics = image.topics().take(MAX_SUGGESTION_CANDIDATES);
     let meant = match nearest(name, topics.map(|topic| topic.name.as_str())) {
         Some(known) => format!("; did you mean {known}?"),
         None => String::new(),
     };
-    Refused::kafka(
+    ApiError::kafka(
         ErrorCode::UnknownTopicOrPartition,
         format!("there is no topic {name:?}{meant}"),
     )

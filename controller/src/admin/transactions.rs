@@ -15,10 +15,10 @@ use kuorum_metadata::{MetadataImage, TopicImage};
 use kuorum_protocol::PartitionIndex;
 use kuorum_protocol::error_code::ErrorCode;
 
-use super::asked::Json;
-use super::extract::{Nothing, Path, Query};
+use super::context::Json;
+use super::extract::{NoParameters, Path, Query};
 use super::page::{after, filtered, invalid_token, token};
-use super::problem::{Own, Refused};
+use super::problem::{ApiError, ProblemCode};
 use super::topics::unknown;
 use super::{Admin, coordinated};
 
@@ -40,10 +40,10 @@ const STATES: [&str; 8] = [
 pub(super) async fn list(
     State(admin): State<Admin>,
     Query(query): Query<TransactionQuery>,
-) -> Result<Json<TransactionPage>, Refused> {
+) -> Result<Json<TransactionPage>, ApiError> {
     let state = query.state.as_deref();
     let state = state
-        .map(|asked| coordinated::state(asked, &STATES))
+        .map(|requested| coordinated::state(requested, &STATES))
         .transpose()?;
     let ids = NameQuery {
         name: query.id.clone(),
@@ -58,7 +58,7 @@ pub(super) async fn list(
         .is_some_and(|ms| i64::try_from(ms).is_err())
     {
         let detail = "open_for_ms is too large";
-        return Err(Refused::new(Own::InvalidQuery, detail));
+        return Err(ApiError::new(ProblemCode::InvalidQuery, detail));
     }
     let filter = (&query.id, state, query.open_for_ms);
     let list = filtered(
@@ -84,10 +84,10 @@ pub(super) async fn list(
 pub(super) async fn get(
     State(admin): State<Admin>,
     Path(id): Path<String>,
-    _: Query<Nothing>,
-) -> Result<Json<TransactionDetail>, Refused> {
+    _: Query<NoParameters>,
+) -> Result<Json<TransactionDetail>, ApiError> {
     let image = admin.quorum.image();
-    let found = admin.fleet.transaction(&image, &id).await;
+    let found = admin.broker_client.transaction(&image, &id).await;
     Ok(Json(found?))
 }
 
@@ -95,16 +95,16 @@ pub(super) async fn get(
 /// fails.
 #[utoipa::path(post, operation_id = "abortTransaction", tag = "transactions", path = "/api/v1/transactions/{id}/abort",
     params(("id" = String, Path)), responses(
-    (status = 204, description = "It will be aborted in every partition, as soon as each can be written to"),
-    (status = 409, description = "None is open, or its end is decided already")))]
+    (status = 204, description = "The abort is decided, and its markers will be written to every partition"),
+    (status = 409, description = "No transaction is open, or its outcome is already decided")))]
 pub(super) async fn abort(
     State(admin): State<Admin>,
     Path(id): Path<String>,
-) -> Result<StatusCode, Refused> {
+) -> Result<StatusCode, ApiError> {
     let image = admin.quorum.image();
     let cluster_id = &admin.quorum.identity().cluster_id;
     admin
-        .fleet
+        .broker_client
         .abort_transaction(&image, cluster_id, &id)
         .await?;
     tracing::info!(
@@ -120,11 +120,11 @@ pub(super) async fn abort(
     responses((status = 200, body = HangingTransactions)))]
 pub(super) async fn hanging(
     State(admin): State<Admin>,
-    _: Query<Nothing>,
+    _: Query<NoParameters>,
 ) -> Json<HangingTransactions> {
     let image = admin.quorum.image();
-    admin.fleet.look_around(&image).await;
-    let found = admin.fleet.hanging(&image).await;
+    admin.broker_client.refresh_reports(&image).await;
+    let found = admin.broker_client.hanging(&image).await;
     Json(HangingTransactions {
         items: found.items,
         unreachable_brokers: found.unreachable.iter().map(|broker| broker.0).collect(),
@@ -136,17 +136,17 @@ pub(super) async fn hanging(
 #[utoipa::path(post, operation_id = "abortHangingTransaction", tag = "transactions",
     path = "/api/v1/topics/{topic}/partitions/{partition}/transactions/{start_offset}/abort",
     params(("topic" = String, Path), ("partition" = i32, Path), ("start_offset" = i64, Path)), responses(
-    (status = 204, description = "What it has written in this partition does not count"),
-    (status = 409, description = "A coordinator will end it: `detail` says whose it is")))]
+    (status = 204, description = "The transaction was aborted in this partition"),
+    (status = 409, description = "A coordinator still tracks the transaction: `detail` names its transactional id")))]
 pub(super) async fn abort_hanging(
     State(admin): State<Admin>,
     Path((name, index, start_offset)): Path<(String, PartitionIndex, i64)>,
-) -> Result<StatusCode, Refused> {
+) -> Result<StatusCode, ApiError> {
     let image = admin.quorum.image();
     let topic = topic_with(&image, &name, index)?;
     let cluster_id = &admin.quorum.identity().cluster_id;
     admin
-        .fleet
+        .broker_client
         .abort_hanging(&image, cluster_id, topic, index, start_offset)
         .await?;
     tracing::info!(
@@ -165,7 +165,7 @@ pub(super) async fn producers(
     State(admin): State<Admin>,
     Path((name, index)): Path<(String, PartitionIndex)>,
     Query(query): Query<PageQuery>,
-) -> Result<Json<Page<PartitionProducer>>, Refused> {
+) -> Result<Json<Page<PartitionProducer>>, ApiError> {
     let list = format!("topics/{name}/partitions/{index}/producers");
     let after = after(&query, &list)?.map_or(Ok(-1), |id| id.parse());
     let size = query.page_size.unwrap_or(MAX_PAGE_SIZE);
@@ -178,7 +178,7 @@ pub(super) async fn producers(
         limit: Some(size + 1),
         start_offset: None,
     };
-    let mut items = admin.fleet.producers(&image, &query).await?;
+    let mut items = admin.broker_client.producers(&image, &query).await?;
     let is_more = items.len() > size;
     items.truncate(size);
     let last = items.last().filter(|_| is_more);
@@ -194,11 +194,11 @@ fn topic_with<'a>(
     image: &'a MetadataImage,
     name: &str,
     index: PartitionIndex,
-) -> Result<&'a TopicImage, Refused> {
+) -> Result<&'a TopicImage, ApiError> {
     let topic = image.topic(name).ok_or_else(|| unknown(image, name))?;
     match topic.partition(index) {
         Some(_) => Ok(topic),
-        None => Err(Refused::kafka(
+        None => Err(ApiError::kafka(
             ErrorCode::UnknownTopicOrPartition,
             format!("topic {name:?} has no partition {index}"),
         )),

@@ -17,12 +17,12 @@ use kuorum_transport::http::client::RequestBuilder;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Answer, DEADLINE, Fleet};
+use super::{BrokerClient, QueryResult, TIMEOUT};
 
 /// Timeout for describe requests, during which a coordinator may query other brokers.
-pub(super) const DESCRIBE_DEADLINE: Duration = Duration::from_secs(2);
+pub(super) const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for change requests, which wait for replication.
-pub(super) const CHANGE_DEADLINE: Duration = Duration::from_secs(8);
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// An entity whose name maps to a partition of an internal topic. That partition's leader is its
 /// coordinator.
@@ -50,7 +50,7 @@ pub trait Coordinated: DeserializeOwned {
 
 /// The merged responses of the coordinators.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told<T> {
+pub struct Merged<T> {
     /// By name.
     pub items: BTreeMap<String, T>,
     /// The brokers that did not respond to this controller or to a coordinator.
@@ -59,7 +59,7 @@ pub struct Told<T> {
     pub missing: BTreeSet<PartitionIndex>,
 }
 
-impl<T> Default for Told<T> {
+impl<T> Default for Merged<T> {
     fn default() -> Self {
         Self {
             items: BTreeMap::new(),
@@ -69,23 +69,23 @@ impl<T> Default for Told<T> {
     }
 }
 
-impl<T: Coordinated> Told<T> {
+impl<T: Coordinated> Merged<T> {
     /// Merges the brokers' responses. `None` marks a broker that did not respond.
     fn of(
         mut missing: BTreeSet<PartitionIndex>,
-        answers: Vec<(BrokerId, Option<CoordinatorPage<T>>)>,
+        results: Vec<(BrokerId, Option<CoordinatorPage<T>>)>,
     ) -> Self {
         let (mut items, mut unreachable) = (BTreeMap::<String, T>::new(), BTreeSet::new());
-        for (broker, answer) in answers {
-            let Some(answer) = answer else {
+        for (broker, result) in results {
+            let Some(result) = result else {
                 unreachable.insert(broker);
                 continue;
             };
-            unreachable.extend(answer.unreachable_brokers);
-            for partition in answer.partitions {
+            unreachable.extend(result.unreachable_brokers);
+            for partition in result.partitions {
                 missing.remove(&partition);
             }
-            for mut item in answer.items {
+            for mut item in result.items {
                 item.set_coordinator(broker);
                 let older = items.get(item.name()).map(T::version);
                 if older.is_none_or(|older| older <= item.version()) {
@@ -101,36 +101,36 @@ impl<T: Coordinated> Told<T> {
     }
 }
 
-impl Fleet {
+impl BrokerClient {
     /// Fetches one page of entities from every coordinator.
     pub async fn coordinated<T: Coordinated>(
         &self,
         image: &MetadataImage,
         query: &ListQuery,
-    ) -> Told<T> {
+    ) -> Merged<T> {
         let request = |http: &str| self.client.get(http, T::LIST_PATH).query(query);
-        let answers = self.ask_coordinators(image, T::TOPIC, request).await;
-        Told::of(partitions_of(image, T::TOPIC), answers)
+        let results = self.query_coordinators(image, T::TOPIC, request).await;
+        Merged::of(partitions_of(image, T::TOPIC), results)
     }
 
     /// Sends one request to each broker that leads a partition of `topic`. `None` marks a broker
     /// that did not respond.
-    pub(super) async fn ask_coordinators<T: DeserializeOwned>(
+    pub(super) async fn query_coordinators<T: DeserializeOwned>(
         &self,
         image: &MetadataImage,
         topic: &str,
-        question: impl Fn(&str) -> RequestBuilder,
+        request: impl Fn(&str) -> RequestBuilder,
     ) -> Vec<(BrokerId, Option<CoordinatorPage<T>>)> {
         let partitions = image.topic(topic).into_iter();
         let partitions = partitions.flat_map(|topic| topic.partitions.values());
         let leaders: BTreeSet<BrokerId> = partitions.filter_map(|it| it.leader).collect();
         let brokers = image.brokers().filter(|it| leaders.contains(&it.id));
-        let answers = self.ask_these(brokers, question).await;
-        let said = answers.into_iter().map(|(broker, answer)| match answer {
-            Answer::Said(coordinated) => (broker, Some(coordinated)),
-            Answer::NotFound | Answer::Nothing => (broker, None),
+        let results = self.send_to_each(brokers, request).await;
+        let reported = results.into_iter().map(|(broker, result)| match result {
+            QueryResult::Found(coordinated) => (broker, Some(coordinated)),
+            QueryResult::NotFound | QueryResult::Failed => (broker, None),
         });
-        said.collect()
+        reported.collect()
     }
 
     /// Describes one entity through its coordinator. Returns the coordinator's id and its response.
@@ -142,27 +142,21 @@ impl Fleet {
         &self,
         image: &MetadataImage,
         name: &str,
-        question: &impl Serialize,
+        request: &impl Serialize,
     ) -> Result<(BrokerId, A), RpcError> {
         let coordinator = coordinator_of::<T>(image, name)?;
         let described = self
-            .ask_coordinator(
-                coordinator,
-                T::DESCRIBE_PATH,
-                question,
-                "",
-                DESCRIBE_DEADLINE,
-            )
+            .call_coordinator(coordinator, T::DESCRIBE_PATH, request, "", DESCRIBE_TIMEOUT)
             .await;
-        let answer = described.unwrap_or_else(|| {
-            let sentence = format!(
-                "broker {} coordinates {} {name:?} and does not answer",
+        let result = described.unwrap_or_else(|| {
+            let message = format!(
+                "broker {} coordinates {} {name:?} but did not respond",
                 coordinator.id,
                 T::KIND
             );
-            Err(RpcError::new(ErrorCode::CoordinatorNotAvailable, sentence))
+            Err(RpcError::new(ErrorCode::CoordinatorNotAvailable, message))
         })?;
-        Ok((coordinator.id, answer))
+        Ok((coordinator.id, result))
     }
 
     /// Sends a change request for one entity to its coordinator.
@@ -175,46 +169,46 @@ impl Fleet {
         cluster_id: &str,
         name: &str,
         path: &str,
-        question: &impl Serialize,
+        request: &impl Serialize,
     ) -> Result<A, RpcError> {
         let coordinator = coordinator_of::<T>(image, name)?;
         let changed = self
-            .ask_coordinator(coordinator, path, question, cluster_id, CHANGE_DEADLINE)
+            .call_coordinator(coordinator, path, request, cluster_id, CHANGE_TIMEOUT)
             .await;
         changed.unwrap_or_else(|| {
-            let sentence = format!(
-                "broker {} coordinates the {} and does not answer: it may have been carried out, so look before you ask again",
+            let message = format!(
+                "broker {} coordinates the {} but did not respond: it may have been carried out, so check before you retry",
                 coordinator.id,
                 T::KIND
             );
-            Err(RpcError::new(ErrorCode::RequestTimedOut, sentence))
+            Err(RpcError::new(ErrorCode::RequestTimedOut, message))
         })
     }
 
-    async fn ask_coordinator<A: DeserializeOwned>(
+    async fn call_coordinator<A: DeserializeOwned>(
         &self,
         coordinator: &BrokerImage,
         path: &str,
-        question: &impl Serialize,
+        request: &impl Serialize,
         cluster_id: &str,
-        deadline: Duration,
+        timeout: Duration,
     ) -> Option<Result<A, RpcError>> {
-        let question = self.client.post(&coordinator.http, path).json(question);
-        let question = question.header(HEADER_CLUSTER_ID, cluster_id);
-        self.reply(question, deadline.max(DEADLINE)).await
+        let request = self.client.post(&coordinator.http, path).json(request);
+        let request = request.header(HEADER_CLUSTER_ID, cluster_id);
+        self.reply(request, timeout.max(TIMEOUT)).await
     }
 
     /// Sends a request and parses the reply. Returns `None` if the broker does not respond.
     pub(super) async fn reply<A: DeserializeOwned>(
         &self,
-        question: RequestBuilder,
-        deadline: Duration,
+        request: RequestBuilder,
+        timeout: Duration,
     ) -> Option<Result<A, RpcError>> {
-        let Answer::Said(bytes) = self.ask_one(question, deadline).await else {
+        let QueryResult::Found(bytes) = self.send(request, timeout).await else {
             return None;
         };
         Some(match serde_json::from_slice(&bytes).ok()? {
-            Reply::Ok(answer) => Ok(answer),
+            Reply::Ok(result) => Ok(result),
             Reply::Err(refusal) => Err(refusal),
         })
     }
@@ -233,8 +227,8 @@ fn coordinator_of<'a, T: Coordinated>(
     name: &str,
 ) -> Result<&'a Arc<BrokerImage>, RpcError> {
     let Some(topic) = image.topic(T::TOPIC) else {
-        let sentence = format!("there is no {} {name:?}, nor any other yet", T::KIND);
-        return Err(RpcError::new(T::NOT_FOUND, sentence));
+        let message = format!("there is no {} {name:?}: the cluster has none yet", T::KIND);
+        return Err(RpcError::new(T::NOT_FOUND, message));
     };
     let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     let index = partition_of(name, count);
@@ -244,12 +238,12 @@ fn coordinator_of<'a, T: Coordinated>(
     leader
         .and_then(|leader| image.broker(leader))
         .ok_or_else(|| {
-            let sentence = format!(
-                "nobody coordinates {} {name:?}: {}-{index} has no leader",
+            let message = format!(
+                "{} {name:?} has no coordinator: {}-{index} has no leader",
                 T::KIND,
                 T::TOPIC
             );
-            RpcError::new(ErrorCode::CoordinatorNotAvailable, sentence)
+            RpcError::new(ErrorCode::CoordinatorNotAvailable, message)
         })
 }
 
@@ -260,27 +254,32 @@ mod tests {
     use super::*;
 
     /// `name generation` of each group, the partitions, and who did not answer the coordinator.
-    type Said<'a> = Option<(&'a [(&'a str, i32)], &'a [i32], &'a [i32])>;
+    type Reported<'a> = Option<(&'a [(&'a str, i32)], &'a [i32], &'a [i32])>;
 
-    fn coordinated(said: Said<'_>) -> Option<CoordinatorPage<Group>> {
-        let (groups, partitions, silent) = said?;
+    fn coordinated(reported: Reported<'_>) -> Option<CoordinatorPage<Group>> {
+        let (groups, partitions, silent) = reported?;
         let items = groups.iter().map(|(name, generation)| {
             serde_json::json!({
                 "name": name, "state": "Stable", "protocol_type": "consumer", "members": 1, "generation": generation,
                 "rebalances": 1, "lag": 0, "lag_ms": 0, "unknown_partitions": 0, "last_commit_ms": null, "stuck": null
             })
         });
-        let answer = serde_json::json!({
+        let result = serde_json::json!({
             "items": items.collect::<Vec<_>>(), "partitions": partitions, "unreachable_brokers": silent
         });
-        Some(serde_json::from_value(answer).expect("an answer of a broker"))
+        Some(serde_json::from_value(result).expect("an answer of a broker"))
     }
 
     #[test]
-    fn groups_of_whom_nobody_tells_are_missing_and_that_is_said() {
+    fn merging_reports_missing_partitions_and_unreachable_brokers() {
         // What brokers 1 and 2 say; then the groups with their coordinators, who did not answer,
         // and what is missing of partitions 0 to 2.
-        type Row<'a> = ([Said<'a>; 2], &'a [(&'a str, i32)], &'a [i32], &'a [i32]);
+        type Row<'a> = (
+            [Reported<'a>; 2],
+            &'a [(&'a str, i32)],
+            &'a [i32],
+            &'a [i32],
+        );
         let rows: [Row<'_>; 5] = [
             (
                 [
@@ -316,21 +315,21 @@ mod tests {
             ),
             ([None, None], &[], &[1, 2], &[0, 1, 2]),
         ];
-        for (said, groups, unreachable, missing) in rows {
-            let answers = [BrokerId(1), BrokerId(2)]
+        for (reported, groups, unreachable, missing) in rows {
+            let results = [BrokerId(1), BrokerId(2)]
                 .into_iter()
-                .zip(said.map(coordinated));
-            let told = Told::of((0..3).collect(), answers.collect());
-            let found: Vec<_> = told.items.values().collect();
+                .zip(reported.map(coordinated));
+            let merged = Merged::of((0..3).collect(), results.collect());
+            let found: Vec<_> = merged.items.values().collect();
             let found: Vec<_> = found
                 .iter()
                 .map(|group| (group.name.as_str(), group.coordinator.unwrap_or(0)))
                 .collect();
-            assert_eq!(found, groups, "{said:?}");
-            let silent: Vec<i32> = told.unreachable.iter().map(|broker| broker.0).collect();
-            assert_eq!(silent, unreachable, "{said:?}");
-            let gone: Vec<i32> = told.missing.into_iter().collect();
-            assert_eq!(gone, missing, "{said:?}");
+            assert_eq!(found, groups, "{reported:?}");
+            let silent: Vec<i32> = merged.unreachable.iter().map(|broker| broker.0).collect();
+            assert_eq!(silent, unreachable, "{reported:?}");
+            let gone: Vec<i32> = merged.missing.into_iter().collect();
+            assert_eq!(gone, missing, "{reported:?}");
         }
     }
 }

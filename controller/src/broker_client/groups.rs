@@ -11,7 +11,7 @@ use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
-use super::Fleet;
+use super::BrokerClient;
 use super::coordinated::Coordinated;
 
 impl Coordinated for Group {
@@ -41,7 +41,7 @@ struct Reset<'a> {
     reset: &'a ResetOffsets,
 }
 
-impl Fleet {
+impl BrokerClient {
     /// Describes a group through its coordinator.
     ///
     /// # Errors

@@ -18,7 +18,7 @@ use kuorum_metadata::{MetadataImage, TopicImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex, ProducerId, TopicId};
 
-use super::Fleet;
+use super::BrokerClient;
 use super::coordinated::partitions_of;
 
 /// How long a coordinator may be late in aborting a timed-out transaction.
@@ -50,17 +50,17 @@ fn overdue(transaction: &ProducerTransaction) -> Option<Duration> {
 
 /// Returns why the transaction hangs and the command that ends it, or `None` if its coordinator
 /// will complete it.
-fn judged(holder: Option<&ProducerTransaction>, place: &str) -> Option<(String, String)> {
-    let here = || format!("kuorum transactions abort {place}");
+fn diagnose(holder: Option<&ProducerTransaction>, location: &str) -> Option<(String, String)> {
+    let here = || format!("kuorum transactions abort {location}");
     match holder {
         None => Some(("no coordinator knows its producer".to_owned(), here())),
         Some(holder) if !holder.includes_partition => {
             let (id, state) = (&holder.id, &holder.state);
-            let cause = format!("its coordinator does not count on it: {id:?} is {state}");
+            let cause = format!("its coordinator does not track this partition: {id:?} is {state}");
             Some((cause, here()))
         }
         Some(holder) => overdue(holder).map(|late| {
-            let cause = format!("its timeout was over {} minutes ago", late.as_secs() / 60);
+            let cause = format!("it timed out {} minutes ago", late.as_secs() / 60);
             let cure = format!("kuorum transactions abort {}", quoted(&holder.id));
             (cause, cure)
         }),
@@ -76,10 +76,10 @@ fn quoted(name: &str) -> String {
     }
 }
 
-impl Fleet {
+impl BrokerClient {
     /// Returns the hanging transactions, based on the leaders' latest cached reports.
     pub async fn hanging(&self, image: &MetadataImage) -> Hanging {
-        let silent = self.of_leaders(image, |report| {
+        let silent = self.filter_reports(image, |report| {
             let silent = &report.silent_transactions;
             (!silent.is_empty()).then(|| silent.clone())
         });
@@ -92,22 +92,22 @@ impl Fleet {
         if open.is_empty() {
             return Hanging::default();
         }
-        let questions = open.iter().map(|(topic, index, open)| ProducerLookup {
+        let lookups = open.iter().map(|(topic, index, open)| ProducerLookup {
             producer_id: ProducerId(open.producer_id),
             topic: topic.name.clone(),
             partition: *index,
         });
-        let holders = self.holders(image, questions.collect()).await;
+        let holders = self.holders(image, lookups.collect()).await;
         let is_all = holders.missing.is_empty();
         let mut found = Vec::new();
         for ((topic, index, open), holder) in open.into_iter().zip(holders.of) {
             let start = open.start_offset;
-            let place = format!(
+            let location = format!(
                 "--topic {} --partition {index} --start-offset {start}",
                 topic.name
             );
             if (holder.is_some() || is_all)
-                && let Some((cause, cure)) = judged(holder.as_ref(), &place)
+                && let Some((cause, cure)) = diagnose(holder.as_ref(), &location)
             {
                 let item = HangingTransaction {
                     topic: topic.name.clone(),
@@ -124,8 +124,8 @@ impl Fleet {
             }
         }
         let mut items = self.still_open(image, found).await;
-        let place = |item: &HangingTransaction| (item.partition, item.start_offset);
-        items.sort_by(|a, b| (&a.topic, place(a)).cmp(&(&b.topic, place(b))));
+        let location = |item: &HangingTransaction| (item.partition, item.start_offset);
+        items.sort_by(|a, b| (&a.topic, location(a)).cmp(&(&b.topic, location(b))));
         Hanging {
             items,
             unreachable: holders.unreachable,
@@ -159,32 +159,32 @@ impl Fleet {
     }
 
     /// Looks up the transactional ids of these producers on every coordinator.
-    async fn holders(&self, image: &MetadataImage, questions: Vec<ProducerLookup>) -> Holders {
-        let request = |http: &str| {
-            self.client
-                .post(http, PATH_LOOKUP_PRODUCERS)
-                .json(&questions)
-        };
-        let answers = self
-            .ask_coordinators::<Option<ProducerTransaction>>(image, TRANSACTION_STATE, request)
+    async fn holders(&self, image: &MetadataImage, lookups: Vec<ProducerLookup>) -> Holders {
+        let request = |http: &str| self.client.post(http, PATH_LOOKUP_PRODUCERS).json(&lookups);
+        let results = self
+            .query_coordinators::<Option<ProducerTransaction>>(image, TRANSACTION_STATE, request)
             .await;
         let mut holders = Holders {
-            of: vec![None; questions.len()],
+            of: vec![None; lookups.len()],
             unreachable: BTreeSet::new(),
             missing: partitions_of(image, TRANSACTION_STATE),
         };
-        for (broker, answer) in answers {
-            let Some(answer) = answer else {
+        for (broker, result) in results {
+            let Some(result) = result else {
                 holders.unreachable.insert(broker);
                 continue;
             };
-            for partition in answer.partitions {
+            for partition in result.partitions {
                 holders.missing.remove(&partition);
             }
-            for (known, said) in holders.of.iter_mut().zip(answer.items) {
+            for (known, reported) in holders.of.iter_mut().zip(result.items) {
                 // While coordination moves, two coordinators may report the same producer.
-                if said.as_ref().is_some_and(|said| said.includes_partition) || known.is_none() {
-                    *known = said;
+                if reported
+                    .as_ref()
+                    .is_some_and(|reported| reported.includes_partition)
+                    || known.is_none()
+                {
+                    *known = reported;
                 }
             }
         }
@@ -206,7 +206,7 @@ impl Fleet {
         start_offset: i64,
     ) -> Result<(), RpcError> {
         let name = &topic.name;
-        let place = (topic.id, partition);
+        let location = (topic.id, partition);
         let query = ProducersQuery {
             topic_id: topic.id,
             partition,
@@ -215,22 +215,22 @@ impl Fleet {
         };
         let producers = self.producers(image, &query).await?;
         let producer = producers.first().ok_or_else(|| {
-            let sentence = format!(
+            let message = format!(
                 "no open transaction begins at offset {start_offset} of {name}-{partition}"
             );
-            RpcError::new(ErrorCode::ResourceNotFound, sentence)
+            RpcError::new(ErrorCode::ResourceNotFound, message)
         })?;
-        let question = ProducerLookup {
+        let lookup = ProducerLookup {
             producer_id: ProducerId(producer.producer_id),
             topic: name.clone(),
             partition,
         };
-        let holders = self.holders(image, vec![question]).await;
+        let holders = self.holders(image, vec![lookup]).await;
         match holders.of.into_iter().flatten().next() {
             Some(holder) if holder.includes_partition => Err(RpcError::new(
                 ErrorCode::InvalidTxnState,
                 format!(
-                    "nothing was changed: this is part of the transaction of {:?}, which ends everywhere or nowhere. `kuorum transactions \
+                    "nothing was changed: this is part of the transaction of {:?}, which must end in all of its partitions. `kuorum transactions \
                      abort {}` aborts it",
                     holder.id,
                     quoted(&holder.id)
@@ -238,10 +238,10 @@ impl Fleet {
             )),
             None if !holders.missing.is_empty() => Err(RpcError::new(
                 ErrorCode::CoordinatorNotAvailable,
-                "nothing was changed: not every coordinator of transactions can be asked, and one may count on it",
+                "nothing was changed: a transaction coordinator is unreachable and may still track it",
             )),
             _ => {
-                self.end_in_partition(image, cluster_id, place, start_offset)
+                self.end_in_partition(image, cluster_id, location, start_offset)
                     .await
             }
         }
@@ -281,8 +281,8 @@ mod tests {
             // Its end is decided, and goes on being told until the partition takes it.
             (holder("a", "PrepareCommit", Some(9 * MINUTE), true), None),
         ] {
-            let place = "--topic t --partition 0 --start-offset 7";
-            let found = judged(holder.as_ref(), place).map(|(_, cure)| cure);
+            let location = "--topic t --partition 0 --start-offset 7";
+            let found = diagnose(holder.as_ref(), location).map(|(_, cure)| cure);
             let cure = cure.map(|cure| format!("kuorum transactions {cure}"));
             assert_eq!(found, cure, "{holder:?}");
         }

@@ -7,9 +7,9 @@ use kuorum_metadata::MetadataImage;
 use kuorum_metadata::rpc::internal::{ListenerReport, PATH_LISTENERS};
 use kuorum_protocol::BrokerId;
 
-use super::{Answer, Fleet};
+use super::{BrokerClient, QueryResult};
 
-impl Fleet {
+impl BrokerClient {
     /// Reports the listeners at their connection limit, listing at most `sample` of them.
     pub async fn full_listeners(
         &self,
@@ -18,17 +18,17 @@ impl Fleet {
     ) -> Option<HealthReason> {
         let brokers = image.brokers().filter(|broker| !broker.fenced);
         let request = |http: &str| self.client.get(http, PATH_LISTENERS);
-        reason(&self.ask_these(brokers, request).await, sample)
+        reason(&self.send_to_each(brokers, request).await, sample)
     }
 }
 
 fn reason(
-    answers: &[(BrokerId, Answer<Vec<ListenerReport>>)],
+    results: &[(BrokerId, QueryResult<Vec<ListenerReport>>)],
     sample: usize,
 ) -> Option<HealthReason> {
     let (mut full, mut advice) = (Vec::new(), BTreeSet::new());
-    for (broker, answer) in answers {
-        let Answer::Said(listeners) = answer else {
+    for (broker, result) in results {
+        let QueryResult::Found(listeners) = result else {
             continue;
         };
         for listener in listeners.iter().filter(|it| it.connections >= it.limit) {
@@ -41,7 +41,7 @@ fn reason(
         code: "CONNECTION_LIMIT_REACHED".to_owned(),
         count: full.len(),
         sample: full.into_iter().take(sample).collect(),
-        cause: "a listener has as many connections as it may have, so new clients hang".to_owned(),
+        cause: "a listener has reached its connection limit, so new clients hang".to_owned(),
         cure: format!(
             "close idle clients, or {}",
             Vec::from_iter(advice).join("; ")
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn a_full_listener_is_named_with_its_limit_and_what_raises_it() {
-        let answers = |connections| {
+        let results = |connections| {
             let listener = ListenerReport {
                 name: "CLIENT".to_owned(),
                 connections,
@@ -64,12 +64,12 @@ mod tests {
             };
             // An older broker does not have the route.
             [
-                (BrokerId(1), Answer::NotFound),
-                (BrokerId(2), Answer::Said(vec![listener])),
+                (BrokerId(1), QueryResult::NotFound),
+                (BrokerId(2), QueryResult::Found(vec![listener])),
             ]
         };
-        assert_eq!(reason(&answers(499), 10), None);
-        let reason = reason(&answers(500), 10).expect("a reason");
+        assert_eq!(reason(&results(499), 10), None);
+        let reason = reason(&results(500), 10).expect("a reason");
         assert_eq!(reason.sample, ["broker-2 CLIENT (500 connections)"]);
         assert!(reason.cure.ends_with("raise max.connections"), "{reason:?}");
     }

@@ -28,16 +28,16 @@ use kuorum_transport::http::client::{Client, RequestBuilder, read_body};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
-pub use coordinated::{Coordinated, Told};
+pub use coordinated::{Coordinated, Merged};
 pub use hanging::Hanging;
-pub use salvage::{Held, SalvageSurvey, history_of};
+pub use salvage::{LocatedItem, SalvageSurvey, history_of};
 
 /// Default timeout for a broker request.
-const DEADLINE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum response size.
-const ANSWER_BYTES: usize = 8 * 1024 * 1024;
+const MAX_RESPONSE_BYTES: usize = 8 * 1024 * 1024;
 /// Maximum number of cached partition reports. The cache is used when a partition has no leader.
-const REMEMBERED: usize = 20_000;
+const MAX_CACHED_REPORTS: usize = 20_000;
 
 /// The reports gathered from partition leaders.
 #[derive(Clone, Debug, Default)]
@@ -49,40 +49,40 @@ pub struct Survey {
     pub unreachable: BTreeSet<BrokerId>,
 }
 
-type Remembered = HashMap<(TopicId, PartitionIndex), Known>;
+type ReportCache = HashMap<(TopicId, PartitionIndex), CachedReport>;
 
 /// The last report from a partition's leader.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Known {
+pub struct CachedReport {
     pub report: PartitionReport,
     /// When the report was received.
     pub at: Monotonic,
 }
 
 /// The result of a broker request.
-enum Answer<T> {
-    Said(T),
+enum QueryResult<T> {
+    Found(T),
     /// The broker does not have the resource.
     NotFound,
     /// The request timed out or failed.
-    Nothing,
+    Failed,
 }
 
 /// A client for querying brokers. Clones share the report cache.
 #[derive(Clone, Debug)]
-pub struct Fleet {
+pub struct BrokerClient {
     client: Client,
     clock: Clock,
-    remembered: Arc<Mutex<Remembered>>,
+    cache: Arc<Mutex<ReportCache>>,
 }
 
-impl Fleet {
+impl BrokerClient {
     /// Creates a client with an empty cache.
     pub fn new(client: Client, clock: Clock) -> Self {
         Self {
             client,
             clock,
-            remembered: Arc::default(),
+            cache: Arc::default(),
         }
     }
 
@@ -106,31 +106,31 @@ impl Fleet {
                 led.entry(leader).or_default().insert(*index);
             }
         }
-        let questions = led.into_iter().map(|(broker, indexes)| async move {
-            let answer = match image.broker(broker) {
-                Some(image) => self.ask(&image.http, Some(&topic.name)).await,
+        let requests = led.into_iter().map(|(broker, indexes)| async move {
+            let result = match image.broker(broker) {
+                Some(image) => self.fetch_reports(&image.http, Some(&topic.name)).await,
                 None => None,
             };
-            (broker, indexes, answer)
+            (broker, indexes, result)
         });
-        for (broker, indexes, answer) in join_all(questions).await {
-            let Some(answer) = answer else {
+        for (broker, indexes, result) in join_all(requests).await {
+            let Some(result) = result else {
                 survey.unreachable.insert(broker);
                 continue;
             };
-            for report in answer
+            for report in result
                 .into_iter()
                 .filter(|report| indexes.contains(&report.partition))
             {
                 survey.reports.insert(report.partition, (report, None));
             }
         }
-        self.remember(topic_id, partitions, image, &mut survey);
+        self.update_cache(topic_id, partitions, image, &mut survey);
         survey
     }
 
     /// Caches fresh reports and fills in cached ones for leaderless partitions.
-    fn remember(
+    fn update_cache(
         &self,
         topic_id: TopicId,
         partitions: &[PartitionIndex],
@@ -138,25 +138,25 @@ impl Fleet {
         survey: &mut Survey,
     ) {
         let at = self.clock.now().monotonic;
-        let mut remembered = self.remembered.lock();
-        if remembered.len() > REMEMBERED {
-            remembered.retain(|(topic_id, _), _| image.topic_by_id(*topic_id).is_some());
+        let mut cache = self.cache.lock();
+        if cache.len() > MAX_CACHED_REPORTS {
+            cache.retain(|(topic_id, _), _| image.topic_by_id(*topic_id).is_some());
         }
         for index in partitions {
             match survey.reports.get(index) {
-                Some((report, _)) if remembered.len() <= REMEMBERED => {
+                Some((report, _)) if cache.len() <= MAX_CACHED_REPORTS => {
                     let report = report.clone();
-                    remembered.insert((topic_id, *index), Known { report, at });
+                    cache.insert((topic_id, *index), CachedReport { report, at });
                 }
                 Some(_) => {}
                 None => {
                     let leaderless = image
                         .partition(topic_id, *index)
                         .is_some_and(|p| p.leader.is_none());
-                    if leaderless && let Some(last) = remembered.get(&(topic_id, *index)) {
+                    if leaderless && let Some(last) = cache.get(&(topic_id, *index)) {
                         let age = at.since(last.at);
-                        let remembered = (last.report.clone(), Some(age));
-                        survey.reports.insert(*index, remembered);
+                        let cached = (last.report.clone(), Some(age));
+                        survey.reports.insert(*index, cached);
                     }
                 }
             }
@@ -174,34 +174,37 @@ impl Fleet {
             topic: topic.to_owned(),
             partition,
         };
-        self.json(self.client.get(&leader.http, PATH_EPOCHS).query(&query))
+        self.fetch_json(self.client.get(&leader.http, PATH_EPOCHS).query(&query))
             .await
     }
 
     /// Returns the cached report of a partition's most recent leader, if any.
-    pub fn last_known(&self, topic_id: TopicId, index: PartitionIndex) -> Option<Known> {
-        self.remembered.lock().get(&(topic_id, index)).cloned()
+    pub fn last_known(&self, topic_id: TopicId, index: PartitionIndex) -> Option<CachedReport> {
+        self.cache.lock().get(&(topic_id, index)).cloned()
     }
 
     /// Returns the partitions whose current leader last reported log corruption, with the offset.
     pub fn damaged(&self, image: &MetadataImage) -> Vec<(TopicId, PartitionIndex, i64)> {
-        self.of_leaders(image, |report| report.damaged_offset)
+        self.filter_reports(image, |report| report.damaged_offset)
     }
 
     /// Returns the partitions whose current leader last reported record timestamps that cannot be
     /// milliseconds.
-    pub fn odd_times(&self, image: &MetadataImage) -> Vec<(TopicId, PartitionIndex, Timestamp)> {
+    pub fn wrong_unit_timestamps(
+        &self,
+        image: &MetadataImage,
+    ) -> Vec<(TopicId, PartitionIndex, Timestamp)> {
         let odd = |time: &Timestamp| time.wrong_unit().is_some();
-        self.of_leaders(image, |report| report.latest_timestamp.filter(odd))
+        self.filter_reports(image, |report| report.latest_timestamp.filter(odd))
     }
 
-    fn of_leaders<T>(
+    fn filter_reports<T>(
         &self,
         image: &MetadataImage,
         wanted: impl Fn(&PartitionReport) -> Option<T>,
     ) -> Vec<(TopicId, PartitionIndex, T)> {
-        let remembered = self.remembered.lock();
-        let found = remembered.iter().filter_map(|((topic_id, index), known)| {
+        let cache = self.cache.lock();
+        let found = cache.iter().filter_map(|((topic_id, index), known)| {
             let found = wanted(&known.report)?;
             let now = image.partition(*topic_id, *index)?;
             let is_leader = now.leader.is_some() && now.leader_epoch.0 == known.report.leader_epoch;
@@ -212,83 +215,84 @@ impl Fleet {
 
     /// Refreshes the cache from all unfenced brokers, so that reports are available if a partition
     /// loses its leader.
-    pub async fn look_around(&self, image: &MetadataImage) {
+    pub async fn refresh_reports(&self, image: &MetadataImage) {
         let brokers = image.brokers().filter(|broker| !broker.fenced);
-        let questions = brokers.map(|broker| self.ask(&broker.http, None));
-        let answers = join_all(questions).await;
+        let requests = brokers.map(|broker| self.fetch_reports(&broker.http, None));
+        let results = join_all(requests).await;
         let at = self.clock.now().monotonic;
-        let mut remembered = self.remembered.lock();
-        remembered.retain(|(topic_id, index), _| image.partition(*topic_id, *index).is_some());
-        for report in answers.into_iter().flatten().flatten() {
+        let mut cache = self.cache.lock();
+        cache.retain(|(topic_id, index), _| image.partition(*topic_id, *index).is_some());
+        for report in results.into_iter().flatten().flatten() {
             let Some(topic) = image.topic(&report.topic) else {
                 continue;
             };
             let key = (topic.id, report.partition);
-            let older = remembered
+            let older = cache
                 .get(&key)
                 .is_some_and(|known| known.report.leader_epoch > report.leader_epoch);
-            if !older && (remembered.len() < REMEMBERED || remembered.contains_key(&key)) {
-                remembered.insert(key, Known { report, at });
+            if !older && (cache.len() < MAX_CACHED_REPORTS || cache.contains_key(&key)) {
+                cache.insert(key, CachedReport { report, at });
             }
         }
     }
 
     /// Fetches a broker's partition reports for one topic, or for all partitions it leads.
-    async fn ask(&self, http: &str, topic: Option<&str>) -> Option<Vec<PartitionReport>> {
+    async fn fetch_reports(&self, http: &str, topic: Option<&str>) -> Option<Vec<PartitionReport>> {
         let query = PartitionsQuery {
             topic: topic.map(str::to_owned),
         };
-        self.json(self.client.get(http, PATH_PARTITIONS).query(&query))
+        self.fetch_json(self.client.get(http, PATH_PARTITIONS).query(&query))
             .await
     }
 
-    async fn json<T: DeserializeOwned>(&self, request: RequestBuilder) -> Option<T> {
-        match self.ask_one(request, DEADLINE).await {
-            Answer::Said(bytes) => serde_json::from_slice(&bytes).ok(),
-            Answer::NotFound | Answer::Nothing => None,
+    async fn fetch_json<T: DeserializeOwned>(&self, request: RequestBuilder) -> Option<T> {
+        match self.send(request, TIMEOUT).await {
+            QueryResult::Found(bytes) => serde_json::from_slice(&bytes).ok(),
+            QueryResult::NotFound | QueryResult::Failed => None,
         }
     }
 
     /// Sends one request to each broker. An empty response body is parsed as JSON `null`.
-    async fn ask_these<T: DeserializeOwned>(
+    async fn send_to_each<T: DeserializeOwned>(
         &self,
         brokers: impl Iterator<Item = &Arc<BrokerImage>>,
-        question: impl Fn(&str) -> RequestBuilder,
-    ) -> Vec<(BrokerId, Answer<T>)> {
-        let questions = brokers.map(|broker| {
-            let question = question(&broker.http);
+        build: impl Fn(&str) -> RequestBuilder,
+    ) -> Vec<(BrokerId, QueryResult<T>)> {
+        let requests = brokers.map(|broker| {
+            let request = build(&broker.http);
             async move {
-                let answer = match self.ask_one(question, DEADLINE).await {
-                    Answer::Said(bytes) => {
+                let result = match self.send(request, TIMEOUT).await {
+                    QueryResult::Found(bytes) => {
                         let bytes: &[u8] = if bytes.is_empty() { b"null" } else { &bytes };
-                        serde_json::from_slice(bytes).map_or(Answer::Nothing, Answer::Said)
+                        serde_json::from_slice(bytes)
+                            .map_or(QueryResult::Failed, QueryResult::Found)
                     }
-                    Answer::NotFound => Answer::NotFound,
-                    Answer::Nothing => Answer::Nothing,
+                    QueryResult::NotFound => QueryResult::NotFound,
+                    QueryResult::Failed => QueryResult::Failed,
                 };
-                (broker.id, answer)
+                (broker.id, result)
             }
         });
-        join_all(questions).await
+        join_all(requests).await
     }
 
-    async fn ask_one(&self, question: RequestBuilder, deadline: Duration) -> Answer<Bytes> {
+    async fn send(&self, request: RequestBuilder, timeout: Duration) -> QueryResult<Bytes> {
         let exchange = async {
-            let Ok(response) = question.send().await else {
-                return Answer::Nothing;
+            let Ok(response) = request.send().await else {
+                return QueryResult::Failed;
             };
             if response.status() == StatusCode::NOT_FOUND {
-                return Answer::NotFound;
+                return QueryResult::NotFound;
             }
             if !response.status().is_success() {
-                return Answer::Nothing;
+                return QueryResult::Failed;
             }
-            let body = read_body(response.into_body(), ANSWER_BYTES).await;
-            body.map_or(Answer::Nothing, Answer::Said)
+            let body = read_body(response.into_body(), MAX_RESPONSE_BYTES).await;
+            body.map_or(QueryResult::Failed, QueryResult::Found)
         };
         tokio::select! {
-            answer = exchange => answer,
-            () = self.clock.sleep(deadline) => Answer::Nothing,
+            result = exchange => result,
+            () = self.clock.sleep(timeout) => QueryResult::Failed,
         }
     }
 }

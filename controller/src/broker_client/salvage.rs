@@ -22,14 +22,14 @@ use kuorum_transport::http::client::RequestBuilder;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Answer, Fleet};
+use super::{BrokerClient, QueryResult};
 
 /// Timeout for reading a page of an item's content, longer than that of other requests.
-const CONTENT_DEADLINE: Duration = Duration::from_secs(10);
+const CONTENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A salvaged item, described by its longest copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct LocatedItem {
     /// The item. Its `brokers` field lists every broker with a copy.
     pub item: SalvageItem,
     /// The id that brokers store the item under. Equals the item's id unless different records
@@ -44,7 +44,7 @@ pub struct Held {
 pub struct SalvageSurvey {
     /// Items by stored id. An id has several if replicas lost different records at the same offsets
     /// in one unclean election. Their ids then end with the leader epoch of the last record.
-    pub items: BTreeMap<String, Vec<Held>>,
+    pub items: BTreeMap<String, Vec<LocatedItem>>,
     /// The brokers that did not respond.
     pub unreachable: BTreeSet<BrokerId>,
 }
@@ -60,10 +60,10 @@ pub fn history_of(item: &SalvageItem) -> SalvageHistory {
     }
 }
 
-impl Held {
+impl LocatedItem {
     /// Returns an id that distinguishes this item from others with the same stored id, by appending
     /// the leader epoch of its last record.
-    pub fn unmistakable_id(&self) -> String {
+    pub fn qualified_id(&self) -> String {
         format!("{}.{}", self.stored_as, history_of(&self.item).last_epoch())
     }
 }
@@ -74,11 +74,11 @@ impl SalvageSurvey {
         let mut copies = copies;
         // Sort the longest first, so that each shorter copy joins the one it is a prefix of.
         copies.sort_by_key(|(broker, item)| (Reverse(length(item)), *broker));
-        let mut items: BTreeMap<String, Vec<Held>> = BTreeMap::new();
+        let mut items: BTreeMap<String, Vec<LocatedItem>> = BTreeMap::new();
         for (broker, item) in copies {
-            let namesakes = items.entry(item.id.clone()).or_default();
+            let same_id = items.entry(item.id.clone()).or_default();
             let history = history_of(&item);
-            let mut same = namesakes.iter_mut();
+            let mut same = same_id.iter_mut();
             match same.find(|held| history_of(&held.item).agrees_with(&history)) {
                 Some(held) => {
                     if length(&held.item) == length(&item) {
@@ -87,7 +87,7 @@ impl SalvageSurvey {
                     held.item.brokers.push(broker.0);
                     held.item.brokers.sort_unstable();
                 }
-                None => namesakes.push(Held {
+                None => same_id.push(LocatedItem {
                     stored_as: item.id.clone(),
                     item: SalvageItem {
                         brokers: vec![broker.0],
@@ -97,24 +97,24 @@ impl SalvageSurvey {
                 }),
             }
         }
-        for namesakes in items.values_mut().filter(|held| held.len() > 1) {
-            for held in namesakes.iter_mut() {
-                held.item.id = held.unmistakable_id();
+        for same_id in items.values_mut().filter(|held| held.len() > 1) {
+            for held in same_id.iter_mut() {
+                held.item.id = held.qualified_id();
             }
-            namesakes.sort_by_key(|held| history_of(&held.item).last_epoch());
+            same_id.sort_by_key(|held| history_of(&held.item).last_epoch());
         }
         Self { items, unreachable }
     }
 
     /// Takes the item stored as `stored_as` whose records match `history`.
-    pub fn take(&mut self, stored_as: &str, history: &SalvageHistory) -> Option<Held> {
-        let namesakes = self.items.remove(stored_as)?;
-        let mut same = namesakes.into_iter();
+    pub fn take(&mut self, stored_as: &str, history: &SalvageHistory) -> Option<LocatedItem> {
+        let same_id = self.items.remove(stored_as)?;
+        let mut same = same_id.into_iter();
         same.find(|held| history_of(&held.item).agrees_with(history))
     }
 }
 
-impl Fleet {
+impl BrokerClient {
     /// Fetches up to `limit` items after the id `after` from every broker.
     pub async fn salvage(&self, image: &MetadataImage, after: &str, limit: usize) -> SalvageSurvey {
         let query = SalvageQuery {
@@ -139,13 +139,15 @@ impl Fleet {
         request: impl Fn(&str) -> RequestBuilder,
         items: impl Fn(T) -> Vec<SalvageItem>,
     ) -> SalvageSurvey {
-        let answers = self.ask_these(image.brokers(), request).await;
+        let results = self.send_to_each(image.brokers(), request).await;
         let (mut copies, mut unreachable) = (Vec::new(), BTreeSet::new());
-        for (broker, answer) in answers {
-            match answer {
-                Answer::Said(said) => copies.extend(items(said).into_iter().map(|it| (broker, it))),
-                Answer::NotFound => {}
-                Answer::Nothing => {
+        for (broker, result) in results {
+            match result {
+                QueryResult::Found(reported) => {
+                    copies.extend(items(reported).into_iter().map(|it| (broker, it)))
+                }
+                QueryResult::NotFound => {}
+                QueryResult::Failed => {
                     unreachable.insert(broker);
                 }
             }
@@ -159,7 +161,7 @@ impl Fleet {
         &self,
         image: &MetadataImage,
         cluster_id: &str,
-        held: &Held,
+        held: &LocatedItem,
     ) -> (BTreeSet<BrokerId>, BTreeSet<BrokerId>) {
         let path = with_id(PATH_SALVAGE_ITEM, &held.stored_as);
         let holders = image
@@ -170,13 +172,13 @@ impl Fleet {
                 .delete(http, &path)
                 .header(HEADER_CLUSTER_ID, cluster_id)
         };
-        let answers = self.ask_these::<Option<()>>(holders, request).await;
+        let results = self.send_to_each::<Option<()>>(holders, request).await;
         let (mut deleted, mut unreachable) = (BTreeSet::new(), BTreeSet::new());
-        for (broker, answer) in answers {
-            match answer {
-                Answer::Said(_) => deleted.insert(broker),
-                Answer::NotFound => false,
-                Answer::Nothing => unreachable.insert(broker),
+        for (broker, result) in results {
+            match result {
+                QueryResult::Found(_) => deleted.insert(broker),
+                QueryResult::NotFound => false,
+                QueryResult::Failed => unreachable.insert(broker),
             };
         }
         (deleted, unreachable)
@@ -186,7 +188,7 @@ impl Fleet {
     pub async fn salvaged_records(
         &self,
         image: &MetadataImage,
-        held: &Held,
+        held: &LocatedItem,
         from: u64,
         limit: usize,
     ) -> Option<RecordPage<SalvageRecord>> {
@@ -204,7 +206,7 @@ impl Fleet {
     pub async fn salvaged_bytes(
         &self,
         image: &MetadataImage,
-        held: &Held,
+        held: &LocatedItem,
         from: u64,
         max_bytes: usize,
     ) -> Option<Bytes> {
@@ -220,7 +222,7 @@ impl Fleet {
     pub async fn salvaged_batch(
         &self,
         image: &MetadataImage,
-        held: &Held,
+        held: &LocatedItem,
         from: u64,
         max_bytes: usize,
         producer: ProducerId,
@@ -249,21 +251,22 @@ impl Fleet {
             topic_id,
             partition,
         };
-        self.json(self.client.get(http, &path).query(&query)).await
+        self.fetch_json(self.client.get(http, &path).query(&query))
+            .await
     }
 
     /// Fetches item content from the first holder that responds.
     async fn content(
         &self,
         image: &MetadataImage,
-        held: &Held,
+        held: &LocatedItem,
         path: &str,
         query: &impl Serialize,
     ) -> Option<Bytes> {
         let path = with_id(path, &held.stored_as);
         for broker in held.holders.iter().filter_map(|id| image.broker(*id)) {
-            let question = self.client.get(&broker.http, &path).query(query);
-            if let Answer::Said(bytes) = self.ask_one(question, CONTENT_DEADLINE).await {
+            let request = self.client.get(&broker.http, &path).query(query);
+            if let QueryResult::Found(bytes) = self.send(request, CONTENT_TIMEOUT).await {
                 return Some(bytes);
             }
         }
@@ -344,8 +347,8 @@ mod tests {
             let held = &survey.items["a"];
             assert_eq!(held.len(), shown.len(), "{copies:?}");
             for (held, (id, end, brokers, holders)) in held.iter().zip(shown) {
-                let place = (held.item.id.as_str(), held.item.end_offset);
-                assert_eq!(place, (*id, *end), "{copies:?}");
+                let location = (held.item.id.as_str(), held.item.end_offset);
+                assert_eq!(location, (*id, *end), "{copies:?}");
                 assert_eq!(held.item.brokers, *brokers, "{copies:?}");
                 let ids: Vec<i32> = held.holders.iter().map(|holder| holder.0).collect();
                 assert_eq!(ids, *holders, "{copies:?}");

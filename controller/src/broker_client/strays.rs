@@ -4,16 +4,16 @@ use kuorum_metadata::MetadataImage;
 use kuorum_metadata::rpc::internal::{PATH_STRAYS, StrayLog};
 use kuorum_protocol::BrokerId;
 
-use super::{Answer, Fleet};
+use super::{BrokerClient, QueryResult};
 
-impl Fleet {
+impl BrokerClient {
     /// The stray logs of the unfenced brokers that answer.
     pub async fn strays(&self, image: &MetadataImage) -> Vec<(BrokerId, StrayLog)> {
         let brokers = image.brokers().filter(|broker| !broker.fenced);
         let request = |http: &str| self.client.get(http, PATH_STRAYS);
         let mut found = Vec::new();
-        for (broker, answer) in self.ask_these::<Vec<StrayLog>>(brokers, request).await {
-            if let Answer::Said(strays) = answer {
+        for (broker, result) in self.send_to_each::<Vec<StrayLog>>(brokers, request).await {
+            if let QueryResult::Found(strays) = result {
                 found.extend(strays.into_iter().map(|stray| (broker, stray)));
             }
         }

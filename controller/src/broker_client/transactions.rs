@@ -11,8 +11,8 @@ use kuorum_metadata::{BrokerImage, MetadataImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 
-use super::coordinated::{CHANGE_DEADLINE, Coordinated};
-use super::{DEADLINE, Fleet};
+use super::coordinated::{CHANGE_TIMEOUT, Coordinated};
+use super::{BrokerClient, TIMEOUT};
 
 impl Coordinated for Transaction {
     const TOPIC: &str = TRANSACTION_STATE;
@@ -34,7 +34,7 @@ impl Coordinated for Transaction {
     }
 }
 
-impl Fleet {
+impl BrokerClient {
     /// Describes a transactional id through its coordinator.
     ///
     /// # Errors
@@ -78,9 +78,9 @@ impl Fleet {
         query: &ProducersQuery,
     ) -> Result<Vec<PartitionProducer>, RpcError> {
         let leader = leader_of(image, query.topic_id, query.partition)?;
-        let question = self.client.get(&leader.http, PATH_PRODUCERS).query(query);
-        let answer = self.reply(question, DEADLINE).await;
-        answer.unwrap_or_else(|| Err(silent(leader, ErrorCode::LeaderNotAvailable, "")))
+        let request = self.client.get(&leader.http, PATH_PRODUCERS).query(query);
+        let result = self.reply(request, TIMEOUT).await;
+        result.unwrap_or_else(|| Err(no_response(leader, ErrorCode::LeaderNotAvailable, "")))
     }
 
     /// Aborts the transaction that starts at `start_offset`, in this partition only.
@@ -96,7 +96,7 @@ impl Fleet {
         start_offset: i64,
     ) -> Result<(), RpcError> {
         let leader = leader_of(image, topic_id, partition)?;
-        let question = self
+        let request = self
             .client
             .post(&leader.http, PATH_ABORT_HANGING)
             .header(HEADER_CLUSTER_ID, cluster_id)
@@ -105,10 +105,10 @@ impl Fleet {
                 partition,
                 start_offset,
             });
-        let answer = self.reply(question, CHANGE_DEADLINE).await;
-        answer.unwrap_or_else(|| {
-            let so = ": it may have been carried out, so look before you ask again";
-            Err(silent(leader, ErrorCode::RequestTimedOut, so))
+        let result = self.reply(request, CHANGE_TIMEOUT).await;
+        result.unwrap_or_else(|| {
+            let suffix = ": it may have been carried out, so check before you retry";
+            Err(no_response(leader, ErrorCode::RequestTimedOut, suffix))
         })
     }
 }
@@ -122,15 +122,15 @@ fn leader_of(
         .partition(topic_id, partition)
         .and_then(|it| it.leader)
         .and_then(|leader| image.broker(leader));
-    let sentence = "nobody leads the partition";
+    let message = "the partition has no leader";
     let leader = leader.map(|leader| &**leader);
-    leader.ok_or_else(|| RpcError::new(ErrorCode::LeaderNotAvailable, sentence))
+    leader.ok_or_else(|| RpcError::new(ErrorCode::LeaderNotAvailable, message))
 }
 
-fn silent(leader: &BrokerImage, code: ErrorCode, so: &str) -> RpcError {
-    let sentence = format!(
-        "broker {} leads the partition and does not answer{so}",
+fn no_response(leader: &BrokerImage, code: ErrorCode, suffix: &str) -> RpcError {
+    let message = format!(
+        "broker {} leads the partition but did not respond{suffix}",
         leader.id
     );
-    RpcError::new(code, sentence)
+    RpcError::new(code, message)
 }

@@ -160,7 +160,7 @@ async fn a_silent_stream_says_that_it_is_there_and_where_it_is() {
     );
     let silence = begun.elapsed();
     assert!(
-        (HEARTBEAT..=HEARTBEAT + LOOK).contains(&silence),
+        (HEARTBEAT..=HEARTBEAT + CONTACT_CHECK_INTERVAL).contains(&silence),
         "{silence:?}"
     );
 }
@@ -176,7 +176,10 @@ async fn a_stream_ends_with_the_process_or_when_the_quorum_is_out_of_sight() {
     let begun = tokio::time::Instant::now();
     assert!(frames.next().await.is_none());
     let took = begun.elapsed();
-    assert!((BLIND..=BLIND + LOOK).contains(&took), "{took:?}");
+    assert!(
+        (CONTACT_TIMEOUT..=CONTACT_TIMEOUT + CONTACT_CHECK_INTERVAL).contains(&took),
+        "{took:?}"
+    );
 
     let mut frames = story.read(0, None);
     next(&mut frames).await;

@@ -16,7 +16,7 @@ use openraft::ServerState;
 use super::network::{Network, PreVoteRequest};
 use super::pre_vote::{View, is_majority};
 use super::types::{ControllerId, Raft, Voter};
-use super::{LogFacts, QuorumConfig};
+use super::{LogInfo, QuorumConfig};
 
 /// The election timer and pre-vote logic of one member.
 #[derive(Clone)]
@@ -24,13 +24,13 @@ pub(super) struct Campaign {
     pub id: ControllerId,
     pub raft: Raft,
     pub network: Network,
-    pub log: Arc<dyn LogFacts>,
+    pub log: Arc<dyn LogInfo>,
     pub config: QuorumConfig,
     pub clock: Clock,
 }
 
 /// This member in the quorum, as openraft knows it.
-struct Situation {
+struct MemberState {
     state: ServerState,
     /// One set of voters, or two while the membership changes.
     voters: Vec<Vec<ControllerId>>,
@@ -41,15 +41,15 @@ struct Situation {
 impl Campaign {
     /// Monitors the leader and starts elections. Runs until dropped.
     pub(super) async fn run(self) {
-        let mut drawn = self.draw();
+        let mut timeout = self.random_timeout();
         loop {
-            let rest = match self.look().await {
-                Some(situation) if self.may_stand(&situation) => {
-                    let left = situation.view.patience(drawn, &self.config);
+            let rest = match self.read_state().await {
+                Some(member) if self.may_campaign(&member) => {
+                    let left = member.view.time_until_pre_vote(timeout, &self.config);
                     if left.is_zero() {
-                        drawn = self.draw();
-                        self.stand(&situation).await;
-                        drawn
+                        timeout = self.random_timeout();
+                        self.campaign(&member).await;
+                        timeout
                     } else {
                         left
                     }
@@ -61,7 +61,7 @@ impl Campaign {
     }
 
     /// Draws a random election timeout, so that a split vote is unlikely to repeat.
-    fn draw(&self) -> Duration {
+    fn random_timeout(&self) -> Duration {
         let (min, max) = (
             self.config.election_timeout_min,
             self.config.election_timeout_max,
@@ -72,16 +72,16 @@ impl Campaign {
 
     /// Reads openraft's state after all queued messages are processed. Returns `None` if openraft
     /// has stopped.
-    async fn look(&self) -> Option<Situation> {
+    async fn read_state(&self) -> Option<MemberState> {
         let (me, now) = (self.id, self.clock.instant(self.clock.now().monotonic));
         let last_log_id = self.log.last_log_id();
-        let looking = self.raft.with_raft_state(move |state| {
+        let read = self.raft.with_raft_state(move |state| {
             let membership = state.membership_state.effective();
             let voters = membership.get_joint_config().clone();
             let others = membership.nodes().filter(|(id, _)| **id != me);
             let others = others.filter(|(id, _)| voters.iter().any(|set| set.contains(id)));
             let heard = state.vote_last_modified();
-            Situation {
+            MemberState {
                 state: state.server_state,
                 others: others.map(|(id, voter)| (*id, voter.clone())).collect(),
                 voters,
@@ -92,23 +92,23 @@ impl Campaign {
                 },
             }
         });
-        looking.await.ok()
+        read.await.ok()
     }
 
-    fn may_stand(&self, situation: &Situation) -> bool {
-        situation.state != ServerState::Leader
-            && situation.voters.iter().any(|set| set.contains(&self.id))
+    fn may_campaign(&self, member: &MemberState) -> bool {
+        member.state != ServerState::Leader
+            && member.voters.iter().any(|set| set.contains(&self.id))
     }
 
     /// Whether this member grants the pre-vote request.
     pub(super) async fn would_vote(&self, request: &PreVoteRequest) -> bool {
-        let situation = self.look().await;
-        situation.is_some_and(|mine| mine.view.would_vote(request.last_log_id, &self.config))
+        let member = self.read_state().await;
+        member.is_some_and(|mine| mine.view.would_vote(request.last_log_id, &self.config))
     }
 
-    async fn stand(&self, situation: &Situation) {
-        if self.would_win(situation).await {
-            tracing::info!("no leader is heard from: standing for election");
+    async fn campaign(&self, member: &MemberState) {
+        if self.would_win(member).await {
+            tracing::info!("no contact with a leader: starting an election");
             // If openraft has stopped, its monitoring task reports that.
             let _ = self.raft.trigger().elect().await;
         }
@@ -117,19 +117,19 @@ impl Campaign {
     /// Sends pre-vote requests to all other voters in parallel, and returns as soon as a majority
     /// grants them.
     #[cfg_attr(feature = "mutations", without(OneControllerDecides => true))]
-    async fn would_win(&self, situation: &Situation) -> bool {
+    async fn would_win(&self, member: &MemberState) -> bool {
         let request = PreVoteRequest {
-            last_log_id: situation.view.last_log_id,
+            last_log_id: member.view.last_log_id,
         };
         let deadline = self.config.election_timeout_min;
-        let asked = situation.others.iter().map(|(id, voter)| {
-            let answer = self.network.pre_vote(*id, voter, &request, deadline);
-            async move { answer.await.then_some(*id) }
+        let requests = member.others.iter().map(|(id, voter)| {
+            let granted = self.network.pre_vote(*id, voter, &request, deadline);
+            async move { granted.await.then_some(*id) }
         });
-        let mut answers: FuturesUnordered<_> = asked.collect();
+        let mut responses: FuturesUnordered<_> = requests.collect();
         let mut yes = BTreeSet::from([self.id]);
-        while !is_majority(&situation.voters, &yes) {
-            match answers.next().await {
+        while !is_majority(&member.voters, &yes) {
+            match responses.next().await {
                 Some(granted) => yes.extend(granted),
                 None => return false,
             }

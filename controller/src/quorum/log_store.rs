@@ -41,12 +41,12 @@ const TAIL_BYTES: usize = 4 * 1024 * 1024;
 const LOG_DIRECTORY: &str = "__cluster_metadata-0";
 /// How often the durable end is checkpointed. Corruption in entries newer than the checkpoint looks
 /// like a torn write.
-const MARK_EVERY: Duration = Duration::from_secs(1);
+const MARK_INTERVAL: Duration = Duration::from_secs(1);
 /// Appended to errors when a controller has lost data that it acknowledged.
-const NO_WAY_BACK: &str = "This controller cannot take part any more";
-const NO_SNAPSHOT: &str = "no snapshot has taken the place of the entries that were to be removed";
+const CANNOT_REJOIN: &str = "This controller cannot rejoin the quorum";
+const NO_SNAPSHOT: &str = "no snapshot covers the entries to be removed";
 const WRITER: &str = "writer of the metadata log";
-const CANNOT_MARK: &str = "cannot note the durable end of the metadata log";
+const CANNOT_MARK: &str = "cannot checkpoint the durable end of the metadata log";
 /// The size at which the log rolls to a new segment.
 const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 /// How much is read from the disk at once.
@@ -205,7 +205,7 @@ impl<D: Dir> LogStore<D> {
         if let Some(corruption) = &recovery.corruption {
             let (at, reason) = (corruption.at, &corruption.reason);
             let damage = format!(
-                "the metadata log is damaged at {at} ({reason}): what could not stay in it is kept beside it, in files named .damaged. {NO_WAY_BACK}"
+                "the metadata log is damaged at {at} ({reason}): the removed part is kept in files named .damaged. {CANNOT_REJOIN}"
             );
             // Persist the error, because the truncated log would look valid on the next start.
             DAMAGE.write_json(&dir, &damage)?;
@@ -217,14 +217,14 @@ impl<D: Dir> LogStore<D> {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 format!(
-                    "the metadata log ends at {end}, though it was durable up to {marked}: entries that were acknowledged are gone. {NO_WAY_BACK}"
+                    "the metadata log ends at {end}, though it was durable up to {marked}: entries that were acknowledged are gone. {CANNOT_REJOIN}"
                 ),
             ));
         }
         if recovery.truncated_bytes > 0 {
             tracing::info!(
                 bytes = recovery.truncated_bytes,
-                "cut off an entry of the metadata log that was being written when the process ended"
+                "truncated a partially written entry of the metadata log"
             );
         }
         if log.end_offset() < start {
@@ -236,7 +236,7 @@ impl<D: Dir> LogStore<D> {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 format!(
-                    "the metadata log begins at {} and nothing says what came before. {NO_WAY_BACK}",
+                    "the metadata log begins at {} and no snapshot covers the entries before it. {CANNOT_REJOIN}",
                     log.start_offset()
                 ),
             ));
@@ -247,7 +247,7 @@ impl<D: Dir> LogStore<D> {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 format!(
-                    "the file {:?} is gone, though there are entries, so it could vote twice. {NO_WAY_BACK}",
+                    "the file {:?} is gone, though there are entries, so it could vote twice. {CANNOT_REJOIN}",
                     VOTE.name
                 ),
             ));
@@ -278,7 +278,7 @@ impl<D: Dir> LogStore<D> {
             let writer = Writer {
                 dir,
                 shared: Arc::downgrade(&shared),
-                due: timer.now().monotonic + MARK_EVERY,
+                due: timer.now().monotonic + MARK_INTERVAL,
                 timer,
                 supervisor,
             };
@@ -335,12 +335,12 @@ impl<D: Dir> LogStore<D> {
         &self,
         job: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Job,
     ) -> io::Result<()> {
-        let (done, answer) = oneshot::channel();
+        let (done, complete) = oneshot::channel();
         let gone = || io::Error::other("the writer of the metadata log has ended");
         if !self.shared.jobs.send(job(done)) {
             return Err(gone());
         }
-        answer.await.unwrap_or_else(|_| Err(gone()))
+        complete.await.unwrap_or_else(|_| Err(gone()))
     }
 
     fn entries(&self, from: u64, until: u64, budget: usize) -> io::Result<Vec<Entry>> {
@@ -371,7 +371,7 @@ impl<D: Dir> Writer<D> {
     fn work(mut self, queue: &mpsc::Receiver<Job>) {
         let essential = self.supervisor.watch(WRITER);
         loop {
-            let job = match queue.recv_timeout(MARK_EVERY) {
+            let job = match queue.recv_timeout(MARK_INTERVAL) {
                 Ok(job) => Some(job),
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => return essential.done(),
@@ -383,7 +383,7 @@ impl<D: Dir> Writer<D> {
             if let Some(job) = job {
                 run(&self.dir, &shared.state, job, &self.supervisor);
             }
-            self.mark_in_time(&shared.state, idle);
+            self.mark_if_due(&shared.state, idle);
         }
     }
 
@@ -392,7 +392,7 @@ impl<D: Dir> Writer<D> {
     async fn work_slowly(mut self, mut queue: UnboundedReceiver<Job>, slowest: Duration) {
         let essential = self.supervisor.watch(WRITER);
         loop {
-            let job = match tokio::time::timeout(MARK_EVERY, queue.recv()).await {
+            let job = match tokio::time::timeout(MARK_INTERVAL, queue.recv()).await {
                 Ok(Some(job)) => Some(job),
                 Ok(None) => return essential.done(),
                 Err(_) => None,
@@ -408,14 +408,14 @@ impl<D: Dir> Writer<D> {
                     written,
                     flushed,
                 }) => {
-                    let result = write_and_tell(&shared.state, batches, written);
+                    let result = write_and_notify(&shared.state, batches, written);
                     self.pass_time(slowest).await;
-                    flush_and_tell(&shared.state, result, flushed, &self.supervisor);
+                    flush_and_notify(&shared.state, result, flushed, &self.supervisor);
                 }
                 Some(job) => run(&self.dir, &shared.state, job, &self.supervisor),
                 None => {}
             }
-            self.mark_in_time(&shared.state, idle);
+            self.mark_if_due(&shared.state, idle);
         }
     }
 
@@ -424,10 +424,10 @@ impl<D: Dir> Writer<D> {
         self.timer.sleep(Duration::from_micros(micros)).await;
     }
 
-    fn mark_in_time(&mut self, state: &Mutex<State<D>>, idle: bool) {
+    fn mark_if_due(&mut self, state: &Mutex<State<D>>, idle: bool) {
         let now = self.timer.now().monotonic;
         if idle || now >= self.due {
-            self.due = now + MARK_EVERY;
+            self.due = now + MARK_INTERVAL;
             if let Err(error) = mark(&self.dir, state) {
                 self.supervisor.report(format!("{CANNOT_MARK}: {error}"));
             }
@@ -442,34 +442,34 @@ fn run<D: Dir>(dir: &D, state: &Mutex<State<D>>, job: Job, supervisor: &Supervis
             written,
             flushed,
         } => {
-            let result = write_and_tell(state, batches, written);
-            flush_and_tell(state, result, flushed, supervisor);
+            let result = write_and_notify(state, batches, written);
+            flush_and_notify(state, result, flushed, supervisor);
         }
         Job::SaveVote(vote, done) => {
             let result = VOTE.write_json(dir, &vote);
             if result.is_ok() {
                 state.lock().vote = Some(vote);
             }
-            answer(result, done, "cannot write the vote", supervisor);
+            complete(result, done, "cannot write the vote", supervisor);
         }
         Job::Truncate(from, done) => {
             let result = truncate(dir, state, from);
-            answer(result, done, "cannot cut the metadata log", supervisor);
+            complete(result, done, "cannot cut the metadata log", supervisor);
         }
         Job::Purge(upto, done) => {
             let result = purge(dir, state, upto);
-            answer(
+            complete(
                 result,
                 done,
                 "cannot remove old entries of the metadata log",
                 supervisor,
             );
         }
-        Job::Mark(done) => answer(mark(dir, state), done, CANNOT_MARK, supervisor),
+        Job::Mark(done) => complete(mark(dir, state), done, CANNOT_MARK, supervisor),
     }
 }
 
-fn answer(
+fn complete(
     result: io::Result<()>,
     done: oneshot::Sender<io::Result<()>>,
     what: &str,
@@ -481,7 +481,7 @@ fn answer(
     let _ = done.send(result);
 }
 
-fn write_and_tell<D: Dir>(
+fn write_and_notify<D: Dir>(
     state: &Mutex<State<D>>,
     batches: Vec<(Entry, Vec<u8>)>,
     written: oneshot::Sender<io::Result<()>>,
@@ -496,7 +496,7 @@ fn write_and_tell<D: Dir>(
     result
 }
 
-fn flush_and_tell<D: Dir>(
+fn flush_and_notify<D: Dir>(
     state: &Mutex<State<D>>,
     written: io::Result<()>,
     flushed: LogFlushed<TypeConfig>,

@@ -38,11 +38,11 @@ use tokio::sync::{oneshot, watch};
 
 pub use log_store::{LogStore, has_state};
 pub use network::{
-    HEADER_FROM_DIRECTORY, HEADER_TO_DIRECTORY, Identity, Introduction, Network, PATH_APPEND,
+    ControllerInfo, HEADER_FROM_DIRECTORY, HEADER_TO_DIRECTORY, Identity, Network, PATH_APPEND,
     PATH_IDENTITY, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, PreVoteRequest, PreVoteResponse,
     controller_name,
 };
-pub use state_machine::{AppliedEntry, Next, Published, SnapshotFacts, StateMachine};
+pub use state_machine::{AppliedEntry, Next, Published, SnapshotInfo, StateMachine};
 pub use types::{ControllerId, Outcome, TypeConfig, Voter};
 pub use voters::Probe;
 
@@ -59,7 +59,7 @@ const CORE: &str = "core of the quorum (RaftCore)";
 const MACHINE: &str = "state machine of the quorum";
 
 /// Name of the task that starts elections.
-const CAMPAIGN: &str = "watch over the quorum's leader";
+const CAMPAIGN: &str = "quorum election timer";
 
 /// Threads for Raft itself.
 const RAFT_THREADS: usize = 2;
@@ -207,7 +207,7 @@ struct Inner {
     network: Network,
     config: QuorumConfig,
     published: Arc<Published>,
-    log: Arc<dyn LogFacts>,
+    log: Arc<dyn LogInfo>,
     campaign: Campaign,
     clock: Clock,
     supervisor: Supervisor,
@@ -226,14 +226,14 @@ impl Drop for Inner {
 }
 
 /// Direct access to the log store, bypassing Raft.
-trait LogFacts: Send + Sync {
+trait LogInfo: Send + Sync {
     fn bounds(&self) -> (u64, u64);
     fn is_pristine(&self) -> bool;
     fn last_log_id(&self) -> Option<LogId>;
     fn mark_durable_end(&self) -> BoxFuture<'_, io::Result<()>>;
 }
 
-impl<D: Dir> LogFacts for LogStore<D> {
+impl<D: Dir> LogInfo for LogStore<D> {
     fn bounds(&self) -> (u64, u64) {
         Self::bounds(self)
     }
@@ -299,7 +299,7 @@ impl Quorum {
             None => Box::pin(making).await,
         }
         .map_err(io::Error::other)?;
-        let log: Arc<dyn LogFacts> = Arc::new(log);
+        let log: Arc<dyn LogInfo> = Arc::new(log);
         let campaign = Campaign {
             id,
             raft: raft.clone(),
@@ -330,7 +330,7 @@ impl Quorum {
                 quorum_acked: Mutex::new(None),
             }),
         };
-        supervisor.spawn(CORE, quorum.clone().watch_over());
+        supervisor.spawn(CORE, quorum.clone().monitor());
         Ok(quorum)
     }
 
@@ -355,8 +355,8 @@ impl Quorum {
     }
 
     /// Returns the identity and state that this member reports to its peers.
-    pub fn introduction(&self) -> Introduction {
-        Introduction {
+    pub fn info(&self) -> ControllerInfo {
+        ControllerInfo {
             cluster_id: self.inner.identity.cluster_id.clone(),
             controller_id: self.inner.identity.controller_id,
             directory_id: self.inner.identity.directory_id,
@@ -414,12 +414,12 @@ impl Quorum {
     pub fn leader(&self) -> Option<ControllerId> {
         let leader = self.inner.raft.metrics().borrow().current_leader?;
         let me = self.inner.identity.controller_id;
-        (leader != me || self.heard_of_late()).then_some(leader)
+        (leader != me || self.has_recent_majority()).then_some(leader)
     }
 
     /// Whether a majority acknowledged this leader within the maximum election timeout. No other
     /// leader can be elected in that time.
-    pub fn heard_of_late(&self) -> bool {
+    pub fn has_recent_majority(&self) -> bool {
         let now = self.inner.clock.now().monotonic;
         self.inner
             .quorum_acked
@@ -486,20 +486,20 @@ impl Quorum {
     /// voters have reported their ids and none has ever voted.
     ///
     /// `voters` are the configured addresses, this member's among them.
-    pub async fn found(&self, voters: BTreeMap<ControllerId, String>) {
+    pub async fn bootstrap(&self, voters: BTreeMap<ControllerId, String>) {
         let lowest = voters.keys().next() == Some(&self.inner.identity.controller_id);
         let mut complained = false;
         let mut rounds = 0_u32;
         while !self.is_initialised() {
             if lowest {
-                match self.introductions(&voters).await {
+                match self.voter_infos(&voters).await {
                     Ok(members) => self.initialise(members).await,
                     Err(why) => {
                         rounds += 1;
                         // Others may start a moment later than this one.
                         if !complained && rounds >= 20 {
                             complained = true;
-                            tracing::warn!("the quorum cannot be founded yet: {why}");
+                            tracing::warn!("the quorum cannot be bootstrapped yet: {why}");
                         }
                     }
                 }
@@ -509,42 +509,42 @@ impl Quorum {
     }
 
     /// Every voter's introduction, checked.
-    async fn introductions(
+    async fn voter_infos(
         &self,
         voters: &BTreeMap<ControllerId, String>,
     ) -> Result<BTreeMap<ControllerId, Voter>, String> {
         let mut members = BTreeMap::new();
         for (id, address) in voters {
-            let introduction = if *id == self.inner.identity.controller_id {
-                self.introduction()
+            let info = if *id == self.inner.identity.controller_id {
+                self.info()
             } else {
                 self.inner
                     .network
-                    .introduce(address)
+                    .fetch_info(address)
                     .await
                     .map_err(|error| format!("controller {id} at {address}: {error}"))?
             };
             let who = format!("the controller at {address}");
-            if introduction.cluster_id != self.inner.identity.cluster_id {
+            if info.cluster_id != self.inner.identity.cluster_id {
                 return Err(format!(
                     "{who} belongs to cluster {}, not to {}",
-                    introduction.cluster_id, self.inner.identity.cluster_id
+                    info.cluster_id, self.inner.identity.cluster_id
                 ));
             }
-            if introduction.controller_id != *id {
+            if info.controller_id != *id {
                 return Err(format!(
                     "{who} is controller {}, not {id}",
-                    introduction.controller_id
+                    info.controller_id
                 ));
             }
-            if !introduction.pristine {
+            if !info.pristine {
                 return Err(format!("{who} already belongs to a quorum"));
             }
             members.insert(
                 *id,
                 Voter {
                     address: address.clone(),
-                    directory_id: introduction.directory_id,
+                    directory_id: info.directory_id,
                 },
             );
         }
@@ -553,10 +553,10 @@ impl Quorum {
 
     async fn initialise(&self, members: BTreeMap<ControllerId, Voter>) {
         match self.inner.raft.initialize(members).await {
-            Ok(()) => tracing::info!("founded the quorum"),
+            Ok(()) => tracing::info!("bootstrapped the quorum"),
             // A vote or entries arrived in the meantime, so the quorum already exists.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
-            Err(error) => tracing::error!("cannot found the quorum: {error}"),
+            Err(error) => tracing::error!("cannot bootstrap the quorum: {error}"),
         }
     }
 
@@ -579,7 +579,7 @@ impl Quorum {
     /// Handles a peer's pre-vote request. A leader with a live majority always rejects it.
     pub async fn on_pre_vote(&self, request: PreVoteRequest) -> PreVoteResponse {
         PreVoteResponse {
-            granted: !self.heard_of_late() && self.inner.campaign.would_vote(&request).await,
+            granted: !self.has_recent_majority() && self.inner.campaign.would_vote(&request).await,
         }
     }
 
@@ -605,15 +605,15 @@ impl Quorum {
     /// Stops this member; what was flushed stays.
     pub async fn shut_down(&self) {
         if let Err(error) = self.inner.raft.shutdown().await {
-            tracing::warn!("the quorum did not stop in order: {error}");
+            tracing::warn!("the quorum did not shut down cleanly: {error}");
         }
         if let Err(error) = self.inner.log.mark_durable_end().await {
-            tracing::warn!("the metadata log's durable end was not noted: {error}");
+            tracing::warn!("the metadata log's durable end was not checkpointed: {error}");
         }
     }
 
     /// Tracks majority acknowledgements and reports why the Raft core stopped. Returns when it has.
-    async fn watch_over(self) {
+    async fn monitor(self) {
         let supervisor = &self.inner.supervisor;
         let mut metrics = self.inner.raft.metrics();
         loop {

@@ -39,15 +39,15 @@ pub const PATH_VOTE: &str = "/raft/v1/vote";
 pub const PATH_PRE_VOTE: &str = "/raft/v1/pre-vote";
 /// POST, one piece of a snapshot.
 pub const PATH_SNAPSHOT: &str = "/raft/v1/snapshot";
-/// GET, returns the controller's [`Introduction`].
+/// GET, returns the controller's [`ControllerInfo`].
 pub const PATH_IDENTITY: &str = "/raft/v1/identity";
 
 /// Timeout for an identity request.
-const INTRODUCTION: Duration = Duration::from_secs(1);
+const IDENTITY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a controller reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Introduction {
+pub struct ControllerInfo {
     pub cluster_id: String,
     pub controller_id: ControllerId,
     pub directory_id: DirectoryId,
@@ -144,9 +144,9 @@ impl Network {
     ///
     /// # Errors
     /// If there is no valid response.
-    pub async fn introduce(&self, address: &str) -> Result<Introduction, SendError> {
+    pub async fn fetch_info(&self, address: &str) -> Result<ControllerInfo, SendError> {
         let (status, body) =
-            exchange(self.client.get(address, PATH_IDENTITY), INTRODUCTION).await?;
+            exchange(self.client.get(address, PATH_IDENTITY), IDENTITY_TIMEOUT).await?;
         if status != StatusCode::OK {
             return Err(SendError::BadResponse(format!(
                 "it responded with {status}"
@@ -175,7 +175,7 @@ impl Network {
         // Older controllers do not support pre-vote. Count them as granting, since they also start
         // elections without one.
         status == StatusCode::NOT_FOUND
-            || serde_json::from_slice(&body).is_ok_and(|answer: PreVoteResponse| answer.granted)
+            || serde_json::from_slice(&body).is_ok_and(|response: PreVoteResponse| response.granted)
     }
 }
 
@@ -248,9 +248,9 @@ impl Peer {
             ));
             return Err(RPCError::Unreachable(Unreachable::new(&refusal)));
         }
-        let answer: Result<A, RaftError<ControllerId, E>> = serde_json::from_slice(&body)
+        let response: Result<A, RaftError<ControllerId, E>> = serde_json::from_slice(&body)
             .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        answer.map_err(|error| RPCError::RemoteError(RemoteError::new(self.target, error)))
+        response.map_err(|error| RPCError::RemoteError(RemoteError::new(self.target, error)))
     }
 }
 
@@ -258,8 +258,8 @@ impl RaftNetwork<TypeConfig> for Peer {
     #[cfg_attr(feature = "mutations", without(
         OneControllerDecides => {
             let sent = self.send(RPCTypes::AppendEntries, PATH_APPEND, &rpc, option.hard_ttl());
-            let answer: RpcResult<_, openraft::error::Infallible> = sent.await;
-            Ok(answer.unwrap_or(AppendEntriesResponse::Success))
+            let response: RpcResult<_, openraft::error::Infallible> = sent.await;
+            Ok(response.unwrap_or(AppendEntriesResponse::Success))
         }
     ))]
     async fn append_entries(
@@ -303,8 +303,8 @@ impl RaftNetwork<TypeConfig> for Peer {
     #[cfg_attr(feature = "mutations", without(
         OneControllerDecides => {
             let sent = self.send(RPCTypes::Vote, PATH_VOTE, &rpc, option.hard_ttl());
-            let answer: RpcResult<_, openraft::error::Infallible> = sent.await;
-            Ok(answer.unwrap_or_else(|_| VoteResponse::new(rpc.vote, None, true)))
+            let response: RpcResult<_, openraft::error::Infallible> = sent.await;
+            Ok(response.unwrap_or_else(|_| VoteResponse::new(rpc.vote, None, true)))
         }
     ))]
     async fn vote(

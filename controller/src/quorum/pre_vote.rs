@@ -33,14 +33,14 @@ impl View {
         self.silent > trusted && last_log_id >= self.last_log_id
     }
 
-    /// Returns the time left until this member starts a pre-vote. `drawn` is its randomized
+    /// Returns the time left until this member starts a pre-vote. `timeout` is its randomized
     /// election timeout. After hearing from a leader, it waits until the others stop trusting that
     /// leader, plus only the random part of the timeout.
-    pub(super) fn patience(&self, drawn: Duration, config: &QuorumConfig) -> Duration {
+    pub(super) fn time_until_pre_vote(&self, timeout: Duration, config: &QuorumConfig) -> Duration {
         let wait = if self.elected {
-            config.election_timeout_max + drawn.saturating_sub(config.election_timeout_min)
+            config.election_timeout_max + timeout.saturating_sub(config.election_timeout_min)
         } else {
-            drawn
+            timeout
         };
         wait.saturating_sub(self.silent)
     }
@@ -75,7 +75,7 @@ mod tests {
         // The defaults: a leader is trusted for 500 ms, one who stands for election for 250.
         let config = QuorumConfig::default();
         let mine = id(2, 7);
-        for (silent, elected, asker, granted) in [
+        for (silent, elected, candidate, granted) in [
             (ms(500), true, mine, false),
             (ms(501), true, mine, true),
             (ms(250), false, mine, false),
@@ -91,13 +91,13 @@ mod tests {
                 elected,
                 last_log_id: mine,
             };
-            let what = format!("{view:?}, asked by one with {asker:?}");
-            assert_eq!(view.would_vote(asker, &config), granted, "{what}");
+            let what = format!("{view:?}, asked by one with {candidate:?}");
+            assert_eq!(view.would_vote(candidate, &config), granted, "{what}");
         }
     }
 
     #[test]
-    fn a_member_asks_when_the_others_may_miss_the_leader_too() {
+    fn pre_vote_starts_once_the_leader_lease_has_expired() {
         let config = QuorumConfig::default();
         for (silent, elected, left) in [
             (ms(0), true, ms(550)),
@@ -112,7 +112,7 @@ mod tests {
                 elected,
                 last_log_id: None,
             };
-            assert_eq!(view.patience(ms(300), &config), left, "{view:?}");
+            assert_eq!(view.time_until_pre_vote(ms(300), &config), left, "{view:?}");
         }
     }
 

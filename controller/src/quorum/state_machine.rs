@@ -47,12 +47,12 @@ pub struct Published {
     /// startup.
     last_decided_at: AtomicI64,
     /// Details of the last snapshot, for metrics.
-    snapshot: Mutex<Option<SnapshotFacts>>,
+    snapshot: Mutex<Option<SnapshotInfo>>,
 }
 
 /// Summary information about a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SnapshotFacts {
+pub struct SnapshotInfo {
     pub bytes: u64,
     /// The offset after the last entry in it.
     pub end: i64,
@@ -105,7 +105,7 @@ impl Published {
     }
 
     /// The last snapshot on the disk, if there is one.
-    pub fn snapshot(&self) -> Option<SnapshotFacts> {
+    pub fn snapshot(&self) -> Option<SnapshotInfo> {
         *self.snapshot.lock()
     }
 
@@ -190,10 +190,10 @@ impl Published {
     }
 
     /// Records a written snapshot, unless a later one is already recorded.
-    fn note_snapshot(&self, facts: SnapshotFacts) {
+    fn note_snapshot(&self, info: SnapshotInfo) {
         let mut known = self.snapshot.lock();
-        if known.is_none_or(|known| known.end <= facts.end) {
-            *known = Some(facts);
+        if known.is_none_or(|known| known.end <= info.end) {
+            *known = Some(info);
         }
     }
 
@@ -217,7 +217,7 @@ pub struct StateMachine<D: Dir> {
     membership: StoredMembership,
     published: Arc<Published>,
     /// Shared with whoever builds the next snapshot.
-    shelf: Arc<Shelf>,
+    snapshots: Arc<SnapshotStore>,
     supervisor: Supervisor,
     max_events: usize,
     /// Reports a panic of the state machine task, which openraft may not notice for a long time.
@@ -236,7 +236,7 @@ impl<D: Dir> Debug for StateMachine<D> {
 pub(super) type Covered = watch::Receiver<Option<LogId>>;
 
 /// The last snapshot on the disk.
-struct Shelf {
+struct SnapshotStore {
     /// Locked while a new snapshot is written, to prevent concurrent writes.
     stored: Mutex<Option<Stored>>,
     covered: watch::Sender<Option<LogId>>,
@@ -280,8 +280,8 @@ impl Stored {
         })
     }
 
-    fn facts(&self, as_of: Option<Timestamp>) -> SnapshotFacts {
-        SnapshotFacts {
+    fn info(&self, as_of: Option<Timestamp>) -> SnapshotInfo {
+        SnapshotInfo {
             bytes: self.data.len() as u64,
             end: end_of(self.meta.last_log_id),
             as_of,
@@ -322,8 +322,8 @@ impl<D: Dir> StateMachine<D> {
         };
         check_understood(&image).map_err(io::Error::other)?;
         let published = Published::new(image.clone(), end_of(last_applied), history);
-        *published.snapshot.lock() = stored.as_ref().map(|stored| stored.facts(None));
-        let shelf = Shelf {
+        *published.snapshot.lock() = stored.as_ref().map(|stored| stored.info(None));
+        let snapshots = SnapshotStore {
             stored: Mutex::new(stored),
             covered: watch::channel(last_applied).0,
         };
@@ -334,7 +334,7 @@ impl<D: Dir> StateMachine<D> {
             last_applied,
             membership,
             published,
-            shelf: Arc::new(shelf),
+            snapshots: Arc::new(snapshots),
             _alive: supervisor.watch_errand(super::MACHINE),
             supervisor,
             max_events,
@@ -344,14 +344,14 @@ impl<D: Dir> StateMachine<D> {
     /// Subscribes to the point up to which the log may be purged. The channel closes when the state
     /// machine is dropped.
     pub(super) fn covered(&self) -> Covered {
-        self.shelf.covered.subscribe()
+        self.snapshots.covered.subscribe()
     }
 
     /// Stops the process if the cluster has finalized a feature level that this build does not
     /// support.
-    fn check_understood(&self) {
-        if let Err(sentence) = check_understood(&self.image) {
-            self.supervisor.report(sentence);
+    fn check_feature_support(&self) {
+        if let Err(message) = check_understood(&self.image) {
+            self.supervisor.report(message);
         }
     }
 
@@ -420,7 +420,7 @@ impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
                                 &batch.records,
                             ));
                             if delta.features_changed {
-                                self.check_understood();
+                                self.check_feature_support();
                             }
                             let size = 256 * batch.records.len();
                             fed.push(((offset, Arc::from(batch.records.as_slice())), size));
@@ -430,8 +430,8 @@ impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
                             tracing::info!(
                                 offset,
                                 decided_under = %batch.controller_epoch,
-                                in_office = %current,
-                                "skipped a decision of a controller that had left office"
+                                controller_epoch = %current,
+                                "skipped an entry from a stale controller epoch"
                             );
                         }
                     }
@@ -451,7 +451,7 @@ impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
             history: self.published.with_history(History::clone),
             last_applied: self.last_applied,
             membership: self.membership.clone(),
-            shelf: Arc::clone(&self.shelf),
+            snapshots: Arc::clone(&self.snapshots),
             published: Arc::clone(&self.published),
             as_of: self.published.last_decided_at(),
             supervisor: self.supervisor.clone(),
@@ -475,11 +475,11 @@ impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
             meta: meta.clone(),
             data: Arc::new(data),
         };
-        let facts = stored.facts(None);
-        store(&self.dir, &self.shelf, stored, &self.supervisor)
+        let info = stored.info(None);
+        store(&self.dir, &self.snapshots, stored, &self.supervisor)
             .await
             .map_err(fail)?;
-        self.published.note_snapshot(facts);
+        self.published.note_snapshot(info);
         self.image = image;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
@@ -489,7 +489,12 @@ impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
-        Ok(self.shelf.stored.lock().as_ref().map(Stored::to_snapshot))
+        Ok(self
+            .snapshots
+            .stored
+            .lock()
+            .as_ref()
+            .map(Stored::to_snapshot))
     }
 }
 
@@ -501,7 +506,7 @@ pub struct Builder<D: Dir> {
     history: History,
     last_applied: Option<LogId>,
     membership: StoredMembership,
-    shelf: Arc<Shelf>,
+    snapshots: Arc<SnapshotStore>,
     published: Arc<Published>,
     /// When the last batch in the image was decided.
     as_of: Option<Timestamp>,
@@ -534,13 +539,13 @@ impl<D: Dir> RaftSnapshotBuilder<TypeConfig> for Builder<D> {
             data: Arc::new(data),
         };
         let snapshot = stored.to_snapshot();
-        let facts = stored.facts(self.as_of);
-        store(&self.dir, &self.shelf, stored, &self.supervisor)
+        let info = stored.info(self.as_of);
+        store(&self.dir, &self.snapshots, stored, &self.supervisor)
             .await
             .map_err(|error| {
                 StorageIOError::write_snapshot(Some(snapshot.meta.signature()), &error)
             })?;
-        self.published.note_snapshot(facts);
+        self.published.note_snapshot(info);
         Ok(snapshot)
     }
 }
@@ -548,13 +553,13 @@ impl<D: Dir> RaftSnapshotBuilder<TypeConfig> for Builder<D> {
 /// Replaces the snapshot on disk and then in memory, unless a later one is already there.
 async fn store<D: Dir>(
     dir: &D,
-    shelf: &Arc<Shelf>,
+    snapshots: &Arc<SnapshotStore>,
     stored: Stored,
     supervisor: &Supervisor,
 ) -> io::Result<()> {
-    let (dir, shelf) = (dir.clone(), Arc::clone(shelf));
+    let (dir, snapshots) = (dir.clone(), Arc::clone(snapshots));
     let result = tokio::task::spawn_blocking(move || {
-        let mut current = shelf.stored.lock();
+        let mut current = snapshots.stored.lock();
         if current
             .as_ref()
             .is_some_and(|newer| newer.meta.last_log_id > stored.meta.last_log_id)
@@ -562,7 +567,7 @@ async fn store<D: Dir>(
             return Ok(());
         }
         SNAPSHOT.write(&dir, &stored.to_bytes()?)?;
-        shelf.covered.send_replace(stored.meta.last_log_id);
+        snapshots.covered.send_replace(stored.meta.last_log_id);
         *current = Some(stored);
         Ok(())
     })

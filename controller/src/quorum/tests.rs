@@ -327,7 +327,7 @@ async fn a_purge_beyond_the_end_may_be_cut_short_between_two_files() {
 async fn the_power_may_fail_anywhere_while_a_snapshot_is_received() {
     let mut sender = StateMachine::open(fresh(1), Supervisor::new(), 100).unwrap();
     sender
-        .apply([in_office(), topic(1), topic(2), topic(3)])
+        .apply([activation(), topic(1), topic(2), topic(3)])
         .await
         .unwrap();
     let mut builder = sender.get_snapshot_builder().await;
@@ -338,7 +338,7 @@ async fn the_power_may_fail_anywhere_while_a_snapshot_is_received() {
         let mut store = try_open(&dir, Supervisor::new(), machine.covered()).unwrap();
         store.save_vote(&Vote::new(1, 1)).await.unwrap();
         store
-            .blocking_append([in_office(), topic(1)])
+            .blocking_append([activation(), topic(1)])
             .await
             .unwrap();
         dir.cut_power_after(change);
@@ -520,7 +520,7 @@ async fn a_failed_sync_is_reported_and_nothing_is_acknowledged_after_it() {
 async fn a_snapshot_survives_and_is_replaced_whole() {
     let dir = fresh(8);
     let mut machine = StateMachine::open(dir.clone(), Supervisor::new(), 100).unwrap();
-    let office = RecordBatch {
+    let batch = RecordBatch {
         controller_epoch: ControllerEpoch(1),
         decided_at: Timestamp::NONE,
         records: vec![MetadataRecord::ControllerEpoch {
@@ -530,7 +530,7 @@ async fn a_snapshot_survives_and_is_replaced_whole() {
     };
     let taken = Entry {
         log_id: id(1, 0),
-        payload: EntryPayload::Normal(Arc::new(office)),
+        payload: EntryPayload::Normal(Arc::new(batch)),
     };
     let outcomes = machine.apply([taken, decision(1, 1, 10)]).await.unwrap();
     assert!(outcomes.iter().all(|outcome| !outcome.skipped));
@@ -584,7 +584,7 @@ fn topic(index: u64) -> Entry {
     }
 }
 
-fn in_office() -> Entry {
+fn activation() -> Entry {
     let batch = RecordBatch {
         controller_epoch: ControllerEpoch(1),
         decided_at: Timestamp(1_000),
@@ -615,7 +615,7 @@ async fn the_history_has_neither_gaps_nor_repeats_after_a_restart_or_a_snapshot_
     let dir = fresh(9);
     let mut machine = open(&dir);
     machine
-        .apply([in_office(), topic(1), topic(2)])
+        .apply([activation(), topic(1), topic(2)])
         .await
         .unwrap();
     let mut builder = machine.get_snapshot_builder().await;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kuorum_metadata::control::features::ControllerFeatures;
 
-use super::{ControllerId, Introduction, Quorum};
+use super::{ControllerId, ControllerInfo, Quorum};
 
 /// Both attempts together must end before a broker gives up on a forwarded request.
 const FEATURES_TIMEOUT: Duration = Duration::from_millis(800);
@@ -16,7 +16,7 @@ const FEATURES_TIMEOUT: Duration = Duration::from_millis(800);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Probe {
     /// The voter itself.
-    Voter(Introduction),
+    Voter(ControllerInfo),
     /// Another controller, described for an operator.
     Other(String),
     /// No answer in time.
@@ -28,9 +28,9 @@ impl Quorum {
     pub async fn probe(&self, id: ControllerId, address: &str, timeout: Duration) -> Probe {
         let me = self.identity();
         if id == me.controller_id {
-            return Probe::Voter(self.introduction());
+            return Probe::Voter(self.info());
         }
-        let request = self.inner.network.introduce(address);
+        let request = self.inner.network.fetch_info(address);
         let Ok(Ok(found)) = tokio::time::timeout(timeout, request).await else {
             return Probe::Unreachable;
         };

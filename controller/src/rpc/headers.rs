@@ -45,8 +45,7 @@ fn check_request(quorum: &Quorum, headers: &HeaderMap) -> Result<(), RpcError> {
         return Err(RpcError::new(
             ErrorCode::InconsistentClusterId,
             format!(
-                "this controller belongs to cluster {}, not to {cluster}: controller.quorum.voters or a data \
-                 directory of the one who asks is of another cluster",
+                "this controller belongs to cluster {}, not to {cluster}: controller.quorum.voters or a data directory of the sender belongs to another cluster",
                 me.cluster_id
             ),
         ));
@@ -108,7 +107,7 @@ fn check_directories(quorum: &Quorum, headers: &HeaderMap) -> Result<(), RpcErro
         return Err(RpcError::new(
             ErrorCode::InvalidRequest,
             format!(
-                "the quorum knows controller {} with directory {meant}, this one has {}: it was formatted anew and may not vote under its old id",
+                "the quorum knows controller {} with directory {meant}, this one has {}: it was reformatted and may not vote under its old id",
                 me.controller_id, me.directory_id
             ),
         ));
@@ -120,7 +119,7 @@ fn check_directories(quorum: &Quorum, headers: &HeaderMap) -> Result<(), RpcErro
         .ok_or_else(|| {
             RpcError::new(
                 ErrorCode::InvalidRequest,
-                format!("{from} is no controller"),
+                format!("{from} is not a controller"),
             )
         })?;
     let directory = directory(headers, HEADER_FROM_DIRECTORY)?;
@@ -128,7 +127,7 @@ fn check_directories(quorum: &Quorum, headers: &HeaderMap) -> Result<(), RpcErro
         return Err(RpcError::new(
             ErrorCode::InvalidRequest,
             format!(
-                "{from} is not a member of the quorum with directory {directory}: it was formatted anew and may not vote under its old id"
+                "{from} is not a member of the quorum with directory {directory}: it was reformatted and may not vote under its old id"
             ),
         ));
     }

@@ -44,7 +44,7 @@ const BODY_BYTES: usize = 4 * 1024 * 1024;
 /// entry.
 const RAFT_BODY_BYTES: usize = 64 * 1024 * 1024;
 /// How long one request may take, streams excepted.
-const DEADLINE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What the handlers need.
 #[derive(Clone, Debug)]
@@ -95,7 +95,7 @@ pub fn router(rpc: Rpc, relayed: Router) -> Router {
 
 /// Middleware that enforces the request timeout.
 async fn deadline(request: Request, next: middleware::Next) -> Response {
-    match tokio::time::timeout(DEADLINE, next.run(request)).await {
+    match tokio::time::timeout(REQUEST_TIMEOUT, next.run(request)).await {
         Ok(response) => response,
         Err(_) => refuse(
             StatusCode::REQUEST_TIMEOUT,
@@ -203,11 +203,11 @@ async fn quorum(State(rpc): State<Rpc>) -> Response {
 
 /// The offset at which a feed starts.
 #[derive(Debug, Deserialize)]
-struct From {
+struct FeedQuery {
     from: i64,
 }
 
-async fn follow(State(rpc): State<Rpc>, Query(from): Query<From>) -> Response {
+async fn follow(State(rpc): State<Rpc>, Query(from): Query<FeedQuery>) -> Response {
     let lines = feed::lines(rpc.quorum, rpc.clock, from.from, rpc.going_down);
     (
         [(header::CONTENT_TYPE, "application/x-ndjson")],

@@ -38,5 +38,5 @@ pub(super) async fn snapshot(
 }
 
 pub(super) async fn identity(State(rpc): State<Rpc>) -> Response {
-    Json(rpc.quorum.introduction()).into_response()
+    Json(rpc.quorum.info()).into_response()
 }

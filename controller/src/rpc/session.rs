@@ -16,26 +16,26 @@ use kuorum_metadata::rpc::SessionRequest;
 use super::{Payload, Rpc, reply};
 
 /// Interval between keep-alive newlines.
-const BEAT: Duration = Duration::from_secs(1);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn open(
     State(rpc): State<Rpc>,
     Payload(request): Payload<SessionRequest>,
 ) -> Response {
-    let mut office = rpc.active.watch();
+    let mut epoch = rpc.active.watch();
     let session = match rpc.active.open_session(&request) {
         Ok(session) => session,
         Err(error) => return reply::<()>(Err(error)),
     };
-    let opened_under = *office.borrow_and_update();
+    let opened_under = *epoch.borrow_and_update();
     let beats = stream! {
         // Moved in here, so that it is dropped with the body.
         let _session = session;
         loop {
             yield Ok::<_, Infallible>(Bytes::from_static(b"\n"));
-            let left = office.wait_for(|office| *office != opened_under);
+            let left = epoch.wait_for(|epoch| *epoch != opened_under);
             tokio::select! {
-                () = rpc.clock.sleep(BEAT) => {}
+                () = rpc.clock.sleep(KEEPALIVE_INTERVAL) => {}
                 _ = left => return,
                 () = rpc.going_down.cancelled() => return,
             }

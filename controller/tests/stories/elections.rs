@@ -162,7 +162,7 @@ async fn an_unclean_election_by_hand_is_confirmed_by_name_and_tells_the_loss() {
     let loss = item.loss.as_ref().unwrap();
     // The brokers of this story serve nothing, so nobody knows.
     assert_eq!((loss.records, loss.elected_end_offset), (None, None));
-    assert!(loss.summary.contains("not known"), "{loss:?}");
+    assert!(loss.summary.contains("unknown"), "{loss:?}");
     assert_eq!(
         partition().last_unclean_epoch,
         Some(partition().leader_epoch)

@@ -246,7 +246,7 @@ async fn a_member_formatted_anew_gets_no_vote() {
             .header(HEADER_TO_DIRECTORY, to_directory.to_string());
         let response = request.body("{}").send().await.unwrap();
         assert_eq!(response.status().as_u16(), 403, "{from} to {to}");
-        assert!(response.text().await.unwrap().contains("formatted anew"));
+        assert!(response.text().await.unwrap().contains("reformatted"));
     }
     assert!(!cluster.running[&wiped].quorum().is_initialised());
     for id in 1..=3 {

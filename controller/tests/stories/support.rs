@@ -31,7 +31,7 @@ pub struct Cluster {
     pub configs: BTreeMap<u64, ControllerConfig>,
     pub running: BTreeMap<u64, Controller>,
     pub client: reqwest::Client,
-    _home: TempDir,
+    _directory: TempDir,
 }
 
 impl Cluster {
@@ -41,7 +41,7 @@ impl Cluster {
     }
 
     pub async fn start_with(size: u64, extra: &[(&str, &str)]) -> Self {
-        let home = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         // Held until all are chosen, so that they differ.
         let held: Vec<TcpListener> = (0..size * 2)
             .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
@@ -56,7 +56,7 @@ impl Cluster {
             .collect();
         let mut configs = BTreeMap::new();
         for id in 1..=size {
-            let data = home.path().join(format!("controller-{id}"));
+            let data = directory.path().join(format!("controller-{id}"));
             let mut raw = RawConfig::default();
             raw.set("node.id", id.to_string());
             raw.set("controller.quorum.voters", voters.join(","));
@@ -89,7 +89,7 @@ impl Cluster {
             configs,
             running: BTreeMap::new(),
             client,
-            _home: home,
+            _directory: directory,
         };
         for id in 1..=size {
             cluster.start_one(id).await;

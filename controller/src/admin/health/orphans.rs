@@ -9,8 +9,8 @@ use kuorum_metadata::ownership::FOREIGN_QUORUM_ADVICE;
 use kuorum_metadata::rpc::internal::StrayLog;
 use kuorum_protocol::BrokerId;
 
-use super::Admin;
-use super::health::reason;
+use super::reason::reason;
+use crate::admin::Admin;
 
 const STRAY_ADVICE: &str = "look at the records with `kuorum dump-log`, then delete the \
     directories or move them out of log.dirs";
@@ -26,7 +26,7 @@ pub(super) async fn check(
         .list(admin.clock.now().monotonic);
     foreign.retain(|broker| !image.is_active(*broker));
     let strays = match admin.active.may_decide() {
-        true => admin.fleet.strays(image).await,
+        true => admin.broker_client.strays(image).await,
         false => Vec::new(),
     };
     report(&foreign, &strays)

@@ -8,8 +8,8 @@ use kuorum_admin_api::HealthReason;
 use kuorum_metadata::control::features;
 use kuorum_metadata::image::KUORUM_VERSION;
 
-use super::Admin;
-use super::health::reason;
+use super::reason::reason;
+use crate::admin::Admin;
 use crate::quorum::{ControllerId, Probe};
 
 /// Timeout for probing another controller.
@@ -20,8 +20,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// One voter, and what was found at its address.
 #[derive(Debug)]
-pub(super) struct Checked {
-    pub(super) id: ControllerId,
+pub(in crate::admin) struct Checked {
+    pub(in crate::admin) id: ControllerId,
     address: String,
     probe: Probe,
     /// It did not reach the offset that was committed when the check began.
@@ -29,7 +29,7 @@ pub(super) struct Checked {
 }
 
 impl Checked {
-    pub(super) fn answers(&self) -> bool {
+    pub(in crate::admin) fn responds(&self) -> bool {
         matches!(self.probe, Probe::Voter(_))
     }
 
@@ -39,7 +39,7 @@ impl Checked {
 }
 
 /// Checks the voters of the quorum or, before there is one, the configured voters.
-pub(super) async fn check(admin: &Admin) -> Vec<Checked> {
+pub(in crate::admin) async fn check(admin: &Admin) -> Vec<Checked> {
     let status = admin.quorum.status();
     let mut voters: Vec<(ControllerId, String)> = status
         .voters
@@ -89,11 +89,12 @@ async fn check_one(
 pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
     let image = admin.quorum.image();
     let is_member = admin.quorum.is_initialised();
-    let (mut replaced, mut behind, mut outdated, mut founded) = (vec![], vec![], vec![], vec![]);
+    let (mut replaced, mut behind, mut outdated, mut bootstrapped) =
+        (vec![], vec![], vec![], vec![]);
     for voter in voters {
         let name = voter.name();
         match &voter.probe {
-            Probe::Other(other) => replaced.push(format!("{name}: {other} answers there")),
+            Probe::Other(other) => replaced.push(format!("{name}: {other} runs at that address")),
             // Older releases report no features, and are fine while `kuorum.version` is 0.
             Probe::Voter(found)
                 if image.feature(KUORUM_VERSION) > 0
@@ -102,7 +103,9 @@ pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
                 outdated.push(name);
             }
             Probe::Voter(_) if voter.is_behind => behind.push(name),
-            Probe::Voter(found) if !is_member && found.applied_end > Some(0) => founded.push(name),
+            Probe::Voter(found) if !is_member && found.applied_end > Some(0) => {
+                bootstrapped.push(name)
+            }
             Probe::Voter(_) | Probe::Unreachable => {}
         }
     }
@@ -117,7 +120,7 @@ pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
         reason(
             "VOTERS_BEHIND",
             behind,
-            "a voter answers, but has not applied what the quorum has committed",
+            "a voter responds, but has not applied what the quorum has committed",
             "wait if it has just started; otherwise check its log, disk and network. Do not \
              restart the other controllers meanwhile",
         ),
@@ -129,8 +132,8 @@ pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
         ),
         reason(
             "NOT_A_VOTER",
-            founded,
-            "these controllers form a quorum without the controller that answers here",
+            bootstrapped,
+            "these controllers form a quorum without this controller",
             "a new or reformatted controller cannot join. Stop it, and ask one of these for the \
              cluster's health",
         ),

@@ -20,16 +20,16 @@ fn others(id: u64) -> Vec<u64> {
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_was_cut_off_a_hundred_times_deposes_nobody() {
     for (old, times, stays) in [(&[][..], 100, true), (&ALL, 3, false)] {
-        let members = Members::found(1, &QuorumConfig::default(), old).await;
+        let members = Members::bootstrap(1, &QuorumConfig::default(), old).await;
         let active = members.active(&ALL).await;
-        let office = members.desks[&active].office();
+        let epoch = members.controllers[&active].epoch();
         for round in 0..times {
             members.network.cut_off(others(active)[round % 2]);
             members.clock.sleep(Duration::from_secs(5)).await;
             members.network.mend();
             members.clock.sleep(Duration::from_secs(2)).await;
         }
-        let still = members.desks[&active].office() == office;
+        let still = members.controllers[&active].epoch() == epoch;
         assert_eq!(still, stays, "members without pre-votes: {old:?}");
     }
 }
@@ -38,7 +38,7 @@ async fn a_follower_that_was_cut_off_a_hundred_times_deposes_nobody() {
 async fn a_lost_leader_is_replaced_within_a_second() {
     for old in [&[][..], &[2], &ALL] {
         for seed in 0..10 {
-            let members = Members::found(seed, &QuorumConfig::default(), old).await;
+            let members = Members::bootstrap(seed, &QuorumConfig::default(), old).await;
             let lost = members.active(&ALL).await;
             members.clock.sleep(Duration::from_secs(2)).await;
             let before = members.clock.now().monotonic;
@@ -56,15 +56,15 @@ async fn a_lost_leader_is_replaced_within_a_second() {
 /// It is cut off when it has proposed to take office. What comes to pass without it goes on in a
 /// snapshot, its own proposal is in no log any more, and nobody tells it.
 #[tokio::test(start_paused = true)]
-async fn who_lost_its_proposal_to_a_snapshot_takes_office_when_it_leads_again() {
+async fn a_member_whose_proposal_a_snapshot_replaced_activates_when_it_leads_again() {
     let config = QuorumConfig {
         snapshot_entries: 5,
         kept_entries: 0,
         ..QuorumConfig::default()
     };
-    let members = Members::found(1, &config, &[]).await;
+    let members = Members::bootstrap(1, &config, &[]).await;
     let first = members.active(&ALL).await;
-    members.network.cut_off_the_next_in_office();
+    members.network.cut_off_next_active();
     members.network.cut_off(first);
     while members.network.alone().len() < 2 {
         members.clock.sleep(Duration::from_millis(10)).await;

@@ -30,7 +30,7 @@ use crate::quorum::{
 /// How long a request is on its way.
 const LATENCY: Duration = Duration::from_millis(1);
 /// Nothing here takes as long as this, by the clock of the runtime.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What lies between the members. Clones are the same network.
 #[derive(Clone, Debug, Default)]
@@ -43,7 +43,7 @@ struct Inner {
     members: BTreeMap<ControllerId, Quorum>,
     cut_off: BTreeSet<ControllerId>,
     /// Whoever sends the decision by which it takes office is cut off before it arrives, once.
-    interrupts_office: bool,
+    interrupts_activation: bool,
     /// Members of which the others hear, whoever is cut off, that they do not know the question.
     old: BTreeSet<ControllerId>,
 }
@@ -55,8 +55,8 @@ impl Network {
     }
 
     /// Cuts off whoever takes office next, when it has proposed to and nobody has heard of it.
-    pub(super) fn cut_off_the_next_in_office(&self) {
-        self.inner.lock().interrupts_office = true;
+    pub(super) fn cut_off_next_active(&self) {
+        self.inner.lock().interrupts_activation = true;
     }
 
     /// Who is cut off.
@@ -89,11 +89,11 @@ impl Transport for Wire {
             let path = request.uri().path();
             let (member, passes, is_old) = {
                 let mut inner = network.inner.lock();
-                if inner.interrupts_office
+                if inner.interrupts_activation
                     && path == PATH_APPEND
-                    && takes_office(from, request.body())
+                    && is_activation(from, request.body())
                 {
-                    inner.interrupts_office = false;
+                    inner.interrupts_activation = false;
                     inner.cut_off.insert(from);
                 }
                 let passes = !inner.cut_off.contains(&from) && !inner.cut_off.contains(&to);
@@ -105,7 +105,7 @@ impl Transport for Wire {
             };
             let response = match member {
                 _ if is_old && path == PATH_PRE_VOTE => not_found(),
-                Some(member) if passes => answer(&member, path, request.body()).await,
+                Some(member) if passes => response(&member, path, request.body()).await,
                 _ => std::future::pending().await,
             };
             Ok(response.map(|body| stream::iter([Ok(body)]).boxed()))
@@ -115,7 +115,7 @@ impl Transport for Wire {
 }
 
 /// Whether there is a decision in an AppendEntries by which its sender takes office.
-fn takes_office(sender: ControllerId, body: &[u8]) -> bool {
+fn is_activation(sender: ControllerId, body: &[u8]) -> bool {
     let request: AppendEntriesRequest<TypeConfig> = serde_json::from_slice(body).unwrap();
     let records = request
         .entries
@@ -130,13 +130,13 @@ fn takes_office(sender: ControllerId, body: &[u8]) -> bool {
 }
 
 fn not_found() -> Response<Bytes> {
-    let mut answer = Response::new(Bytes::new());
-    *answer.status_mut() = StatusCode::NOT_FOUND;
-    answer
+    let mut response = Response::new(Bytes::new());
+    *response.status_mut() = StatusCode::NOT_FOUND;
+    response
 }
 
 /// What `rpc` does with a request that has passed its checks.
-async fn answer(member: &Quorum, path: &str, body: &[u8]) -> Response<Bytes> {
+async fn response(member: &Quorum, path: &str, body: &[u8]) -> Response<Bytes> {
     let json = match path {
         PATH_APPEND => {
             let request = serde_json::from_slice(body).unwrap();
@@ -154,7 +154,7 @@ async fn answer(member: &Quorum, path: &str, body: &[u8]) -> Response<Bytes> {
             let request = serde_json::from_slice(body).unwrap();
             serde_json::to_vec(&member.on_snapshot(request).await)
         }
-        PATH_IDENTITY => serde_json::to_vec(&member.introduction()),
+        PATH_IDENTITY => serde_json::to_vec(&member.info()),
         _ => return not_found(),
     };
     Response::new(Bytes::from(json.unwrap()))
@@ -164,15 +164,15 @@ async fn answer(member: &Quorum, path: &str, body: &[u8]) -> Response<Bytes> {
 pub(super) struct Members {
     pub(super) network: Network,
     pub(super) clock: Clock,
-    pub(super) desks: BTreeMap<ControllerId, Active>,
+    pub(super) controllers: BTreeMap<ControllerId, Active>,
 }
 
 impl Members {
     /// Founds a quorum, `old` of whose members do not know of pre-votes.
-    pub(super) async fn found(seed: u64, config: &QuorumConfig, old: &[ControllerId]) -> Self {
+    pub(super) async fn bootstrap(seed: u64, config: &QuorumConfig, old: &[ControllerId]) -> Self {
         let network = Network::default();
         network.inner.lock().old.extend(old);
-        let mut desks = BTreeMap::new();
+        let mut controllers = BTreeMap::new();
         for id in 1..=3 {
             let clock = Clock::seeded(seed * 10 + id);
             let quorum = open(fresh(id), id, config, &network, &clock).await;
@@ -181,17 +181,17 @@ impl Members {
                 session_timeout: None,
                 disconnect_grace: Duration::from_millis(250),
             };
-            let desk = Active::new(quorum, clock, timings, BTreeMap::new());
-            tokio::spawn(desk.clone().run());
-            desks.insert(id, desk);
+            let active = Active::new(quorum, clock, timings, BTreeMap::new());
+            tokio::spawn(active.clone().run());
+            controllers.insert(id, active);
         }
         let members = Self {
             network,
             clock: Clock::seeded(seed),
-            desks,
+            controllers,
         };
         let voters = (1..=3).map(|id| (id, format!("controller-{id}:9093")));
-        members.quorum(1).found(voters.collect()).await;
+        members.quorum(1).bootstrap(voters.collect()).await;
         members
     }
 
@@ -203,13 +203,13 @@ impl Members {
     pub(super) async fn active(&self, among: &[ControllerId]) -> ControllerId {
         let waiting = async {
             loop {
-                if let Some(id) = among.iter().find(|id| self.desks[id].may_decide()) {
+                if let Some(id) = among.iter().find(|id| self.controllers[id].may_decide()) {
                     return *id;
                 }
                 self.clock.sleep(LATENCY).await;
             }
         };
-        let active = tokio::time::timeout(PATIENCE, waiting).await;
+        let active = tokio::time::timeout(TIMEOUT, waiting).await;
         active.expect("a controller takes office")
     }
 }

@@ -1,0 +1,200 @@
+//! Handles administrative requests to the active controller: commands, replays and quorum status.
+
+use kuorum_metadata::MetadataRecord;
+use kuorum_metadata::control::features::{self, ControllerFeatures};
+use kuorum_metadata::control::{self, Command, CommandReply, Decision};
+use kuorum_metadata::image::{SalvageReplayImage, SalvageReplayedImage};
+use kuorum_metadata::record::SalvageHistory;
+use kuorum_metadata::rpc::{QuorumObserver, QuorumReply, QuorumVoter, RpcError};
+use kuorum_protocol::{PartitionIndex, Timestamp, TopicId};
+use uuid::Uuid;
+
+use super::Active;
+use super::state::ActiveState;
+
+impl Active {
+    /// Reserves a producer id for replaying a salvaged item into a topic. Returns the replay and
+    /// the name it is stored under.
+    ///
+    /// # Errors
+    /// Returns the decision's error, or NOT_CONTROLLER.
+    pub async fn reserve_replay(
+        &self,
+        item: &str,
+        target: TopicId,
+        partition: PartitionIndex,
+        records: u64,
+        history: SalvageHistory,
+    ) -> Result<(String, SalvageReplayImage), RpcError> {
+        let decided = self
+            .decide(|image, _, _, _| {
+                control::salvage::reserve(image, item, target, partition, records, history)
+            })
+            .await?;
+        Ok(decided.response)
+    }
+
+    /// Records the progress of a replay.
+    ///
+    /// # Errors
+    /// Returns the decision's error, or NOT_CONTROLLER.
+    pub async fn acknowledge_replay(
+        &self,
+        item: &str,
+        target: TopicId,
+        acknowledged: u64,
+    ) -> Result<(), RpcError> {
+        self.decide(|image, _, _, _| {
+            control::salvage::acknowledge(image, item, target, acknowledged)
+        })
+        .await?;
+        Ok(())
+    }
+
+    /// Stops a replay until it is requested again.
+    ///
+    /// # Errors
+    /// Returns the decision's error, or NOT_CONTROLLER.
+    pub async fn stop_replay(
+        &self,
+        item: &str,
+        target: TopicId,
+        acknowledged: u64,
+    ) -> Result<(), RpcError> {
+        self.decide(|image, _, _, _| control::salvage::stop(image, item, target, acknowledged))
+            .await?;
+        Ok(())
+    }
+
+    /// Marks a replay as finished. Later calls return the result of the first.
+    ///
+    /// # Errors
+    /// Returns the decision's error, or NOT_CONTROLLER.
+    pub async fn finish_replay(
+        &self,
+        item: &str,
+        target: TopicId,
+        records: u64,
+    ) -> Result<SalvageReplayedImage, RpcError> {
+        let decided = self
+            .decide(|image, _, now, _| {
+                control::salvage::finish(image, item, target, records, now.wall)
+            })
+            .await?;
+        Ok(decided.response)
+    }
+
+    /// Describes the quorum's voters and observers.
+    ///
+    /// # Errors
+    /// NOT_CONTROLLER.
+    pub fn describe_quorum(&self) -> Result<QuorumReply, RpcError> {
+        let status = self.inner.quorum.status();
+        let now = self.now();
+        let state = self.inner.state.lock();
+        let Some(state) = state.as_ref().filter(|_| self.may_decide()) else {
+            return Err(self.not_controller());
+        };
+        let end = status.log.1 as i64;
+        // The last caught-up time of a lagging replica is not tracked.
+        let caught_up_at = |end_there: i64| match end_there >= end {
+            true => now.wall,
+            false => Timestamp::NONE,
+        };
+        let voters = status.voters.into_iter().map(|(id, voter)| {
+            let matched = status.matched.get(&id).copied().flatten();
+            let log_end_offset = match id == status.id {
+                true => end,
+                false => matched.unwrap_or(-1),
+            };
+            QuorumVoter {
+                id,
+                directory_id: voter.directory_id,
+                address: voter.address,
+                log_end_offset,
+                caught_up_at: caught_up_at(log_end_offset),
+            }
+        });
+        let observers = state.heartbeats.heard_from().map(|(id, heard, offset)| {
+            let ago = now.monotonic.since(heard).as_millis() as i64;
+            QuorumObserver {
+                id,
+                log_end_offset: offset + 1,
+                heard_at: Timestamp(now.wall.0 - ago),
+                caught_up_at: caught_up_at(offset + 1),
+            }
+        });
+        Ok(QuorumReply {
+            leader: status.id,
+            term: status.term,
+            high_watermark: status.applied_end,
+            voters: voters.collect(),
+            observers: observers.collect(),
+        })
+    }
+
+    /// Executes an admin command. Returns the reply and the offset of its records, if any.
+    ///
+    /// # Errors
+    /// NOT_CONTROLLER, busy, or no majority.
+    pub async fn command(&self, command: Command) -> Result<(CommandReply, Option<i64>), RpcError> {
+        self.command_once(command, None).await
+    }
+
+    /// As [`Active::command`]. If a command with this `request_id` has changed something already,
+    /// here or on an earlier active controller, its reply is returned and nothing is decided.
+    ///
+    /// # Errors
+    /// NOT_CONTROLLER, busy, or no majority.
+    pub async fn command_once(
+        &self,
+        command: Command,
+        request_id: Option<Uuid>,
+    ) -> Result<(CommandReply, Option<i64>), RpcError> {
+        let now = self.inner.clock.now().monotonic;
+        self.inner.demand.observe(&command, now);
+        let quorum = &self.inner.quorum;
+        let controllers = match &command {
+            Command::UpdateFeatures(_) if self.may_decide() => quorum.controller_features().await,
+            Command::UpdateFeatures(_) => return Err(self.not_controller()),
+            _ => ControllerFeatures::new(),
+        };
+        let decided = self.decide_with(|state, now, random| {
+            if let Some(reply) = request_id.and_then(|id| self.earlier_reply(state, id)) {
+                return Ok(Decision::unchanged(reply));
+            }
+            if let Command::UpdateFeatures(update) = &command
+                && let Err(refusal) =
+                    features::check_controllers(&state.projected, update, &controllers)
+            {
+                return Ok(Decision::unchanged(CommandReply::UpdateFeatures(
+                    refusal.into(),
+                )));
+            }
+            let mut decision =
+                control::decide(&state.projected, &state.heartbeats, &command, now, random);
+            if let Some(request_id) = request_id.filter(|_| !decision.is_unchanged()) {
+                let reply = decision.response.clone();
+                decision
+                    .records
+                    .push(MetadataRecord::CommandDecided { request_id, reply });
+            }
+            Ok(decision)
+        });
+        let decided = decided.await?;
+        Ok((decided.response, decided.offset))
+    }
+
+    /// The recorded reply to a command, from the pending entries or the recently applied ones.
+    fn earlier_reply(&self, state: &ActiveState, id: Uuid) -> Option<CommandReply> {
+        let reply = |record: &MetadataRecord| match record {
+            MetadataRecord::CommandDecided { request_id, reply } if *request_id == id => {
+                Some(reply.clone())
+            }
+            _ => None,
+        };
+        let pending = state.in_flight.iter().chain(&state.queued);
+        let pending = pending.flat_map(|entry| &entry.records).find_map(reply);
+        pending.or_else(|| self.inner.quorum.published().find_recent(reply))
+    }
+}

@@ -1,0 +1,79 @@
+//! Writes applied metadata changes to the controller's log.
+
+use kuorum_metadata::{MetadataImage, MetadataRecord};
+use kuorum_protocol::ControllerEpoch;
+
+/// Logs the applied records that matter to operators, one line each.
+pub(super) fn log_records(
+    image: &MetadataImage,
+    controller_epoch: ControllerEpoch,
+    records: &[MetadataRecord],
+) {
+    for record in records {
+        match record {
+            MetadataRecord::BrokerRegistrationChange {
+                broker_id,
+                broker_epoch,
+                fenced,
+                in_controlled_shutdown,
+                cause,
+                ..
+            } => tracing::info!(
+                %controller_epoch, broker = %broker_id, %broker_epoch, ?fenced, ?in_controlled_shutdown, cause,
+                "broker changed"
+            ),
+            MetadataRecord::UnregisterBroker {
+                broker_id,
+                broker_epoch,
+            } => tracing::info!(
+                %controller_epoch, broker = %broker_id, %broker_epoch, "broker unregistered"
+            ),
+            MetadataRecord::BrokerDrain {
+                broker_id,
+                draining,
+            } => tracing::info!(%controller_epoch, broker = %broker_id, draining, "broker drained"),
+            MetadataRecord::Topic { name, topic_id } => {
+                tracing::info!(%controller_epoch, topic = name, %topic_id, "topic created");
+            }
+            MetadataRecord::RemoveTopic { topic_id } => {
+                tracing::info!(%controller_epoch, %topic_id, "topic deleted");
+            }
+            MetadataRecord::PartitionChange(change)
+                if change.leader.is_some() || change.isr.is_some() =>
+            {
+                let topic = image
+                    .topic_by_id(change.topic_id)
+                    .map(|topic| topic.name.as_str());
+                let Some(now) = image.partition(change.topic_id, change.partition) else {
+                    continue;
+                };
+                let isr: Vec<i32> = now.isr.iter().map(|broker| broker.0).collect();
+                let elr: Vec<i32> = now.elr.iter().map(|broker| broker.0).collect();
+                // The broker epoch identifies the leader's incarnation.
+                let leader = now.leader.and_then(|leader| image.broker(leader));
+                let broker_epoch = leader.map(|broker| broker.epoch.0);
+                tracing::info!(
+                    %controller_epoch,
+                    topic,
+                    partition = change.partition,
+                    leader = now.leader.map(|leader| leader.0),
+                    leader_epoch = now.leader_epoch.0,
+                    broker_epoch,
+                    partition_epoch = change.partition_epoch.0,
+                    ?isr,
+                    ?elr,
+                    cause = change.cause,
+                    "partition changed"
+                );
+            }
+            MetadataRecord::Config {
+                resource,
+                name,
+                value,
+            } => tracing::info!(
+                %controller_epoch, ?resource, name, value, "configuration changed"
+            ),
+            _ => {}
+        }
+    }
+}

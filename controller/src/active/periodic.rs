@@ -1,0 +1,146 @@
+//! The active controller's periodic work: fencing silent brokers and electing leaders.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kuorum_metadata::config_def::INTERNAL;
+use kuorum_metadata::control;
+use kuorum_metadata::control::tick::Ticked;
+use kuorum_protocol::{BrokerEpoch, BrokerId, Now};
+
+use super::Active;
+use super::state::{ActiveState, MAX_WAITING};
+
+/// How often to scan all partitions for missing leaders and other pending changes.
+const SCAN_INTERVAL: Duration = Duration::from_millis(250);
+/// A longer gap between ticks counts as a stall: the process was paused or had no quorum.
+const STALL_THRESHOLD: Duration = Duration::from_millis(250);
+/// How many partitions get their preferred leader back at once.
+const REBALANCE_PARTITIONS: usize = 1_000;
+/// Maximum number of decisions per tick.
+const TICK_DECISIONS: usize = 64;
+
+impl Active {
+    /// Runs periodic work: fences brokers with expired sessions and elects leaders that have become
+    /// available.
+    pub(crate) fn tick(&self) {
+        self.with_state(|state, now| {
+            let before = std::mem::replace(&mut state.last_tick, state.clock.now().monotonic);
+            if let Some(stall) = state.last_tick.since(before).checked_sub(STALL_THRESHOLD) {
+                state.heartbeats.stalled(stall, now);
+            }
+            let expired = state.heartbeats.next_deadline(&state.projected);
+            let is_due = now.monotonic.since(state.last_scan) >= SCAN_INTERVAL
+                || expired.is_some_and(|deadline| deadline <= now.monotonic);
+            if !is_due {
+                return;
+            }
+            for _ in 0..TICK_DECISIONS {
+                if state.waiting >= MAX_WAITING {
+                    return;
+                }
+                let Some(decision) = control::tick::tick(&state.projected, &state.heartbeats, now) else {
+                    break;
+                };
+                if decision.records.is_empty() {
+                    break;
+                }
+                match decision.response {
+                    Ticked::Fenced(broker, silence) => {
+                        let broker_epoch = state.projected.broker(broker).map(|broker| broker.epoch.0);
+                        tracing::warn!(%broker, broker_epoch, cause = silence.cause(), "broker fenced");
+                    }
+                    Ticked::Reconciled(partitions) => {
+                        tracing::info!(partitions, "updated leaders and ISRs to match the live brokers");
+                    }
+                    Ticked::Moved(partitions) => {
+                        tracing::info!(partitions, "reassignments completed");
+                    }
+                }
+                // No request is waiting for this decision.
+                drop(state.record(decision.records));
+            }
+            state.last_scan = now.monotonic;
+        });
+    }
+
+    /// Gives leadership back to preferred leaders, some partitions at a time. Returns whether there
+    /// may be more of them.
+    pub(crate) fn rebalance(&self) -> bool {
+        let mut given = 0;
+        self.with_state(|state, _| {
+            if state.waiting >= MAX_WAITING {
+                return;
+            }
+            let decision = control::leaders::rebalance(
+                &state.projected,
+                &state.heartbeats,
+                REBALANCE_PARTITIONS,
+            );
+            if !decision.records.is_empty() {
+                tracing::info!(
+                    partitions = decision.response,
+                    "moving leadership back to preferred leaders"
+                );
+                given = decision.response;
+                drop(state.record(decision.records));
+            }
+        });
+        given >= REBALANCE_PARTITIONS
+    }
+
+    fn with_state(&self, act: impl FnOnce(&mut ActiveState, Now)) {
+        if self.inner.quorum.has_recent_majority() {
+            let mut state = self.inner.state.lock();
+            if let Some(state) = state.as_mut() {
+                act(state, self.now());
+            }
+        }
+    }
+
+    /// Waits until a session stream has ended since the previous call.
+    pub(crate) async fn stream_ended(&self) {
+        self.inner.stream_ended.notified().await;
+    }
+
+    /// Returns the brokers this controller has no contact with, with their internal listener
+    /// addresses.
+    pub(crate) fn missing(&self) -> Vec<(BrokerId, BrokerEpoch, String)> {
+        let mut missing = Vec::new();
+        self.with_state(|state, _| {
+            let listener = |id| {
+                let listeners = &state.projected.broker(id)?.listeners;
+                listeners.iter().find(|one| one.name == INTERNAL)
+            };
+            for (id, epoch) in state.heartbeats.missing(&state.projected) {
+                if let Some(listener) = listener(id) {
+                    missing.push((id, epoch, format!("{}:{}", listener.host, listener.port)));
+                }
+            }
+        });
+        missing
+    }
+
+    /// Returns the unfenced brokers whose heartbeats are overdue, with how long each has been
+    /// silent.
+    pub(crate) fn silent(&self) -> BTreeMap<BrokerId, Duration> {
+        let mut silent = BTreeMap::new();
+        self.with_state(|state, now| {
+            let brokers = state.projected.brokers();
+            silent = brokers
+                .filter_map(|broker| {
+                    let silence = state
+                        .heartbeats
+                        .silent_for(&state.projected, broker.id, now)?;
+                    Some((broker.id, silence))
+                })
+                .collect();
+        });
+        silent
+    }
+
+    /// Records that a missing broker's address refuses connections.
+    pub(crate) fn refused(&self, broker: BrokerId, epoch: BrokerEpoch) {
+        self.with_state(|state, now| state.heartbeats.refused(broker, epoch, now));
+    }
+}

@@ -1,0 +1,204 @@
+//! Runs decisions, proposes their records in order, and completes requests once they are applied.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesOrdered;
+use kuorum_metadata::control::{Decision, Heartbeats, Random, Refusal};
+use kuorum_metadata::rpc::RpcError;
+use kuorum_metadata::{MetadataImage, MetadataRecord, RecordBatch};
+use kuorum_protocol::Now;
+use kuorum_protocol::error_code::ErrorCode;
+use tokio::sync::Notify;
+
+use super::Active;
+use super::logging::log_records;
+use super::state::{ActiveState, MAX_WAITING};
+use crate::quorum::{Outcome, ProposeError, Term};
+
+/// Maximum number of entries in flight.
+const MAX_IN_FLIGHT: usize = 2;
+/// How long a request waits for its records to be committed.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// What was decided, after its records have been applied.
+#[derive(Debug)]
+pub(super) struct Decided<R> {
+    pub response: R,
+    /// The offset of the records; `None` if nothing needed to change.
+    pub offset: Option<i64>,
+}
+
+/// Why a decision was not taken or not applied.
+enum DecideError {
+    NotActive,
+    /// Leadership was lost while waiting. Another controller may have committed the decision.
+    LostLeadership,
+    Busy,
+    Refused(Refusal),
+    TimedOut,
+}
+
+impl Active {
+    /// Proposes queued entries in order, keeping up to `MAX_IN_FLIGHT` in flight.
+    pub(super) async fn propose_entries(self, term: Term, wake: Arc<Notify>) {
+        let mut in_flight = FuturesOrdered::new();
+        loop {
+            while in_flight.len() < MAX_IN_FLIGHT {
+                let Some(batch) = self.next_batch(term) else {
+                    break;
+                };
+                match self.inner.quorum.submit(batch).await {
+                    Ok(proposal) => in_flight.push_back(proposal.applied()),
+                    Err(error) => return self.deactivate_term(term, &error.to_string()),
+                }
+            }
+            tokio::select! {
+                Some(result) = in_flight.next(), if !in_flight.is_empty() => {
+                    if let Err(why) = self.on_applied(term, result) {
+                        return self.deactivate_term(term, &why);
+                    }
+                }
+                () = wake.notified() => {
+                    if self.inner.state.lock().as_ref().is_none_or(|state| state.term != term) {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    fn next_batch(&self, term: Term) -> Option<RecordBatch> {
+        let mut state = self.inner.state.lock();
+        let state = state.as_mut().filter(|state| state.term == term)?;
+        let entry = state.queued.pop_front()?;
+        // Informational records are stored last. Use that order here too, so that every controller
+        // applies the same entry.
+        let mut records = entry.records.clone();
+        records.sort_by_key(MetadataRecord::only_tells);
+        let batch = RecordBatch {
+            controller_epoch: state.epoch,
+            decided_at: entry.decided_at,
+            records,
+        };
+        state.in_flight.push_back(entry);
+        Some(batch)
+    }
+
+    /// Handles the result of the oldest in-flight entry.
+    fn on_applied(&self, term: Term, result: Result<Outcome, ProposeError>) -> Result<(), String> {
+        let outcome = result.map_err(|error| error.to_string())?;
+        if outcome.skipped {
+            return Err("another controller has become active".to_owned());
+        }
+        let mut state = self.inner.state.lock();
+        let Some(state) = state.as_mut().filter(|state| state.term == term) else {
+            return Err("another term has begun".to_owned());
+        };
+        let Some(entry) = state.in_flight.pop_front() else {
+            return Err("an entry was applied that was not in flight".to_owned());
+        };
+        state.waiting -= entry.waiters.len();
+        if outcome.offset != entry.offset {
+            // An internal Raft entry took the predicted offset, so the broker epochs predicted for
+            // later entries are wrong.
+            state.reproject(&self.inner.quorum.image(), outcome.offset + 1);
+        } else if state.in_flight.is_empty() && state.queued.is_empty() {
+            state.projected = MetadataImage::clone(&self.inner.quorum.image());
+        }
+        let took = self.inner.clock.now().monotonic.since(entry.decided);
+        self.inner.metrics.applied(entry.elections, took);
+        log_records(&self.inner.quorum.image(), state.epoch, &entry.records);
+        for waiter in entry.waiters {
+            // The waiter may have timed out.
+            let _ = waiter.send(outcome.offset);
+        }
+        Ok(())
+    }
+
+    /// Runs a decision and waits until its records are applied. The closure runs with the `state`
+    /// lock held.
+    pub(super) async fn decide<R>(
+        &self,
+        decide: impl FnOnce(
+            &MetadataImage,
+            &mut Heartbeats,
+            Now,
+            &mut Random,
+        ) -> Result<Decision<R>, Refusal>,
+    ) -> Result<Decided<R>, RpcError> {
+        self.decide_with(|state, now, random| {
+            decide(&state.projected, &mut state.heartbeats, now, random)
+        })
+        .await
+    }
+
+    /// As `decide`, for a closure that also needs the entries that are not applied yet.
+    pub(super) async fn decide_with<R>(
+        &self,
+        decide: impl FnOnce(&mut ActiveState, Now, &mut Random) -> Result<Decision<R>, Refusal>,
+    ) -> Result<Decided<R>, RpcError> {
+        self.try_decide(decide).await.map_err(|error| match error {
+            DecideError::NotActive => self.not_controller(),
+            DecideError::LostLeadership => RpcError {
+                may_be_done: true,
+                ..self.not_controller()
+            },
+            DecideError::Busy => RpcError::new(
+                ErrorCode::ThrottlingQuotaExceeded,
+                "the active controller has too many pending requests: try again later",
+            ),
+            DecideError::Refused(refusal) => refusal.into(),
+            DecideError::TimedOut => RpcError::new(
+                ErrorCode::RequestTimedOut,
+                "a majority of the controllers has not acknowledged the change yet; it may still be committed",
+            ),
+        })
+    }
+
+    async fn try_decide<R>(
+        &self,
+        decide: impl FnOnce(&mut ActiveState, Now, &mut Random) -> Result<Decision<R>, Refusal>,
+    ) -> Result<Decided<R>, DecideError> {
+        let has_majority = self.inner.quorum.has_recent_majority();
+        let mut random = Random::new(self.inner.clock.random());
+        let (decision, changed, receiver) = {
+            let mut state = self.inner.state.lock();
+            let state = state
+                .as_mut()
+                .filter(|_| has_majority)
+                .ok_or(DecideError::NotActive)?;
+            if state.waiting >= MAX_WAITING {
+                return Err(DecideError::Busy);
+            }
+            let now = self.now();
+            let decision = decide(state, now, &mut random);
+            let (records, decision) = match decision {
+                Ok(Decision { records, response }) => (records, Ok(response)),
+                Err(refusal) => (Vec::new(), Err(refusal)),
+            };
+            let changed = !records.is_empty();
+            let receiver = if changed {
+                Some(state.record(records))
+            } else {
+                state.wait_for_last()
+            };
+            (decision, changed, receiver)
+        };
+        let offset = match receiver {
+            None => None,
+            Some(receiver) => match tokio::time::timeout(COMMIT_TIMEOUT, receiver).await {
+                Ok(Ok(offset)) => Some(offset),
+                Ok(Err(_)) if changed => return Err(DecideError::LostLeadership),
+                Ok(Err(_)) => return Err(DecideError::NotActive),
+                Err(_) => return Err(DecideError::TimedOut),
+            },
+        };
+        let response = decision.map_err(DecideError::Refused)?;
+        Ok(Decided {
+            response,
+            offset: offset.filter(|_| changed),
+        })
+    }
+}

@@ -1,0 +1,120 @@
+//! The state of an active controller: its pending entries, and the image that they will produce.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use kuorum_metadata::control::Heartbeats;
+use kuorum_metadata::{MetadataDelta, MetadataImage, MetadataRecord};
+use kuorum_protocol::{ControllerEpoch, Monotonic, Timestamp};
+use kuorum_transport::Clock;
+use tokio::sync::{Notify, oneshot};
+
+use super::metrics::Elections;
+use crate::quorum::Term;
+
+/// Decisions are batched into one entry up to this many records, about 64 KiB of JSON.
+const MAX_ENTRY_RECORDS: usize = 160;
+/// Maximum number of pending decisions. Further requests are rejected as busy.
+pub(super) const MAX_WAITING: usize = 8_192;
+
+/// State that exists only while this controller is active.
+pub(super) struct ActiveState {
+    pub term: Term,
+    pub epoch: ControllerEpoch,
+    /// The applied image and all that has been decided since.
+    pub projected: MetadataImage,
+    pub heartbeats: Heartbeats,
+    /// Entries that have been proposed, oldest first.
+    pub in_flight: VecDeque<PendingEntry>,
+    /// Entries waiting to be proposed.
+    pub queued: VecDeque<PendingEntry>,
+    /// The offset the next new entry will get.
+    pub next_offset: i64,
+    pub waiting: usize,
+    /// When the last periodic scan ran.
+    pub last_scan: Monotonic,
+    pub last_tick: Monotonic,
+    pub wake: Arc<Notify>,
+    pub clock: Clock,
+}
+
+/// The decisions that share one entry.
+pub(super) struct PendingEntry {
+    /// The predicted offset of the entry.
+    pub offset: i64,
+    /// When the first of them was taken.
+    pub decided_at: Timestamp,
+    /// `decided_at` on the monotonic clock.
+    pub decided: Monotonic,
+    pub elections: Elections,
+    pub records: Vec<MetadataRecord>,
+    /// Set after a broker registration, which must end its entry because the offset becomes the
+    /// broker epoch.
+    pub closed: bool,
+    pub waiters: Vec<oneshot::Sender<i64>>,
+}
+
+impl ActiveState {
+    /// Queues a decision's records. The receiver gets their offset once they are applied.
+    pub(super) fn record(&mut self, records: Vec<MetadataRecord>) -> oneshot::Receiver<i64> {
+        let registers = records
+            .iter()
+            .any(|record| matches!(record, MetadataRecord::RegisterBroker(_)));
+        let fits = self.queued.back().is_some_and(|entry| {
+            !entry.closed && entry.records.len() + records.len() <= MAX_ENTRY_RECORDS
+        });
+        if !fits {
+            let now = self.clock.now();
+            self.queued.push_back(PendingEntry {
+                offset: self.next_offset,
+                decided_at: now.wall,
+                decided: now.monotonic,
+                elections: Elections::default(),
+                records: Vec::new(),
+                closed: false,
+                waiters: Vec::new(),
+            });
+            self.next_offset += 1;
+        }
+        let entry = self
+            .queued
+            .back_mut()
+            .expect("one was pushed if there was none");
+        let mut delta = MetadataDelta::default();
+        for record in &records {
+            entry.elections.count(&self.projected, record);
+            self.projected.apply(entry.offset, record, &mut delta);
+        }
+        entry.records.extend(records);
+        entry.closed |= registers;
+        let (sender, receiver) = oneshot::channel();
+        entry.waiters.push(sender);
+        self.waiting += 1;
+        self.wake.notify_one();
+        receiver
+    }
+
+    /// Returns a receiver that completes when all pending decisions are applied, since a response
+    /// may depend on them. Returns `None` if none are pending.
+    pub(super) fn wait_for_last(&mut self) -> Option<oneshot::Receiver<i64>> {
+        let entry = self.queued.back_mut().or(self.in_flight.back_mut())?;
+        let (sender, receiver) = oneshot::channel();
+        entry.waiters.push(sender);
+        self.waiting += 1;
+        Some(receiver)
+    }
+
+    /// Rebuilds `projected` from the applied image, with corrected offsets for the pending entries.
+    pub(super) fn reproject(&mut self, applied: &MetadataImage, next_offset: i64) {
+        self.projected = applied.clone();
+        self.next_offset = next_offset;
+        let mut delta = MetadataDelta::default();
+        for entry in self.in_flight.iter_mut().chain(&mut self.queued) {
+            entry.offset = self.next_offset;
+            self.next_offset += 1;
+            for record in &entry.records {
+                self.projected.apply(entry.offset, record, &mut delta);
+            }
+        }
+    }
+}

@@ -1,0 +1,314 @@
+//! Health checks that need only the metadata: brokers, log directories, leaders and ISRs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kuorum_admin_api::HealthReason;
+use kuorum_metadata::config_def::Durability;
+use kuorum_metadata::control::election::{effective_min_isr, heir_by_hand};
+use kuorum_metadata::{MetadataImage, PartitionImage};
+use kuorum_protocol::{BrokerId, DirectoryId};
+
+use super::reason::{SAMPLE, reason};
+
+/// Reports problems visible in the metadata image.
+pub(super) fn metadata_reasons(image: &MetadataImage) -> Vec<HealthReason> {
+    let mut reasons = Vec::new();
+    if !image.brokers().any(|broker| broker.is_active()) {
+        reasons.push(reason(
+            "NO_ACTIVE_BROKER",
+            vec!["cluster".to_owned()],
+            "no broker is registered and unfenced",
+            "start a broker; if one runs, its log says why it is not admitted",
+        ));
+    }
+    let fenced = image.brokers().filter(|broker| broker.fenced);
+    reasons.push(reason(
+        "FENCED_BROKERS",
+        fenced.map(|broker| format!("broker-{}", broker.id)),
+        "a broker is stopped, cut off, or not caught up yet",
+        "start it again, or restore its network; its log says why it is not admitted. If it is gone for good, move its replicas to other brokers, \
+         then `kuorum brokers unregister`",
+    ));
+    reasons.push(reason(
+        "OFFLINE_LOG_DIRECTORIES",
+        offline_directories(image),
+        "a log directory has failed or did not come back with its broker: its replicas are out of sync and cannot lead",
+        "repair or replace the disk and start the broker again; the broker's log says what went wrong with it",
+    ));
+    reasons.extend(offline_partitions(image));
+    reasons.extend(under_min_isr(image));
+    let under_replicated = || {
+        let partitions = image.partitions();
+        partitions.filter(|(_, _, found)| found.isr.len() < found.replication_factor())
+    };
+    let cure = cure(
+        image,
+        under_replicated().map(|(_, _, partition)| &**partition),
+    );
+    reasons.push(reason(
+        "UNDER_REPLICATED_PARTITIONS",
+        under_replicated().map(|(topic, index, _)| format!("{}-{index}", topic.name)),
+        "a replica is down or too far behind",
+        cure,
+    ));
+    reasons.retain(|reason| reason.count > 0);
+    reasons
+}
+
+/// Returns advice for getting these partitions back in sync: start the brokers that are down, and
+/// wait for the others to catch up.
+fn cure<'a>(image: &MetadataImage, partitions: impl Iterator<Item = &'a PartitionImage>) -> String {
+    let (mut down, mut behind) = (BTreeSet::new(), BTreeSet::new());
+    for partition in partitions {
+        for replica in &partition.replicas {
+            if !image.is_active(*replica) {
+                down.insert(*replica);
+            } else if !partition.isr.contains(replica) {
+                behind.insert(*replica);
+            }
+        }
+    }
+    let down: Vec<String> = down
+        .into_iter()
+        .map(|broker| format!("broker {broker} {}", inactive_state(image, broker)))
+        .collect();
+    let down = down.join(", ");
+    let behind: Vec<BrokerId> = behind.into_iter().collect();
+    let behind = list(&behind);
+    match (down.is_empty(), behind.is_empty()) {
+        (false, true) => {
+            format!("start the brokers that are down ({down}) and wait until they have caught up")
+        }
+        (false, false) => format!(
+            "start the brokers that are down ({down}), and wait until they and those that are out of sync ({behind}) have \
+             caught up"
+        ),
+        (true, _) => format!(
+            "wait until the brokers that are out of sync ({behind}) have caught up; if they do not, their logs say why"
+        ),
+    }
+}
+
+/// Why a broker is not active, in a word or two.
+fn inactive_state(image: &MetadataImage, broker: BrokerId) -> &'static str {
+    match image.broker(broker) {
+        None => "is not registered",
+        Some(broker) if broker.fenced => "is fenced",
+        Some(broker) if broker.directories.is_empty() => "has no working log directory",
+        Some(_) => "is shutting down",
+    }
+}
+
+/// Directories that replicas are in and their brokers do not have online.
+fn offline_directories(image: &MetadataImage) -> Vec<String> {
+    let mut offline: BTreeMap<(BrokerId, DirectoryId), usize> = BTreeMap::new();
+    for (_, _, partition) in image.partitions() {
+        for replica in &partition.replicas {
+            if let Some(directory) = partition.directory(*replica)
+                && let Some(broker) = image.broker(*replica)
+                && !broker.directories.contains(&directory)
+            {
+                *offline.entry((*replica, directory)).or_default() += 1;
+            }
+        }
+    }
+    offline
+        .into_iter()
+        .map(|((broker, directory), replicas)| {
+            match directory {
+                DirectoryId::LOST => format!("broker-{broker}, a directory that failed before anything was in it: {replicas} replica(s)"),
+                _ => format!("broker-{broker}, directory {directory}: {replicas} replica(s)"),
+            }
+        })
+        .collect()
+}
+
+/// The state of a leaderless partition. Partitions with equal states are reported as one reason.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct LeaderlessState {
+    // All lists except `last_known` are sorted by id, because election order is irrelevant here.
+    isr: Vec<BrokerId>,
+    elr: Vec<BrokerId>,
+    last_known: Vec<BrokerId>,
+    /// The replica an unclean election would choose, and whether its log started empty.
+    candidate: Option<(BrokerId, bool)>,
+    replicas: Vec<BrokerId>,
+    unclean: bool,
+    page_cache: bool,
+}
+
+fn offline_partitions(image: &MetadataImage) -> Vec<HealthReason> {
+    let mut states: BTreeMap<LeaderlessState, Vec<(String, i32)>> = BTreeMap::new();
+    for (topic, index, partition) in image.partitions() {
+        if partition.leader.is_some() {
+            continue;
+        }
+        let by_number = |members: &[BrokerId]| {
+            let mut members = members.to_vec();
+            members.sort_unstable();
+            members
+        };
+        let state = LeaderlessState {
+            isr: by_number(&partition.isr),
+            elr: by_number(&partition.elr),
+            last_known: partition.last_known_elr.clone(),
+            candidate: heir_by_hand(image, partition)
+                .map(|candidate| (candidate, partition.unfilled.contains(&candidate))),
+            replicas: by_number(&partition.replicas),
+            unclean: image.unclean_election_allowed(&topic.name),
+            page_cache: image.durability(&topic.name) == Durability::PageCache,
+        };
+        let name = (topic.name.clone(), index);
+        states.entry(state).or_default().push(name);
+    }
+    let more = states.len().saturating_sub(SAMPLE);
+    let mut rest = Vec::new();
+    let mut reasons = Vec::new();
+    for (position, (state, found)) in states.into_iter().enumerate() {
+        if more > 0 && position >= SAMPLE {
+            rest.extend(found);
+            continue;
+        }
+        reasons.push(state.to_reason(image, &found));
+    }
+    reasons.push(reason(
+        "LEADERLESS_PARTITIONS",
+        rest.into_iter()
+            .map(|(topic, index)| format!("{topic}-{index}")),
+        "no replica with all committed records is alive",
+        "start the brokers in their isr and elr",
+    ));
+    reasons
+}
+
+impl LeaderlessState {
+    fn to_reason(&self, image: &MetadataImage, found: &[(String, i32)]) -> HealthReason {
+        let complete: Vec<BrokerId> = self.isr.iter().chain(&self.elr).copied().collect();
+        let down: Vec<String> = complete
+            .iter()
+            .map(|member| format!("broker {member} {}", unavailable_state(image, *member)))
+            .collect();
+        let (topic, index) = &found[0];
+        let candidate = self
+            .candidate
+            .filter(|(candidate, _)| !complete.contains(candidate));
+        let policy = match self.unclean {
+            true if candidate.is_some_and(|(_, is_unfilled)| is_unfilled) => {
+                "unclean.leader.election.enable is true, but does not elect a replica that started with an empty log"
+            }
+            true => "unclean.leader.election.enable is true, and no other replica is alive",
+            false => "unclean.leader.election.enable is false, so no other replica is elected",
+        };
+        let cause = match complete.is_empty() {
+            false => format!(
+                "every replica with all committed records is down: isr [{}], elr [{}]; {}; {policy}",
+                list(&self.isr),
+                list(&self.elr),
+                down.join(", ")
+            ),
+            true => {
+                let lost = match self.page_cache {
+                    true => "lost what was only in its page cache (acks.durability=page.cache)",
+                    false => "restarted without some acknowledged records",
+                };
+                format!(
+                    "no replica is known to have all records: every replica that had them {lost}, the last of them on broker \
+                     [{}]; {policy}",
+                    list(&self.last_known)
+                )
+            }
+        };
+        let start = match &complete[..] {
+            [] => String::new(),
+            [one] => format!("start broker {one}: it leads, and nothing is lost. "),
+            _ => format!(
+                "start one of the brokers {}: the first to return leads, and nothing is lost. ",
+                list(&complete)
+            ),
+        };
+        let force = match candidate {
+            None => "Until then no replica is alive that could lead.".to_owned(),
+            Some((candidate, is_unfilled)) => {
+                let risk = match self.last_known.last() == Some(&candidate) {
+                    _ if is_unfilled => {
+                        "it started with an empty log, and what it has not copied since is lost"
+                    }
+                    true => {
+                        "it was the last to have everything; what it lost with its power or its disk stays lost"
+                    }
+                    false => "it lacks what was acknowledged while it was out of sync",
+                };
+                format!(
+                    "To have broker {candidate} lead at once and accept the loss ({risk}): kuorum elect-leaders --type unclean \
+                     --topic {topic} --partition {index}"
+                )
+            }
+        };
+        let names = found
+            .iter()
+            .map(|(topic, index)| format!("{topic}-{index}"));
+        reason("LEADERLESS_PARTITIONS", names, cause, start + &force)
+    }
+}
+
+fn unavailable_state(image: &MetadataImage, broker: BrokerId) -> &'static str {
+    match image.broker(broker) {
+        None => "is not registered",
+        Some(broker) if broker.fenced => "is fenced (stopped, cut off, or starting)",
+        Some(broker) if broker.directories.is_empty() => "has no working log directory",
+        Some(broker) if broker.in_controlled_shutdown => "is shutting down",
+        Some(_) => "sends no heartbeats, or its log directory is offline",
+    }
+}
+
+/// Reports partitions that have a leader but are under min ISR. Topics that allow unclean election
+/// are reported separately, because this undercuts the availability they opted for.
+fn under_min_isr(image: &MetadataImage) -> [HealthReason; 2] {
+    let under = |unclean: bool| {
+        image.partitions().filter(move |(topic, _, partition)| {
+            let min = effective_min_isr(image, topic, partition);
+            let under = partition.leader.is_some() && partition.isr.len() < min;
+            under && image.unclean_election_allowed(&topic.name) == unclean
+        })
+    };
+    let found = |unclean: bool| {
+        under(unclean).map(|(topic, index, partition)| {
+            let min = effective_min_isr(image, topic, partition);
+            let wanted = image.min_insync_replicas(&topic.name);
+            let capped = match wanted > min {
+                true => format!("; min.insync.replicas={wanted} means all of its replicas"),
+                false => String::new(),
+            };
+            let in_sync = partition.isr.len();
+            format!(
+                "{}-{index} ({in_sync} of {min} in sync{capped})",
+                topic.name
+            )
+        })
+    };
+    let start = |unclean: bool| cure(image, under(unclean).map(|(_, _, partition)| &**partition));
+    [
+        reason(
+            "UNDER_MIN_ISR_PARTITIONS",
+            found(false),
+            "fewer replicas are in sync than min.insync.replicas: acks=all is refused and nothing new becomes readable",
+            start(false),
+        ),
+        reason(
+            "UNDER_MIN_ISR_PARTITIONS",
+            found(true),
+            "unclean.leader.election.enable=true keeps a leader, but fewer replicas are in sync than min.insync.replicas: \
+             acks=all is refused all the same (NOT_ENOUGH_REPLICAS) and nothing new becomes readable",
+            format!(
+                "{}; to take writes from fewer replicas lower min.insync.replicas of the topic as well, at the price that \
+                 one more failure loses them",
+                start(true)
+            ),
+        ),
+    ]
+}
+
+fn list(brokers: &[BrokerId]) -> String {
+    let texts: Vec<String> = brokers.iter().map(ToString::to_string).collect();
+    texts.join(", ")
+}

@@ -1,0 +1,94 @@
+//! Health notes about settings and limits in the metadata.
+
+use kuorum_admin_api::HealthNote;
+use kuorum_admin_api::durability::{ACKS_DURABILITY, PAGE_CACHE, survives};
+use kuorum_metadata::MetadataImage;
+use kuorum_metadata::config_def::Durability;
+use kuorum_metadata::control::features::{FEATURES, Feature};
+use kuorum_metadata::image::METADATA_VERSION;
+
+use super::reason::SAMPLE;
+
+/// Returns the notes derived from the metadata. Notes do not make the cluster unhealthy.
+pub(super) fn notes(image: &MetadataImage) -> Vec<HealthNote> {
+    nearly_full(image)
+        .into_iter()
+        .chain(relaxed_durability(image))
+        .chain(older_features(image))
+        .collect()
+}
+
+/// Reports features finalized below the highest level this version supports.
+pub(super) fn older_features(image: &MetadataImage) -> Option<HealthNote> {
+    let older: Vec<&Feature> = FEATURES
+        .iter()
+        .filter(|feature| image.feature(feature.name) < feature.most)
+        .collect();
+    let wanted: Vec<String> = older
+        .iter()
+        .map(|feature| format!("--feature {}={}", feature.name, feature.most))
+        .collect();
+    (!older.is_empty() && image.feature(METADATA_VERSION) > 0).then(|| HealthNote {
+        code: "OLDER_FEATURE_LEVELS".to_owned(),
+        count: older.len(),
+        sample: older
+            .iter()
+            .map(|feature| format!("{} is {}", feature.name, image.feature(feature.name)))
+            .collect(),
+        meaning: format!(
+            "the cluster uses the feature levels of an earlier version. When all controllers and brokers run this version, \
+             and you will not roll back, raise the levels: kuorum features upgrade {}",
+            wanted.join(" ")
+        ),
+    })
+}
+
+/// Brokers that hold 80 % of the replicas that they can carry, or more.
+fn nearly_full(image: &MetadataImage) -> Option<HealthNote> {
+    let full: Vec<String> = image
+        .brokers()
+        .filter_map(|broker| {
+            let limit = broker.replica_limit? as usize;
+            let holds = image.load(broker.id).replicas;
+            let is_nearly_full = holds > 0 && holds.saturating_mul(5) >= limit.saturating_mul(4);
+            is_nearly_full.then(|| format!("broker {} holds {holds} of {limit}", broker.id))
+        })
+        .collect();
+    (!full.is_empty()).then(|| HealthNote {
+        code: "REPLICA_LIMIT_NEAR".to_owned(),
+        count: full.len(),
+        sample: full.iter().take(SAMPLE).cloned().collect(),
+        meaning: format!(
+            "{} broker(s) hold 80 % or more of their replica limit, which is half of their open file limit; topics that do not fit are refused. Raise the open file limit (ulimit -Hn) and restart \
+             them, or add brokers",
+            full.len()
+        ),
+    })
+}
+
+/// Reports topics configured with `acks.durability=page.cache`.
+fn relaxed_durability(image: &MetadataImage) -> Option<HealthNote> {
+    let relaxed: Vec<_> = image
+        .topics()
+        .filter(|topic| image.durability(&topic.name) == Durability::PageCache)
+        .collect();
+    if relaxed.is_empty() {
+        return None;
+    }
+    let partitions: usize = relaxed.iter().map(|topic| topic.partitions.len()).sum();
+    let survives = survives(PAGE_CACHE, 1, false).expect("it is one of the values");
+    Some(HealthNote {
+        code: "PAGE_CACHE_DURABILITY".to_owned(),
+        count: relaxed.len(),
+        sample: relaxed
+            .iter()
+            .take(SAMPLE)
+            .map(|topic| format!("{} ({} partition(s))", topic.name, topic.partitions.len()))
+            .collect(),
+        meaning: format!(
+            "{} topic(s) with {partitions} partition(s) in all have {ACKS_DURABILITY}={PAGE_CACHE}: an acknowledged record \
+             survives {survives}",
+            relaxed.len()
+        ),
+    })
+}
