@@ -52,7 +52,7 @@ pub fn lines(
                     for (offset, records) in entries {
                         // Brokers do not need informational records, and older brokers cannot parse
                         // them.
-                        let records = records.iter().filter(|record| !record.only_tells());
+                        let records = records.iter().filter(|record| !record.is_informational());
                         let records = records.cloned().collect();
                         yield Ok(line(&FeedLine::Entry { offset, records }));
                     }

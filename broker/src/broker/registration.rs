@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_metadata::config_def::{self, ListenAddress};
-use kuorum_metadata::control::office;
+use kuorum_metadata::control::activation;
 use kuorum_partition::replica_set::Opened;
 use kuorum_transport::descriptors;
 use tokio_util::sync::CancellationToken;
@@ -18,7 +18,7 @@ use crate::config::{BrokerConfig, INTERNAL};
 /// that the controllers recorded.
 fn compare_file(services: &BrokerServices) {
     let file = services.config.cluster_values();
-    for difference in office::differences(&services.metadata.image(), &file) {
+    for difference in activation::differences(&services.metadata.image(), &file) {
         let built_in = config_def::file_key(&difference.name).and_then(|key| key.default_value());
         let holds = difference.recorded.as_deref().or(built_in);
         // A key that the file omits takes the cluster's value, so it is not a conflict.

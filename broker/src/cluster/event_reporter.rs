@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_metadata::record::{BrokerEventKind, DeletedRecords, FencedProducer, GroupRebalance};
-use kuorum_metadata::rpc::{REPORTED_EVENTS_MOST, ReportEventsRequest, ReportedEvent};
+use kuorum_metadata::rpc::{MAX_REPORTED_EVENTS, ReportEventsRequest, ReportedEvent};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerEpoch, BrokerId, PartitionIndex, Timestamp, TopicId};
 use parking_lot::Mutex;
@@ -99,7 +99,7 @@ impl EventReports {
     /// dropped, and appear only in the broker's log output.
     pub fn push_deletions(&self, deletions: Vec<DeletedRecords>) {
         let mut queue = self.queue.lock();
-        let room = REPORTED_EVENTS_MOST - queue.deletions.len();
+        let room = MAX_REPORTED_EVENTS - queue.deletions.len();
         let too_many = deletions.len().saturating_sub(room);
         queue.deletions.extend(deletions.into_iter().take(room));
         drop(queue);
@@ -121,7 +121,7 @@ impl EventReports {
     fn push_unnumbered<T>(&self, event: T, of: impl FnOnce(&mut Queue) -> &mut VecDeque<T>) {
         let mut queue = self.queue.lock();
         let waiting = of(&mut queue);
-        if waiting.len() == REPORTED_EVENTS_MOST {
+        if waiting.len() == MAX_REPORTED_EVENTS {
             drop(queue);
             self.dropped.inc();
             return;
@@ -134,7 +134,7 @@ impl EventReports {
     /// Returns the oldest numbered events without dequeuing them.
     pub(crate) fn oldest(&self) -> Vec<ReportedEvent> {
         let queue = self.queue.lock();
-        let oldest = queue.waiting.iter().take(REPORTED_EVENTS_MOST);
+        let oldest = queue.waiting.iter().take(MAX_REPORTED_EVENTS);
         oldest.cloned().collect()
     }
 
@@ -296,7 +296,7 @@ mod tests {
         push(&reports, WAITING_MOST + 7);
         assert_eq!(dropped.get(), 7);
         let batch = next(&reports);
-        assert_eq!(batch.events.len(), REPORTED_EVENTS_MOST);
+        assert_eq!(batch.events.len(), MAX_REPORTED_EVENTS);
         reports.settle(&batch);
         push(&reports, 1);
         assert_eq!(dropped.get(), 7);
@@ -326,18 +326,18 @@ mod tests {
         reports.push_deletions(vec![at(0), at(1)]);
         let told = next(&reports);
         reports.push_deletions((2..1_000).map(at).collect());
-        assert_eq!(dropped.get(), 1_000 - REPORTED_EVENTS_MOST as u64);
+        assert_eq!(dropped.get(), 1_000 - MAX_REPORTED_EVENTS as u64);
         reports.settle(&told);
         let left = next(&reports).deletions;
         assert_eq!(left[0], at(2));
-        assert_eq!(left.len(), REPORTED_EVENTS_MOST - 2);
+        assert_eq!(left.len(), MAX_REPORTED_EVENTS - 2);
     }
 
     #[test]
     fn rebalances_wait_and_no_more_than_fit_into_a_request() {
         let dropped = Counter::default();
         let reports = EventReports::new(dropped.clone());
-        for generation in 0..REPORTED_EVENTS_MOST as i32 + 3 {
+        for generation in 0..MAX_REPORTED_EVENTS as i32 + 3 {
             reports.push_rebalance(GroupRebalance {
                 at: Timestamp(9),
                 topic_id: TopicId(Uuid::from_u128(1)),

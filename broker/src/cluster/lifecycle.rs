@@ -254,7 +254,7 @@ impl Lifecycle {
             logs: self.introduction.logs.clone(),
             some_offline: self.introduction.some_offline || !offline.is_empty(),
             replica_limit: self.introduction.replica_limit,
-            features: features::understood(),
+            features: features::supported(),
         };
         let mut complaints = 0_u32;
         loop {

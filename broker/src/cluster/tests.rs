@@ -143,7 +143,7 @@ fn request() -> RegisterRequest {
         logs: LogStates::default(),
         some_offline: false,
         replica_limit: None,
-        features: features::understood(),
+        features: features::supported(),
     }
 }
 

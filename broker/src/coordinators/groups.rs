@@ -8,7 +8,7 @@ use kuorum_coordinator::transaction::Producer;
 use kuorum_coordinator::{
     Answer, Commit, Committer, Effects, Overview, Rebalance, Settings, Shard,
 };
-use kuorum_metadata::control::reports::WORDS_MOST;
+use kuorum_metadata::control::reports::MAX_TEXT_BYTES;
 use kuorum_metadata::image::configs::CONSUMER_OFFSETS;
 use kuorum_metadata::image::{KUORUM_VERSION, MetadataImage};
 use kuorum_metadata::record::GroupRebalance;
@@ -73,7 +73,7 @@ impl Coordinated for Groups {
             group,
             generation, members, cause, "a consumer group has a new generation"
         );
-        group.truncate(group.floor_char_boundary(WORDS_MOST));
+        group.truncate(group.floor_char_boundary(MAX_TEXT_BYTES));
         hosted.count_rebalance();
         let Some(cause) = rebalance.event() else {
             return;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use kuorum_coordinator::transaction::{
     Answer, Ask, Effects, Event, Fenced, Producer, Settings, Shard, Why,
 };
-use kuorum_metadata::control::reports::WORDS_MOST;
+use kuorum_metadata::control::reports::MAX_TEXT_BYTES;
 use kuorum_metadata::image::MetadataImage;
 use kuorum_metadata::image::configs::TRANSACTION_STATE;
 use kuorum_metadata::record::FencedProducer;
@@ -101,7 +101,7 @@ fn tell(fenced: Fenced, hosted: &Hosted, now: Now) {
         cause,
         "a producer is fenced"
     );
-    transactional_id.truncate(transactional_id.floor_char_boundary(WORDS_MOST));
+    transactional_id.truncate(transactional_id.floor_char_boundary(MAX_TEXT_BYTES));
     hosted.tell_fenced(FencedProducer {
         at: now.wall,
         topic_id: hosted.topic_id,

@@ -8,8 +8,8 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
-use super::Refusal;
 use crate::record::ConfigResource;
+use crate::refusal::Refusal;
 
 /// An admin request from a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

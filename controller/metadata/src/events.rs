@@ -5,10 +5,10 @@
 
 mod derivation;
 mod differences;
+mod display;
 mod filter;
 mod history;
 mod kind;
-mod sentence;
 
 use std::fmt;
 
@@ -21,12 +21,12 @@ pub use history::{History, Overrun};
 pub use kind::{EventKind, IsrChange};
 
 /// Bits of an id that count the events of one entry.
-const PLACE_BITS: u32 = 16;
+const INDEX_BITS: u32 = 16;
 /// Maximum number of events per entry. If there are more, the last event reports how many were
 /// dropped.
-const PLACES: usize = (1 << PLACE_BITS) - 1;
+const MAX_EVENTS_PER_ENTRY: usize = (1 << INDEX_BITS) - 1;
 
-/// An event's id: the offset of its entry in the metadata log, and its place among the events of
+/// An event's id: the offset of its entry in the metadata log, and its position among the events of
 /// that entry, from 1.
 ///
 /// Ids fit in a JavaScript number (below 2^53) for the first 2^37 entries, which is four years at
@@ -38,15 +38,15 @@ const PLACES: usize = (1 << PLACE_BITS) - 1;
 pub struct EventId(pub i64);
 
 impl EventId {
-    /// Creates the id of the event at position `place` in an entry. Position 0 sorts before all of
+    /// Creates the id of the event at position `position` in an entry. Position 0 sorts before all of
     /// the entry's events.
-    pub fn new(offset: i64, place: usize) -> Self {
-        Self((offset << PLACE_BITS) | place.min(PLACES) as i64)
+    pub fn new(offset: i64, position: usize) -> Self {
+        Self((offset << INDEX_BITS) | position.min(MAX_EVENTS_PER_ENTRY) as i64)
     }
 
     /// The offset of the entry.
     pub fn offset(self) -> i64 {
-        self.0 >> PLACE_BITS
+        self.0 >> INDEX_BITS
     }
 }
 

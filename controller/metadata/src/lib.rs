@@ -8,6 +8,7 @@
 #[macro_use(without)]
 extern crate kuorum_mutations as _;
 
+pub mod command;
 pub mod config_def;
 pub mod control;
 pub mod delta;
@@ -16,8 +17,10 @@ pub mod image;
 pub mod log_state;
 pub mod ownership;
 pub mod record;
+mod refusal;
 pub mod rpc;
 pub mod snapshot;
+mod timings;
 
 pub use kuorum_mutations as mutation;
 
@@ -26,3 +29,4 @@ pub use events::{Event, EventId, History};
 pub use image::{Applied, BrokerImage, MetadataImage, PartitionImage, TopicImage};
 pub use log_state::{LogState, LogStates};
 pub use record::{MetadataRecord, RecordBatch};
+pub use refusal::Refusal;

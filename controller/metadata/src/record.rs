@@ -13,7 +13,7 @@ use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 use uuid::Uuid;
 
-use crate::control::CommandReply;
+use crate::command::CommandReply;
 
 /// The name of the metadata log. No topic may have it.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
@@ -38,7 +38,7 @@ pub struct RecordBatch {
 }
 
 #[derive(Deserialize)]
-struct WrittenBatch {
+struct StoredBatch {
     controller_epoch: ControllerEpoch,
     #[serde(default = "unknown_time")]
     decided_at: Timestamp,
@@ -47,8 +47,8 @@ struct WrittenBatch {
     told: Vec<serde_json::Value>,
 }
 
-impl From<WrittenBatch> for RecordBatch {
-    fn from(written: WrittenBatch) -> Self {
+impl From<StoredBatch> for RecordBatch {
+    fn from(written: StoredBatch) -> Self {
         let mut records = written.records;
         let told = written.told.into_iter();
         records.extend(told.filter_map(|record| serde_json::from_value(record).ok()));
@@ -62,8 +62,10 @@ impl From<WrittenBatch> for RecordBatch {
 
 impl Serialize for RecordBatch {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (told, records): (Vec<_>, Vec<_>) =
-            self.records.iter().partition(|record| record.only_tells());
+        let (told, records): (Vec<_>, Vec<_>) = self
+            .records
+            .iter()
+            .partition(|record| record.is_informational());
         let mut batch = serializer.serialize_struct("RecordBatch", 4)?;
         batch.serialize_field("controller_epoch", &self.controller_epoch)?;
         batch.serialize_field("decided_at", &self.decided_at)?;
@@ -203,7 +205,7 @@ impl MetadataRecord {
 
     /// Whether the record is informational: it does not change the image, so brokers and older
     /// builds can ignore it.
-    pub fn only_tells(&self) -> bool {
+    pub fn is_informational(&self) -> bool {
         matches!(
             self,
             Self::RecordsDeleted { .. }

@@ -251,7 +251,7 @@ pub struct QuorumObserver {
 }
 
 /// The most events in one report.
-pub const REPORTED_EVENTS_MOST: usize = 256;
+pub const MAX_REPORTED_EVENTS: usize = 256;
 
 /// A broker's events, in sequence number order. The broker retries until acknowledged, and the
 /// controller ignores duplicates.
@@ -259,7 +259,7 @@ pub const REPORTED_EVENTS_MOST: usize = 256;
 pub struct ReportEventsRequest {
     pub broker_id: BrokerId,
     pub broker_epoch: BrokerEpoch,
-    /// At most [`REPORTED_EVENTS_MOST`].
+    /// At most [`MAX_REPORTED_EVENTS`].
     pub events: Vec<ReportedEvent>,
     /// Retention deletions, with the same size limit as `events`. They have no sequence numbers, so
     /// a lost response records them twice. Older controllers ignore them.

@@ -56,7 +56,7 @@ pub enum SnapshotError {
 pub fn encode(image: &MetadataImage) -> Vec<u8> {
     let mut text = Vec::new();
     for record in image.to_records() {
-        serde_json::to_writer(&mut text, &record).expect("records hold nothing JSON cannot say");
+        serde_json::to_writer(&mut text, &record).expect("records serialize to JSON");
         text.push(b'\n');
     }
     seal(MAGIC, image.offset(), &text)

@@ -158,7 +158,7 @@ impl Active {
         if std::mem::replace(compared, epoch) == epoch {
             return;
         }
-        for difference in control::office::differences(&image, &self.inner.file) {
+        for difference in control::activation::differences(&image, &self.inner.file) {
             tracing::warn!(
                 key = difference.name,
                 file = difference.file,
@@ -186,7 +186,7 @@ impl Active {
         }
         let id = quorum.identity().controller_id;
         let before = quorum.image();
-        for difference in control::office::differences(&before, &self.inner.file) {
+        for difference in control::activation::differences(&before, &self.inner.file) {
             tracing::info!(
                 key = difference.name,
                 file = difference.file,
@@ -200,7 +200,7 @@ impl Active {
         };
         let quorum_id = QuorumId(Uuid::from_u128(self.inner.clock.random_u128()));
         let file = &self.inner.file;
-        let mut batch = control::office::take_office(&before, id, file, &controllers, quorum_id);
+        let mut batch = control::activation::activate(&before, id, file, &controllers, quorum_id);
         batch.decided_at = self.inner.clock.now().wall;
         let epoch = batch.controller_epoch;
         let proposed = self.while_leading(term, quorum.propose(batch));
@@ -216,7 +216,7 @@ impl Active {
             return false;
         }
         let mut heartbeats = Heartbeats::new(self.inner.timings);
-        heartbeats.take_office(&image, self.now());
+        heartbeats.activate(&image, self.now());
         let wake = Arc::new(Notify::new());
         {
             let retired = self.inner.retired.lock();

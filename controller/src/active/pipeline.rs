@@ -76,7 +76,7 @@ impl Active {
         // Informational records are stored last. Use that order here too, so that every controller
         // applies the same entry.
         let mut records = entry.records.clone();
-        records.sort_by_key(MetadataRecord::only_tells);
+        records.sort_by_key(MetadataRecord::is_informational);
         let batch = RecordBatch {
             controller_epoch: state.epoch,
             decided_at: entry.decided_at,

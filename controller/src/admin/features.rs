@@ -50,7 +50,7 @@ fn view(image: &MetadataImage) -> Features {
     let features = FEATURES.iter().map(|feature| Feature {
         name: feature.name.to_owned(),
         level: image.feature(feature.name),
-        max_level: feature.most,
+        max_level: feature.max_level,
     });
     Features {
         features: features.collect(),

@@ -5,7 +5,7 @@ use axum::extract::State;
 use kuorum_admin_api::{
     Page, PageQuery, Partition, PartitionDetail, PartitionPage, Replica, ReplicaState,
 };
-use kuorum_metadata::control::election::heir_by_hand;
+use kuorum_metadata::control::election::manual_unclean_candidate;
 use kuorum_metadata::rpc::internal::PartitionReport;
 use kuorum_metadata::{MetadataImage, PartitionImage, TopicImage};
 use kuorum_protocol::error_code::ErrorCode;
@@ -107,7 +107,7 @@ fn view(
         unfilled: ids(&partition.unfilled),
         unclean_heir: match partition.leader {
             Some(_) => None,
-            None => heir_by_hand(image, partition).map(|heir| heir.0),
+            None => manual_unclean_candidate(image, partition).map(|heir| heir.0),
         },
         log_start_offset: report.and_then(|report| report.log_start_offset),
         high_watermark: report.and_then(|report| report.high_watermark),

@@ -361,7 +361,7 @@ impl Quorum {
             controller_id: self.inner.identity.controller_id,
             directory_id: self.inner.identity.directory_id,
             pristine: self.inner.log.is_pristine(),
-            features: features::understood(),
+            features: features::supported(),
             applied_end: Some(self.inner.published.applied_end()),
         }
     }

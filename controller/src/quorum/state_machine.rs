@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use arc_swap::ArcSwap;
-use kuorum_metadata::control::office::check_understood;
+use kuorum_metadata::control::activation::check_supported;
 use kuorum_metadata::{Applied, Event, History, MetadataImage, MetadataRecord, events, snapshot};
 use kuorum_protocol::Timestamp;
 use kuorum_storage::Dir;
@@ -320,7 +320,7 @@ impl<D: Dir> StateMachine<D> {
                 (image, history, stored.meta.last_log_id, membership)
             }
         };
-        check_understood(&image).map_err(io::Error::other)?;
+        check_supported(&image).map_err(io::Error::other)?;
         let published = Published::new(image.clone(), end_of(last_applied), history);
         *published.snapshot.lock() = stored.as_ref().map(|stored| stored.info(None));
         let snapshots = SnapshotStore {
@@ -350,7 +350,7 @@ impl<D: Dir> StateMachine<D> {
     /// Stops the process if the cluster has finalized a feature level that this build does not
     /// support.
     fn check_feature_support(&self) {
-        if let Err(message) = check_understood(&self.image) {
+        if let Err(message) = check_supported(&self.image) {
             self.supervisor.report(message);
         }
     }

@@ -291,7 +291,7 @@ pub fn registration(id: i32) -> RegisterRequest {
         logs: LogStates::default(),
         some_offline: false,
         replica_limit: None,
-        features: features::understood(),
+        features: features::supported(),
     }
 }
 

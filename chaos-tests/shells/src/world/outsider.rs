@@ -162,7 +162,7 @@ impl Outsider {
                     logs: LogStates::default(),
                     some_offline: false,
                     replica_limit: None,
-                    features: features::understood(),
+                    features: features::supported(),
                 };
                 match self.call(PATH_REGISTER, &request).await {
                     Ok(RegisterReply { broker_epoch }) => {

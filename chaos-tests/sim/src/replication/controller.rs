@@ -14,7 +14,7 @@ use kuorum_metadata::control::command::{
 };
 use kuorum_metadata::control::heartbeats::{SessionId, Timings};
 use kuorum_metadata::control::{
-    Command, CommandReply, Decision, Heartbeats, brokers, decide, isr, office, tick,
+    Command, CommandReply, Decision, Heartbeats, activation, brokers, decide, isr, tick,
 };
 use kuorum_metadata::image::{Applied, MetadataImage};
 use kuorum_metadata::record::{ConfigResource, MetadataRecord, RecordBatch};
@@ -161,10 +161,10 @@ impl Controller {
         self.next_id += 1;
         self.active = Some(id);
         let batch =
-            office::take_office(&self.image, id, &BTreeMap::new(), &BTreeMap::new(), QUORUM);
+            activation::activate(&self.image, id, &BTreeMap::new(), &BTreeMap::new(), QUORUM);
         self.append(batch);
         self.soft = Heartbeats::new(self.timings);
-        self.soft.take_office(&self.image, now);
+        self.soft.activate(&self.image, now);
         self.sessions.clear();
     }
 

@@ -14,7 +14,7 @@ use super::listeners::{self, CLIENT, INTERNAL};
 use super::node::LogFormat;
 use super::table::settings;
 use super::values::Values;
-use crate::control::heartbeats::{UNTOLD_SESSION, default_session};
+use crate::timings::{FALLBACK_SESSION, default_session};
 use crate::record::Listener;
 
 settings! {
@@ -151,7 +151,7 @@ settings! {
         heartbeat_interval: Duration = values.get("broker.heartbeat.interval.ms");
         /// The longest session timeout to expect. The controllers determine the actual timeout.
         session_timeout: Duration = values.get::<Option<Duration>>("broker.session.timeout.ms")
-            .unwrap_or_else(|| default_session(heartbeat_interval).max(UNTOLD_SESSION));
+            .unwrap_or_else(|| default_session(heartbeat_interval).max(FALLBACK_SESSION));
         /// The bound listeners, by name.
         listeners: Vec<(String, ListenAddress)> = listeners::listeners(values, "listeners");
         /// Where Kafka clients connect.

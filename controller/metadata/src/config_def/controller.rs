@@ -10,7 +10,7 @@ use super::key::{int, long};
 use super::node::LogFormat;
 use super::table::settings;
 use super::values::Values;
-use crate::control::heartbeats::Timings;
+use crate::timings::Timings;
 
 settings! {
     /// A controller's configuration.

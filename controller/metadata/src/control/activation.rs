@@ -19,7 +19,7 @@ use crate::record::{ConfigResource, MetadataRecord, RecordBatch};
 /// `file` is [`crate::config_def::ControllerConfig::recorded_values`]. `controllers` matters only
 /// in a new cluster. The caller sets the batch's timestamp.
 #[must_use = "a batch that is not proposed never happens"]
-pub fn take_office(
+pub fn activate(
     image: &MetadataImage,
     controller_id: u64,
     file: &BTreeMap<String, String>,
@@ -88,18 +88,18 @@ pub fn differences(image: &MetadataImage, file: &BTreeMap<String, String>) -> Ve
 
 /// Checks that this build supports the finalized feature levels. The error is the message to exit
 /// with.
-pub fn check_understood(image: &MetadataImage) -> Result<(), String> {
+pub fn check_supported(image: &MetadataImage) -> Result<(), String> {
     let level = |feature: &Feature| image.feature(feature.name);
     match FEATURES
         .iter()
-        .find(|feature| level(feature) > feature.most)
+        .find(|feature| level(feature) > feature.max_level)
     {
         None => Ok(()),
         Some(feature) => Err(format!(
             "the cluster has finalized {} {}, this build understands up to {}: install a newer one",
             feature.name,
             level(feature),
-            feature.most
+            feature.max_level
         )),
     }
 }

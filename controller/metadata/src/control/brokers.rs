@@ -11,8 +11,8 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, DirectoryId, Now};
 
 use super::command::Outcome;
-use super::election::{self, Standing, Terms};
-use super::heartbeats::{Heartbeats, Silence};
+use super::election::{self, ElectionConfig, Eligibility};
+use super::heartbeats::{FenceReason, Heartbeats};
 use super::{Decision, Refusal, features};
 use crate::image::{BrokerImage, MetadataImage, PartitionImage};
 use crate::log_state::LogState;
@@ -36,27 +36,27 @@ pub fn register(
     check_registration(image, request)?;
     let Some(known) = image.broker(request.broker_id) else {
         // An unregistered broker may still have replicas assigned to it.
-        let mut records = take_roles(image, soft, None, request);
-        records.push(introduce(request, None));
+        let mut records = revoke_roles(image, soft, None, request);
+        records.push(registration_record(request, None));
         return Ok(decided(records));
     };
     if known.incarnation_id == request.incarnation_id {
-        let again = introduce(request, Some(known));
+        let again = registration_record(request, Some(known));
         let mut after = image.clone();
         after.apply_records(image.offset(), std::slice::from_ref(&again));
-        let is_news = after.broker(request.broker_id) != Some(known);
-        return Ok(decided(if is_news { vec![again] } else { Vec::new() }));
+        let is_changed = after.broker(request.broker_id) != Some(known);
+        return Ok(decided(if is_changed { vec![again] } else { Vec::new() }));
     }
-    let same_place = known
+    let same_directory = known
         .directories
         .iter()
         .any(|directory| request.directories.contains(directory));
-    let is_taken = match same_place {
+    let is_taken = match same_directory {
         true => soft.has_open_session(request.broker_id, now),
         false => soft.has_valid_session(request.broker_id, now),
     };
     if is_taken {
-        let place = match same_place {
+        let place = match same_directory {
             true => "a copy of this directory",
             false => "another directory",
         };
@@ -69,8 +69,8 @@ pub fn register(
             ),
         ));
     }
-    let mut records = take_roles(image, soft, Some(known), request);
-    records.push(introduce(request, None));
+    let mut records = revoke_roles(image, soft, Some(known), request);
+    records.push(registration_record(request, None));
     Ok(decided(records))
 }
 
@@ -86,7 +86,7 @@ fn check_registration(image: &MetadataImage, request: &RegisterRequest) -> Resul
             "a broker needs at least one log directory, each with its own id".to_owned(),
         );
     }
-    if let Some((feature, level)) = features::beyond(image, &request.features) {
+    if let Some((feature, level)) = features::first_unsupported(image, &request.features) {
         return refuse(format!(
             "the cluster has finalized {feature} {level}, which the version of broker {} does not understand: \
              install a newer one",
@@ -107,7 +107,7 @@ fn check_registration(image: &MetadataImage, request: &RegisterRequest) -> Resul
 }
 
 /// Builds the registration record. A known incarnation keeps its epoch and state.
-fn introduce(
+fn registration_record(
     request: &RegisterRequest,
     known: Option<&std::sync::Arc<BrokerImage>>,
 ) -> MetadataRecord {
@@ -129,7 +129,7 @@ fn introduce(
 }
 
 /// Returns the records that remove the partition roles a new incarnation must not inherit.
-fn take_roles(
+fn revoke_roles(
     image: &MetadataImage,
     soft: &Heartbeats,
     known: Option<&BrokerImage>,
@@ -141,38 +141,39 @@ fn take_roles(
         if !partition.replicas.contains(&id) {
             continue;
         }
-        let told = request.logs.get(topic.id, index);
-        let state = told.max(state_by_place(partition, known, request));
+        let reported = request.logs.get(topic.id, index);
+        let state = reported.max(state_by_directory(partition, known, request));
         let intact = is_intact(state);
         let mut before = PartitionImage::clone(partition);
         if !intact {
             before.isr.retain(|member| *member != id);
             before.elr.retain(|member| *member != id);
         }
-        let standing = |replica| match (replica == id, intact) {
-            (true, true) if state != LogState::Unreadable => Standing::Returning,
-            (true, _) => Standing::Out,
+        let eligibility = |replica| match (replica == id, intact) {
+            (true, true) if state != LogState::Unreadable => Eligibility::Returning,
+            (true, _) => Eligibility::Out,
             (false, _) => {
-                let standing = |replica| soft.standing(image, replica);
-                election::standing_of_replica(image, partition, replica, standing)
+                let eligibility = |replica| soft.eligibility(image, replica);
+                election::replica_eligibility(image, partition, replica, eligibility)
             }
         };
-        let terms = Terms::of(image, topic, partition);
-        let elected = election::elect(&before, standing, terms);
+        let config = ElectionConfig::of(image, topic, partition);
+        let elected = election::elect(&before, eligibility, config);
         let cause = match intact {
             true => "broker restarted",
             false => "replica not intact",
         };
-        let keeps_its_place = elected.isr.contains(&id) || elected.elr.contains(&id);
-        let is_news = state.has_nothing() && !keeps_its_place && !partition.unfilled.contains(&id);
+        let stays_eligible = elected.isr.contains(&id) || elected.elr.contains(&id);
+        let is_changed =
+            state.has_nothing() && !stays_eligible && !partition.unfilled.contains(&id);
         let change = election::change(topic.id, index, partition, &elected, cause).or_else(|| {
             let epoch = partition.partition_epoch.next();
-            is_news.then(|| PartitionChange::of(topic.id, index, epoch, cause))
+            is_changed.then(|| PartitionChange::of(topic.id, index, epoch, cause))
         });
         let Some(mut change) = change else {
             continue;
         };
-        if is_news {
+        if is_changed {
             change.unfilled = Some([&partition.unfilled[..], &[id]].concat());
         }
         if !intact && elected.leader.is_none() {
@@ -198,7 +199,7 @@ fn is_intact(state: LogState) -> bool {
 /// broker's own report, since the broker's metadata may be stale. If the replica's directory was
 /// never recorded, all previous directories must be present. For an unregistered broker these are
 /// unknown.
-fn state_by_place(
+fn state_by_directory(
     partition: &PartitionImage,
     known: Option<&BrokerImage>,
     request: &RegisterRequest,
@@ -261,10 +262,10 @@ pub fn heartbeat(
     };
     let cause = if request.want_shut_down {
         if broker.fenced {
-            reply.may_shut_down = !is_counted_on(image, id);
+            reply.may_shut_down = !is_in_other_leaders_isr(image, id);
         } else if !broker.in_controlled_shutdown {
             records.push(state_change(broker, None, Some(true)));
-        } else if may_go(image, soft, id) {
+        } else if may_shut_down(image, soft, id) {
             records.push(state_change(broker, Some(true), None));
             reply.fenced = true;
             reply.may_shut_down = true;
@@ -281,7 +282,7 @@ pub fn heartbeat(
         && !broker.directories.is_empty()
         && !soft.is_gone(id, now)
     {
-        soft.forgive(id);
+        soft.clear_disconnect(id);
         records.push(state_change(broker, Some(false), None));
         reply.fenced = false;
         "broker unfenced"
@@ -289,14 +290,14 @@ pub fn heartbeat(
         "log directory offline"
     };
     Ok(Decision {
-        records: with_consequences(image, soft, records, id, cause),
+        records: with_partition_changes(image, soft, records, id, cause),
         response: reply,
     })
 }
 
 /// Whether another leader has this broker in its ISR.
 #[cfg_attr(feature = "mutations", without(LetGoWhileCountedOn => false))]
-fn is_counted_on(image: &MetadataImage, id: BrokerId) -> bool {
+fn is_in_other_leaders_isr(image: &MetadataImage, id: BrokerId) -> bool {
     image.partitions().any(|(_, _, partition)| {
         partition.leader.is_some_and(|leader| leader != id) && partition.isr.contains(&id)
     })
@@ -306,11 +307,11 @@ fn is_counted_on(image: &MetadataImage, id: BrokerId) -> bool {
 /// ISR, and every active broker has applied that state. This also waits for leaders that a newly
 /// active controller has not heard from yet. Their ISRs are left unchanged, so their writes would
 /// block on the stopped broker.
-fn may_go(image: &MetadataImage, soft: &mut Heartbeats, id: BrokerId) -> bool {
+fn may_shut_down(image: &MetadataImage, soft: &mut Heartbeats, id: BrokerId) -> bool {
     let leads = image
         .partitions()
         .any(|(_, _, partition)| partition.leader == Some(id));
-    if leads || is_counted_on(image, id) {
+    if leads || is_in_other_leaders_isr(image, id) {
         return false;
     }
     let offset = soft.shutdown_offset(id, image.offset());
@@ -318,8 +319,8 @@ fn may_go(image: &MetadataImage, soft: &mut Heartbeats, id: BrokerId) -> bool {
         .brokers()
         .filter(|broker| broker.id != id)
         .filter(|broker| {
-            let standing = soft.standing(image, broker.id);
-            matches!(standing, Standing::Active | Standing::Draining)
+            let eligibility = soft.eligibility(image, broker.id);
+            matches!(eligibility, Eligibility::Active | Eligibility::Draining)
         })
         .all(|broker| soft.metadata_offset(broker.id) >= offset)
 }
@@ -329,7 +330,7 @@ pub fn fence(
     image: &MetadataImage,
     soft: &Heartbeats,
     id: BrokerId,
-    silence: Silence,
+    reason: FenceReason,
     now: Now,
 ) -> Decision<()> {
     let Some(broker) = image.broker(id).filter(|broker| !broker.fenced) else {
@@ -338,16 +339,16 @@ pub fn fence(
     let records = vec![state_change(broker, Some(true), None)];
     // Do not elect brokers that are also about to be fenced. An unclean election in particular
     // would discard this broker's records for nothing.
-    let standing = |after: &MetadataImage, other| match soft.is_due(after, other, now) {
-        true => Standing::Suspect,
-        false => soft.standing(after, other),
+    let eligibility = |after: &MetadataImage, other| match soft.is_due(after, other, now) {
+        true => Eligibility::Suspect,
+        false => soft.eligibility(after, other),
     };
     decided(with_elections(
         image,
         records,
-        standing,
+        eligibility,
         id,
-        silence.cause(),
+        reason.cause(),
     ))
 }
 
@@ -385,7 +386,7 @@ pub fn unregister(
         broker_epoch: broker.epoch,
     }];
     Decision {
-        records: with_consequences(image, soft, records, id, "broker unregistered"),
+        records: with_partition_changes(image, soft, records, id, "broker unregistered"),
         response: Outcome::ok(),
     }
 }
@@ -415,7 +416,7 @@ pub fn drain(
         false => "broker no longer drained",
     };
     Decision {
-        records: with_consequences(image, soft, records, id, cause),
+        records: with_partition_changes(image, soft, records, id, cause),
         response: Outcome::ok(),
     }
 }
@@ -460,7 +461,7 @@ pub fn assign_directories(
     }
     Ok(decided(match all_online {
         true => records,
-        false => with_consequences(image, soft, records, id, "log directory offline"),
+        false => with_partition_changes(image, soft, records, id, "log directory offline"),
     }))
 }
 
@@ -495,21 +496,21 @@ pub(super) fn known_incarnation(
 }
 
 /// Appends the partition changes that follow from a broker's state change to `records`.
-fn with_consequences(
+fn with_partition_changes(
     image: &MetadataImage,
     soft: &Heartbeats,
     records: Vec<MetadataRecord>,
     id: BrokerId,
     cause: &str,
 ) -> Vec<MetadataRecord> {
-    let standing = |after: &MetadataImage, other| soft.standing(after, other);
-    with_elections(image, records, standing, id, cause)
+    let eligibility = |after: &MetadataImage, other| soft.eligibility(after, other);
+    with_elections(image, records, eligibility, id, cause)
 }
 
 fn with_elections(
     image: &MetadataImage,
     mut records: Vec<MetadataRecord>,
-    standing: impl Fn(&MetadataImage, BrokerId) -> Standing,
+    eligibility: impl Fn(&MetadataImage, BrokerId) -> Eligibility,
     id: BrokerId,
     cause: &str,
 ) -> Vec<MetadataRecord> {
@@ -523,8 +524,8 @@ fn with_elections(
     }
     let mut after = image.clone();
     after.apply_records(image.offset(), &records);
-    let standing = |other| standing(&after, other);
-    records.extend(election::reconcile(&after, standing, Some(id), cause));
+    let eligibility = |other| eligibility(&after, other);
+    records.extend(election::reconcile(&after, eligibility, Some(id), cause));
     records
 }
 

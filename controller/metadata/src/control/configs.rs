@@ -65,7 +65,7 @@ pub fn topic_values(
         let key = key_of(&resource, name)?;
         values.insert(key.name.to_owned(), checked(&resource, key, value)?);
     }
-    check_together(image, &resource, &values)?;
+    check_cross_key_constraints(image, &resource, &values)?;
     Ok(values)
 }
 
@@ -90,7 +90,7 @@ fn checked(resource: &ConfigResource, key: &ConfigKey, value: &str) -> Result<St
 }
 
 /// Checks constraints that span several keys.
-fn check_together(
+fn check_cross_key_constraints(
     image: &MetadataImage,
     resource: &ConfigResource,
     values: &BTreeMap<String, String>,
@@ -103,8 +103,8 @@ fn check_together(
         given.unwrap_or_else(|| {
             // No topic has an empty name, so this lookup returns the default for topics without an
             // override.
-            let in_force = image.effective_topic_value("", name);
-            in_force
+            let inherited_value = image.effective_topic_value("", name);
+            inherited_value
                 .and_then(|value| value.parse().ok())
                 .unwrap_or_default()
         })
@@ -207,14 +207,14 @@ fn after_operations(image: &MetadataImage, resource: &ConfigResource, ops: &[Con
             }
             ConfigOpKind::Append | ConfigOpKind::Subtract => {
                 let present = wanted.get(name).cloned();
-                let present = present.or_else(|| in_force(image, resource, key));
+                let present = present.or_else(|| inherited_value(image, resource, key));
                 edit_list(&present.unwrap_or_default(), given, op.kind)
             }
             ConfigOpKind::Set | ConfigOpKind::Delete => given.to_owned(),
         };
         wanted.insert(name.to_owned(), checked(resource, key, &value)?);
     }
-    check_together(image, resource, &wanted)?;
+    check_cross_key_constraints(image, resource, &wanted)?;
     Ok(wanted)
 }
 
@@ -232,7 +232,7 @@ fn replaced(
             wanted.insert(key.name.to_owned(), checked(resource, key, value)?);
         }
     }
-    check_together(image, resource, &wanted)?;
+    check_cross_key_constraints(image, resource, &wanted)?;
     Ok(wanted)
 }
 
@@ -297,7 +297,7 @@ fn key_of(resource: &ConfigResource, name: &str) -> Result<&'static ConfigKey, R
 }
 
 /// Returns the effective value of a key for a resource that does not override it.
-fn in_force(
+fn inherited_value(
     image: &MetadataImage,
     resource: &ConfigResource,
     key: &'static ConfigKey,

@@ -19,7 +19,7 @@ pub const UNCLEAN_ELECTION: &str = "unclean election";
 
 /// A broker's eligibility in a leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum Eligibility {
     /// Unfenced and sending heartbeats. May lead.
     Active,
     /// Active but being drained. Leads only partitions that no other replica can lead.
@@ -44,19 +44,19 @@ pub enum Policy {
     /// Yes: records may be lost.
     Unclean,
     /// Yes, at an operator's request: all records may be lost.
-    ByHand,
+    Manual,
 }
 
 /// The settings that govern a partition's leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Terms {
+pub struct ElectionConfig {
     /// What to do when no member of ISR ∪ ELR can lead.
     pub policy: Policy,
     /// `min.insync.replicas`, but never more than there are replicas.
     pub min_isr: usize,
 }
 
-impl Terms {
+impl ElectionConfig {
     /// Returns the current settings for a partition.
     pub fn of(image: &MetadataImage, topic: &TopicImage, partition: &PartitionImage) -> Self {
         Self {
@@ -91,67 +91,67 @@ pub struct Elected {
 /// 4. an active member of the ELR: the members of the ISR are out, and what the ELR has is
 ///    complete;
 /// 5. a member of the ISR, then of the ELR, that is being drained;
-/// 6. only under an unclean policy, and when every member of the ISR and ELR is out: [`heir`].
+/// 6. only under an unclean policy, and when every member of the ISR and ELR is out: [`unclean_candidate`].
 pub fn elect(
     partition: &PartitionImage,
-    standing: impl Fn(BrokerId) -> Standing,
-    terms: Terms,
+    eligibility: impl Fn(BrokerId) -> Eligibility,
+    config: ElectionConfig,
 ) -> Elected {
     let unchanged = |leader: Option<BrokerId>| Elected {
         leader,
         isr: partition.isr.clone(),
         elr: match leader {
-            Some(_) => elr_beside(partition, &partition.isr, terms.min_isr),
+            Some(_) => elr_for_isr(partition, &partition.isr, config.min_isr),
             None => partition.elr.clone(),
         },
         unclean: false,
     };
-    let first_in = |eligible: &[BrokerId], wanted: Standing| {
+    let first_in = |eligible: &[BrokerId], wanted: Eligibility| {
         let mut replicas = partition.replicas.iter().copied();
-        replicas.find(|replica| eligible.contains(replica) && standing(*replica) == wanted)
+        replicas.find(|replica| eligible.contains(replica) && eligibility(*replica) == wanted)
     };
-    let led_by = |leader| under_leader(partition, leader, &standing, terms.min_isr);
+    let led_by = |leader| under_leader(partition, leader, &eligibility, config.min_isr);
 
     let current = partition
         .leader
         .filter(|leader| partition.isr.contains(leader));
-    let current_standing = current.map(&standing);
+    let current_standing = current.map(&eligibility);
     match (current, current_standing) {
-        (Some(leader), Some(Standing::Active)) => return led_by(leader),
-        (_, Some(standing)) if is_left_in_office(standing) => return unchanged(current),
+        (Some(leader), Some(Eligibility::Active)) => return led_by(leader),
+        (_, Some(eligibility)) if keeps_leadership(eligibility) => return unchanged(current),
         _ => {}
     }
-    if let Some(leader) = first_in(&partition.isr, Standing::Active) {
+    if let Some(leader) = first_in(&partition.isr, Eligibility::Active) {
         return led_by(leader);
     }
     match (current, current_standing) {
-        (Some(leader), Some(Standing::Draining)) => return led_by(leader),
-        (Some(leader), Some(Standing::Leaving)) => {
-            if let Some(drained) = first_in(&partition.isr, Standing::Draining) {
+        (Some(leader), Some(Eligibility::Draining)) => return led_by(leader),
+        (Some(leader), Some(Eligibility::Leaving)) => {
+            if let Some(drained) = first_in(&partition.isr, Eligibility::Draining) {
                 return led_by(drained);
             }
-            let isr = isr_of_leaving_leader(partition, leader, &standing);
+            let isr = isr_of_leaving_leader(partition, leader, &eligibility);
             return Elected {
                 leader: current,
-                elr: elr_beside(partition, &isr, terms.min_isr),
+                elr: elr_for_isr(partition, &isr, config.min_isr),
                 isr,
                 unclean: false,
             };
         }
         _ => {}
     }
-    let complete = first_in(&partition.elr, Standing::Active)
-        .or_else(|| first_in(&partition.isr, Standing::Draining))
-        .or_else(|| first_in(&partition.elr, Standing::Draining));
+    let complete = first_in(&partition.elr, Eligibility::Active)
+        .or_else(|| first_in(&partition.isr, Eligibility::Draining))
+        .or_else(|| first_in(&partition.elr, Eligibility::Draining));
     if let Some(leader) = complete {
         return led_by(leader);
     }
 
     let mut complete = partition.isr.iter().chain(&partition.elr);
-    let all_out = complete.all(|member| standing(*member) == Standing::Out);
-    if terms.policy != Policy::Clean
+    let all_out = complete.all(|member| eligibility(*member) == Eligibility::Out);
+    if config.policy != Policy::Clean
         && all_out
-        && let Some(leader) = heir(partition, standing, terms.policy)
+        && let Some(leader) = unclean_candidate(partition, eligibility, config.policy)
     {
         return Elected {
             leader: Some(leader),
@@ -166,10 +166,10 @@ pub fn elect(
 /// Whether a leader that is not active keeps its leadership: a suspect one does, one that is
 /// shutting down does not.
 #[cfg_attr(feature = "mutations", without(
-    LeavingKeepsLeading if leader == Standing::Leaving => true
+    LeavingKeepsLeading if leader == Eligibility::Leaving => true
 ))]
-fn is_left_in_office(leader: Standing) -> bool {
-    leader == Standing::Suspect
+fn keeps_leadership(leader: Eligibility) -> bool {
+    leader == Eligibility::Suspect
 }
 
 /// Returns the ISR for a leader that is shutting down without a successor. Unavailable members are
@@ -178,10 +178,10 @@ fn is_left_in_office(leader: Standing) -> bool {
 fn isr_of_leaving_leader(
     partition: &PartitionImage,
     leader: BrokerId,
-    standing: impl Fn(BrokerId) -> Standing,
+    eligibility: impl Fn(BrokerId) -> Eligibility,
 ) -> Vec<BrokerId> {
     let mut isr = partition.isr.clone();
-    isr.retain(|member| *member == leader || standing(*member) == Standing::Suspect);
+    isr.retain(|member| *member == leader || eligibility(*member) == Eligibility::Suspect);
     isr
 }
 
@@ -191,13 +191,13 @@ fn isr_of_leaving_leader(
 /// A replica that restarted with an empty log would make the others truncate theirs. An automatic
 /// election picks one only if all replicas are in that state, and a manual election only if every
 /// replica that may have more data is unavailable.
-pub fn heir(
+pub fn unclean_candidate(
     partition: &PartitionImage,
-    standing: impl Fn(BrokerId) -> Standing,
+    eligibility: impl Fn(BrokerId) -> Eligibility,
     policy: Policy,
 ) -> Option<BrokerId> {
     let is_filled = |replica: &BrokerId| has_filled_log(partition, *replica);
-    let is_active = |replica: &BrokerId| standing(*replica) == Standing::Active;
+    let is_active = |replica: &BrokerId| eligibility(*replica) == Eligibility::Active;
     let last_known = partition.last_known_elr.iter().rev().copied();
     let mut had_all =
         last_known.filter(|replica| partition.replicas.contains(replica) && is_filled(replica));
@@ -205,7 +205,7 @@ pub fn heir(
         return Some(leader);
     }
     let is_given_up =
-        |replica: &BrokerId| policy == Policy::ByHand && standing(*replica) == Standing::Out;
+        |replica: &BrokerId| policy == Policy::Manual && eligibility(*replica) == Eligibility::Out;
     let mut filled = partition
         .replicas
         .iter()
@@ -213,8 +213,10 @@ pub fn heir(
     let nobody_has_more = filled.all(is_given_up);
     let mut candidates: Vec<BrokerId> = partition.replicas.clone();
     candidates.retain(|replica| {
-        matches!(standing(*replica), Standing::Active | Standing::Draining)
-            && (nobody_has_more || is_filled(replica))
+        matches!(
+            eligibility(*replica),
+            Eligibility::Active | Eligibility::Draining
+        ) && (nobody_has_more || is_filled(replica))
     });
     let first_active = candidates.iter().copied().find(is_active);
     first_active.or(candidates.first().copied())
@@ -226,14 +228,17 @@ fn has_filled_log(partition: &PartitionImage, replica: BrokerId) -> bool {
 }
 
 /// Returns the replica that a manual unclean election would choose, based on the image alone.
-pub fn heir_by_hand(image: &MetadataImage, partition: &PartitionImage) -> Option<BrokerId> {
-    let standing = |replica| match image.broker(replica) {
-        Some(broker) if broker.is_active() && broker.draining => Standing::Draining,
-        Some(broker) if broker.is_active() => Standing::Active,
-        _ => Standing::Out,
+pub fn manual_unclean_candidate(
+    image: &MetadataImage,
+    partition: &PartitionImage,
+) -> Option<BrokerId> {
+    let eligibility = |replica| match image.broker(replica) {
+        Some(broker) if broker.is_active() && broker.draining => Eligibility::Draining,
+        Some(broker) if broker.is_active() => Eligibility::Active,
+        _ => Eligibility::Out,
     };
-    let standing = |replica| standing_of_replica(image, partition, replica, standing);
-    heir(partition, standing, Policy::ByHand)
+    let eligibility = |replica| replica_eligibility(image, partition, replica, eligibility);
+    unclean_candidate(partition, eligibility, Policy::Manual)
 }
 
 /// Computes the ISR and ELR under `leader`. Members that are unavailable or shutting down leave the
@@ -241,13 +246,13 @@ pub fn heir_by_hand(image: &MetadataImage, partition: &PartitionImage) -> Option
 fn under_leader(
     partition: &PartitionImage,
     leader: BrokerId,
-    standing: impl Fn(BrokerId) -> Standing,
+    eligibility: impl Fn(BrokerId) -> Eligibility,
     min_isr: usize,
 ) -> Elected {
     let keeps_place = |member: &BrokerId| {
         matches!(
-            standing(*member),
-            Standing::Active | Standing::Draining | Standing::Suspect
+            eligibility(*member),
+            Eligibility::Active | Eligibility::Draining | Eligibility::Suspect
         )
     };
     let mut isr: Vec<BrokerId> = partition.isr.iter().copied().filter(keeps_place).collect();
@@ -256,7 +261,7 @@ fn under_leader(
     }
     Elected {
         leader: Some(leader),
-        elr: elr_beside(partition, &isr, min_isr),
+        elr: elr_for_isr(partition, &isr, min_isr),
         isr,
         unclean: false,
     }
@@ -265,7 +270,7 @@ fn under_leader(
 /// Computes the ELR for a new ISR (KIP-966). It is empty if the ISR has at least `min_isr` members,
 /// because the high watermark then advances without the other replicas. Otherwise it holds the
 /// previous ISR and ELR members outside the new ISR, in assignment order.
-pub fn elr_beside(partition: &PartitionImage, isr: &[BrokerId], min_isr: usize) -> Vec<BrokerId> {
+pub fn elr_for_isr(partition: &PartitionImage, isr: &[BrokerId], min_isr: usize) -> Vec<BrokerId> {
     if isr.len() >= min_isr {
         return Vec::new();
     }
@@ -325,21 +330,21 @@ pub fn change(
 /// partitions through this function. If `of` is set, only that broker's partitions are considered.
 pub fn reconcile(
     image: &MetadataImage,
-    standing: impl Fn(BrokerId) -> Standing,
+    eligibility: impl Fn(BrokerId) -> Eligibility,
     of: Option<BrokerId>,
     cause: &str,
 ) -> Vec<MetadataRecord> {
-    let standings: BTreeMap<BrokerId, Standing> = image
+    let standings: BTreeMap<BrokerId, Eligibility> = image
         .brokers()
-        .map(|broker| (broker.id, standing(broker.id)))
+        .map(|broker| (broker.id, eligibility(broker.id)))
         .collect();
-    let standing = |id| standings.get(&id).copied().unwrap_or(Standing::Out);
+    let eligibility = |id| standings.get(&id).copied().unwrap_or(Eligibility::Out);
     let mut records = Vec::new();
     for (topic, index, partition) in image.partitions() {
         if of.is_some_and(|broker| !partition.replicas.contains(&broker)) {
             continue;
         }
-        let change = reconcile_partition(image, topic, index, partition, standing, cause);
+        let change = reconcile_partition(image, topic, index, partition, eligibility, cause);
         records.extend(change.map(MetadataRecord::PartitionChange));
     }
     records
@@ -352,37 +357,43 @@ pub fn reconcile_partition(
     topic: &TopicImage,
     index: PartitionIndex,
     partition: &PartitionImage,
-    standing: impl Fn(BrokerId) -> Standing,
+    eligibility: impl Fn(BrokerId) -> Eligibility,
     cause: &str,
 ) -> Option<PartitionChange> {
-    let standing = |replica| standing_of_replica(image, partition, replica, &standing);
+    let eligibility = |replica| replica_eligibility(image, partition, replica, &eligibility);
     let leader_stays = partition.leader.is_some_and(|leader| {
-        partition.isr.contains(&leader) && standing(leader) == Standing::Active
+        partition.isr.contains(&leader) && eligibility(leader) == Eligibility::Active
     });
-    let members_stay = partition
-        .isr
-        .iter()
-        .all(|member| matches!(standing(*member), Standing::Active | Standing::Draining));
+    let members_stay = partition.isr.iter().all(|member| {
+        matches!(
+            eligibility(*member),
+            Eligibility::Active | Eligibility::Draining
+        )
+    });
     // The minimum may have been lowered, or there are fewer replicas than there were.
     let elr_stays = partition.elr.is_empty()
         || partition.isr.len() < effective_min_isr(image, topic, partition);
     if leader_stays && members_stay && elr_stays {
         return None;
     }
-    let elected = elect(partition, standing, Terms::of(image, topic, partition));
+    let elected = elect(
+        partition,
+        eligibility,
+        ElectionConfig::of(image, topic, partition),
+    );
     change(topic.id, index, partition, &elected, cause)
 }
 
 /// Returns a replica's standing: that of its broker, or `Out` if its directory is offline.
-pub fn standing_of_replica(
+pub fn replica_eligibility(
     image: &MetadataImage,
     partition: &PartitionImage,
     replica: BrokerId,
-    standing: impl Fn(BrokerId) -> Standing,
-) -> Standing {
+    eligibility: impl Fn(BrokerId) -> Eligibility,
+) -> Eligibility {
     match image.log_state(partition, replica) {
-        LogState::Unreadable => Standing::Out,
-        _ => standing(replica),
+        LogState::Unreadable => Eligibility::Out,
+        _ => eligibility(replica),
     }
 }
 

@@ -17,9 +17,9 @@ use crate::record::MetadataRecord;
 pub struct Feature {
     /// The feature name.
     pub name: &'static str,
-    pub least: i16,
+    pub min_level: i16,
     /// The highest supported level. New clusters start at this level.
-    pub most: i16,
+    pub max_level: i16,
 }
 
 /// Every feature of this build.
@@ -27,21 +27,21 @@ pub const FEATURES: [Feature; 3] = [
     // Kafka's 4.0-IV3.
     Feature {
         name: METADATA_VERSION,
-        least: 25,
-        most: 25,
+        min_level: 25,
+        max_level: 25,
     },
     // From level 2, every transaction has its own producer epoch (KIP-890). Clusters created by
     // earlier versions are at 0.
     Feature {
         name: TRANSACTION_VERSION,
-        least: 0,
-        most: 2,
+        min_level: 0,
+        max_level: 2,
     },
     // An upgraded cluster stays at 0 until an operator raises it.
     Feature {
         name: KUORUM_VERSION,
-        least: 0,
-        most: 1,
+        min_level: 0,
+        max_level: 1,
     },
 ];
 
@@ -50,21 +50,21 @@ pub const FEATURES: [Feature; 3] = [
 pub type ControllerFeatures = BTreeMap<u64, Option<BTreeMap<String, i16>>>;
 
 /// The highest level of each feature that this build supports.
-pub fn understood() -> BTreeMap<String, i16> {
+pub fn supported() -> BTreeMap<String, i16> {
     let all = FEATURES.iter();
-    all.map(|feature| (feature.name.to_owned(), feature.most))
+    all.map(|feature| (feature.name.to_owned(), feature.max_level))
         .collect()
 }
 
-/// Returns the first feature finalized at a level above the one in `understood`. Older brokers
+/// Returns the first feature finalized at a level above the one in `supported`. Older brokers
 /// report no features and support only `metadata.version`.
-pub fn beyond<'a>(
+pub fn first_unsupported<'a>(
     image: &'a MetadataImage,
-    understood: &BTreeMap<String, i16>,
+    supported: &BTreeMap<String, i16>,
 ) -> Option<(&'a str, i16)> {
     let mut finalized = image.features();
-    finalized.find(|(name, level)| match understood.get(*name) {
-        Some(most) => level > most,
+    finalized.find(|(name, level)| match supported.get(*name) {
+        Some(max_level) => level > max_level,
         None => *level > 0 && *name != METADATA_VERSION,
     })
 }
@@ -76,7 +76,9 @@ pub fn initial_levels(controllers: &ControllerFeatures) -> Vec<MetadataRecord> {
             let level = levels.as_ref().and_then(|levels| levels.get(feature.name));
             level.copied().unwrap_or(0)
         });
-        let level = supported.fold(feature.most, i16::min).max(feature.least);
+        let level = supported
+            .fold(feature.max_level, i16::min)
+            .max(feature.min_level);
         (level > 0).then(|| MetadataRecord::FeatureLevel {
             name: feature.name.to_owned(),
             level,
@@ -92,19 +94,21 @@ pub fn check_controllers(
     request: &UpdateFeatures,
     controllers: &ControllerFeatures,
 ) -> Result<(), Refusal> {
-    let supported = understood();
+    let supported = supported();
     for update in &request.updates {
         let (name, level) = (&update.feature, update.level);
-        let is = image.feature(name);
-        let exists = supported.get(name).is_some_and(|most| level <= *most);
-        if level <= is || !exists || update.downgrade {
+        let current = image.feature(name);
+        let exists = supported
+            .get(name)
+            .is_some_and(|max_level| level <= *max_level);
+        if level <= current || !exists || update.downgrade {
             continue;
         }
         let obstacles: Vec<String> = controllers
             .iter()
             .filter_map(|(id, levels)| match levels {
                 None => Some(format!("controller {id} does not answer: start it")),
-                Some(levels) if levels.get(name).is_none_or(|most| *most < level) => {
+                Some(levels) if levels.get(name).is_none_or(|max_level| *max_level < level) => {
                     Some(format!("controller {id} runs an older version: upgrade it"))
                 }
                 Some(_) => None,
@@ -112,7 +116,7 @@ pub fn check_controllers(
             .collect();
         if !obstacles.is_empty() {
             let why = obstacles.join("; ");
-            let message = format!("{name} is {is} and cannot be changed to {level}: {why}");
+            let message = format!("{name} is {current} and cannot be changed to {level}: {why}");
             return Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message));
         }
     }
@@ -139,41 +143,49 @@ fn change(
     image: &MetadataImage,
     update: &FeatureUpdate,
 ) -> Result<Option<MetadataRecord>, Refusal> {
-    let (name, is, level) = (
+    let (name, current, level) = (
         &update.feature,
         image.feature(&update.feature),
         update.level.max(0),
     );
-    if level == is {
+    if level == current {
         return Ok(None);
     }
     let refused = |why: &str| {
-        let message = format!("{name} is {is} and cannot be changed to {level}: {why}");
+        let message = format!("{name} is {current} and cannot be changed to {level}: {why}");
         Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message))
     };
     let Some(known) = FEATURES.iter().find(|known| known.name == name) else {
         return refused("there is no such feature in this version of Kuorum");
     };
-    if !(known.least..=known.most).contains(&level) {
-        return refused(&match known.least == known.most {
-            true => format!("this version of Kuorum knows level {} only", known.most),
+    if !(known.min_level..=known.max_level).contains(&level) {
+        return refused(&match known.min_level == known.max_level {
+            true => format!(
+                "this version of Kuorum knows level {} only",
+                known.max_level
+            ),
             false => format!(
                 "this version of Kuorum knows levels {} to {}",
-                known.least, known.most
+                known.min_level, known.max_level
             ),
         });
     }
-    if level < is && name == KUORUM_VERSION {
+    if level < current && name == KUORUM_VERSION {
         return refused("the cluster may already store state that a lower level cannot read");
     }
-    if update.downgrade != (level < is) {
+    if update.downgrade != (level < current) {
         return refused(match update.downgrade {
             true => "that is no downgrade",
             false => "that is a downgrade, and has to be asked for as one",
         });
     }
     let mut brokers = image.brokers();
-    let behind = brokers.find(|broker| broker.features.get(name).is_none_or(|most| *most < level));
+    let behind = brokers.find(|broker| {
+        broker
+            .features
+            .get(name)
+            .is_none_or(|max_level| *max_level < level)
+    });
     if let Some(broker) = behind
         && !update.downgrade
     {

@@ -10,42 +10,16 @@ use std::time::Duration;
 
 use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic, Now};
 
-use super::election::Standing;
+use super::election::Eligibility;
 use crate::image::MetadataImage;
 use crate::rpc::HeartbeatRequest;
+pub use crate::timings::Timings;
+use crate::timings::{FALLBACK_SESSION, default_session};
 
 /// Minimum delay between a broken stream and fencing, even if the broker's address refuses
 /// connections. It lets the controller notice all brokers that died together, so that none of them
 /// is elected or removed from the ISR.
-const SETTLE: Duration = Duration::from_millis(50);
-
-/// Session timeout for a broker that has not reported its heartbeat interval to this controller,
-/// because it runs an older version or is still looking for the active controller.
-pub(crate) const UNTOLD_SESSION: Duration = Duration::from_secs(9);
-
-/// Returns the session timeout for a heartbeat interval, used unless `broker.session.timeout.ms` is
-/// set.
-pub(crate) fn default_session(heartbeat_interval: Duration) -> Duration {
-    (3 * heartbeat_interval).max(Duration::from_secs(2))
-}
-
-/// Broker liveness timeouts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timings {
-    /// `broker.session.timeout.ms`, if it is set.
-    pub session_timeout: Option<Duration>,
-    /// `broker.disconnect.grace.ms`
-    pub disconnect_grace: Duration,
-}
-
-impl Default for Timings {
-    fn default() -> Self {
-        Self {
-            session_timeout: None,
-            disconnect_grace: Duration::from_millis(250),
-        }
-    }
-}
+const MIN_DISCONNECT_GRACE: Duration = Duration::from_millis(50);
 
 /// Identifies one session stream, so that the end of an old stream is not mistaken for the end of
 /// its successor.
@@ -105,7 +79,7 @@ enum Stream {
 
 /// Why a broker is considered dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Silence {
+pub enum FenceReason {
     /// Not heard from for `broker.session.timeout.ms`.
     SessionExpired,
     /// Its session stream broke and was not reopened within `broker.disconnect.grace.ms`, or its
@@ -116,7 +90,7 @@ pub enum Silence {
     Refused,
 }
 
-impl Silence {
+impl FenceReason {
     /// Returns the cause shown in events and logs.
     pub fn cause(self) -> &'static str {
         match self {
@@ -141,25 +115,25 @@ impl Contact {
     }
 
     fn session(&self, timings: &Timings) -> Duration {
-        let default = self.interval.map_or(UNTOLD_SESSION, default_session);
+        let default = self.interval.map_or(FALLBACK_SESSION, default_session);
         timings.session_timeout.unwrap_or(default)
     }
 
-    fn deadline(&self, timings: &Timings) -> (Monotonic, Silence) {
+    fn deadline(&self, timings: &Timings) -> (Monotonic, FenceReason) {
         let expired = (
             self.last_heard + self.session(timings),
-            Silence::SessionExpired,
+            FenceReason::SessionExpired,
         );
         let sooner = match self.stream {
             Stream::Broken { at, refused } => {
                 let grace = if refused {
-                    timings.disconnect_grace.min(SETTLE)
+                    timings.disconnect_grace.min(MIN_DISCONNECT_GRACE)
                 } else {
                     timings.disconnect_grace
                 };
-                (at + grace, Silence::Disconnected)
+                (at + grace, FenceReason::Disconnected)
             }
-            Stream::Refused { at } => (at + timings.disconnect_grace, Silence::Refused),
+            Stream::Refused { at } => (at + timings.disconnect_grace, FenceReason::Refused),
             Stream::None | Stream::Open { .. } | Stream::Left => return expired,
         };
         if sooner.0 <= expired.0 {
@@ -182,7 +156,7 @@ impl Heartbeats {
     /// Resets all state and grants every unfenced broker a full session. Call this only after this
     /// controller's own `ControllerEpoch` record has been applied.
     #[cfg_attr(feature = "mutations", without(DeadBrokersForgotten => self.brokers.clear()))]
-    pub fn take_office(&mut self, image: &MetadataImage, now: Now) {
+    pub fn activate(&mut self, image: &MetadataImage, now: Now) {
         self.brokers = image
             .brokers()
             .filter(|broker| !broker.fenced)
@@ -290,7 +264,7 @@ impl Heartbeats {
                 (contact.last_heard, contact.session(&self.timings) / 2)
             }
         };
-        Some(now.monotonic.since(since)).filter(|silence| *silence >= forgiven)
+        Some(now.monotonic.since(since)).filter(|reason| *reason >= forgiven)
     }
 
     /// Records that a missing broker's address refuses connections. For a broker that never
@@ -316,11 +290,11 @@ impl Heartbeats {
     }
 
     /// Returns the unfenced broker whose deadline expired first, if any.
-    pub fn expired(&self, image: &MetadataImage, now: Now) -> Option<(BrokerId, Silence)> {
+    pub fn expired(&self, image: &MetadataImage, now: Now) -> Option<(BrokerId, FenceReason)> {
         self.deadlines(image)
             .filter(|(_, deadline, _)| *deadline <= now.monotonic)
             .min_by_key(|(id, deadline, _)| (*deadline, *id))
-            .map(|(id, _, silence)| (id, silence))
+            .map(|(id, _, reason)| (id, reason))
     }
 
     /// Whether an unfenced broker's deadline has expired, so that it is about to be fenced.
@@ -349,12 +323,12 @@ impl Heartbeats {
     }
 
     /// Returns a broker's election standing, based on its registration and liveness.
-    pub fn standing(&self, image: &MetadataImage, id: BrokerId) -> Standing {
+    pub fn eligibility(&self, image: &MetadataImage, id: BrokerId) -> Eligibility {
         let Some(broker) = image.broker(id) else {
-            return Standing::Out;
+            return Eligibility::Out;
         };
         if broker.directories.is_empty() {
-            return Standing::Out;
+            return Eligibility::Out;
         }
         let is_heard = self.brokers.get(&id).is_some_and(|contact| {
             contact.epoch == broker.epoch
@@ -362,12 +336,12 @@ impl Heartbeats {
                 && !matches!(contact.stream, Stream::Broken { .. })
         });
         match (broker.fenced, broker.in_controlled_shutdown) {
-            (true, false) if is_heard && self.is_recent(id) => Standing::Returning,
-            (true, _) => Standing::Out,
-            (false, true) => Standing::Leaving,
-            (false, false) if is_heard && broker.draining => Standing::Draining,
-            (false, false) if is_heard => Standing::Active,
-            (false, false) => Standing::Suspect,
+            (true, false) if is_heard && self.is_recent(id) => Eligibility::Returning,
+            (true, _) => Eligibility::Out,
+            (false, true) => Eligibility::Leaving,
+            (false, false) if is_heard && broker.draining => Eligibility::Draining,
+            (false, false) if is_heard => Eligibility::Active,
+            (false, false) => Eligibility::Suspect,
         }
     }
 
@@ -391,7 +365,7 @@ impl Heartbeats {
 
     /// Clears the broken-stream state of a broker that is about to be unfenced. Only the session
     /// timeout applies until it opens a new stream.
-    pub(crate) fn forgive(&mut self, broker: BrokerId) {
+    pub(crate) fn clear_disconnect(&mut self, broker: BrokerId) {
         if let Some(contact) = self.brokers.get_mut(&broker)
             && matches!(contact.stream, Stream::Broken { .. })
         {
@@ -424,13 +398,13 @@ impl Heartbeats {
     fn deadlines<'a>(
         &'a self,
         image: &'a MetadataImage,
-    ) -> impl Iterator<Item = (BrokerId, Monotonic, Silence)> + 'a {
+    ) -> impl Iterator<Item = (BrokerId, Monotonic, FenceReason)> + 'a {
         self.brokers.iter().filter_map(|(id, contact)| {
             image
                 .broker(*id)
                 .filter(|broker| !broker.fenced && broker.epoch == contact.epoch)?;
-            let (deadline, silence) = contact.deadline(&self.timings);
-            Some((*id, deadline, silence))
+            let (deadline, reason) = contact.deadline(&self.timings);
+            Some((*id, deadline, reason))
         })
     }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 
-use super::election::{self, Standing, standing_of_replica};
+use super::election::{self, Eligibility, replica_eligibility};
 use super::{Decision, Refusal, brokers, reassignment};
 use crate::image::{BrokerImage, MetadataImage, PartitionImage};
 use crate::record::{LeaderRecoveryState, MetadataRecord, PartitionChange};
@@ -83,7 +83,7 @@ fn decide(
         return Ok(None);
     }
     let min_isr = election::effective_min_isr(image, topic, partition);
-    let elr = election::elr_beside(partition, &isr, min_isr);
+    let elr = election::elr_for_isr(partition, &isr, min_isr);
     let mut change = PartitionChange::of(
         proposal.topic_id,
         proposal.partition,
@@ -157,11 +157,12 @@ fn is_eligible(
     let same_incarnation =
         broker.epoch == epoch || epoch == BrokerEpoch::UNKNOWN && partition.isr.contains(&member);
     let may_join = is_in_service(broker, partition.leader == Some(member));
-    let standing = |_| match may_join {
-        true => Standing::Active,
-        false => Standing::Out,
+    let eligibility = |_| match may_join {
+        true => Eligibility::Active,
+        false => Eligibility::Out,
     };
-    same_incarnation && standing_of_replica(image, partition, member, standing) == Standing::Active
+    same_incarnation
+        && replica_eligibility(image, partition, member, eligibility) == Eligibility::Active
 }
 
 /// Whether a broker may be in an ISR. A leader that is shutting down may, because it must be able

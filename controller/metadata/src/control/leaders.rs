@@ -7,7 +7,7 @@ use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::command::{ElectLeaders, ElectLeadersResult, ElectionType, Outcome};
-use super::election::{self, Elected, Policy, Standing, Terms, UNCLEAN_ELECTION};
+use super::election::{self, Elected, ElectionConfig, Eligibility, Policy, UNCLEAN_ELECTION};
 use super::heartbeats::Heartbeats;
 use super::{Decision, Refusal, topics};
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
@@ -82,10 +82,10 @@ fn preferred(
             "the preferred leader leads",
         ));
     }
-    let standing = standing(image, soft, partition);
+    let eligibility = eligibility(image, soft, partition);
     let candidate = preferred
         .filter(|replica| is_in_sync(partition, *replica))
-        .filter(|replica| standing(*replica) == Standing::Active);
+        .filter(|replica| eligibility(*replica) == Eligibility::Active);
     let Some(leader) = candidate else {
         return Err(Refusal::new(
             ErrorCode::PreferredLeaderNotAvailable,
@@ -123,11 +123,11 @@ fn unclean(
             "the partition has a leader",
         ));
     }
-    let terms = Terms {
-        policy: Policy::ByHand,
-        ..Terms::of(image, topic, partition)
+    let config = ElectionConfig {
+        policy: Policy::Manual,
+        ..ElectionConfig::of(image, topic, partition)
     };
-    let elected = election::elect(partition, standing(image, soft, partition), terms);
+    let elected = election::elect(partition, eligibility(image, soft, partition), config);
     election::change(topic.id, index, partition, &elected, UNCLEAN_ELECTION).ok_or_else(|| {
         Refusal::new(
             ErrorCode::EligibleLeadersNotAvailable,
@@ -154,12 +154,12 @@ pub fn rebalance(image: &MetadataImage, soft: &Heartbeats, limit: usize) -> Deci
     }
 }
 
-fn standing<'a>(
+fn eligibility<'a>(
     image: &'a MetadataImage,
     soft: &'a Heartbeats,
     partition: &'a PartitionImage,
-) -> impl Fn(BrokerId) -> Standing + 'a {
+) -> impl Fn(BrokerId) -> Eligibility + 'a {
     move |replica| {
-        election::standing_of_replica(image, partition, replica, |id| soft.standing(image, id))
+        election::replica_eligibility(image, partition, replica, |id| soft.eligibility(image, id))
     }
 }

@@ -4,8 +4,7 @@
 //! Invariant: a decision mutates only the soft state passed to it. Its response is valid only after
 //! its records are applied.
 
-pub mod command;
-
+pub mod activation;
 pub mod brokers;
 pub mod configs;
 pub mod election;
@@ -13,7 +12,6 @@ pub mod features;
 pub mod heartbeats;
 pub mod isr;
 pub mod leaders;
-pub mod office;
 pub mod partitions;
 pub mod placement;
 pub mod producer_ids;
@@ -26,9 +24,9 @@ pub mod topics;
 mod random;
 
 use kuorum_protocol::Now;
-use kuorum_protocol::error_code::ErrorCode;
 
-pub use command::{Command, CommandReply};
+pub use crate::command::{self, Command, CommandReply};
+pub use crate::refusal::Refusal;
 pub use heartbeats::Heartbeats;
 pub use random::Random;
 
@@ -64,32 +62,6 @@ impl<R> Decision<R> {
     }
 }
 
-/// A rejected request: a Kafka error code and a human-readable message.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-pub struct Refusal {
-    /// The code as it goes over the wire.
-    pub code: ErrorCode,
-    /// What was wrong and, if known, how to fix it.
-    pub message: String,
-}
-
-impl Refusal {
-    /// Creates a refusal from an error code and a message.
-    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self {
-            code,
-            message: message.into(),
-        }
-    }
-}
-
-impl From<&Refusal> for ErrorCode {
-    fn from(refusal: &Refusal) -> Self {
-        refusal.code
-    }
-}
-
 impl From<Refusal> for RpcError {
     fn from(refusal: Refusal) -> Self {
         Self::new(refusal.code, refusal.message)
@@ -118,11 +90,11 @@ pub fn decide(
         }
         Command::AlterConfigs(request) => {
             let decision = configs::alter(image, request).map(CommandReply::AlterConfigs);
-            with_consequences(image, soft, decision)
+            with_partition_changes(image, soft, decision)
         }
         Command::ReplaceConfigs(request) => {
             let decision = configs::replace(image, request).map(CommandReply::AlterConfigs);
-            with_consequences(image, soft, decision)
+            with_partition_changes(image, soft, decision)
         }
         Command::ElectLeaders(request) => {
             leaders::elect(image, soft, request).map(CommandReply::ElectLeaders)
@@ -145,7 +117,7 @@ pub fn decide(
 
 /// Adds the partition changes that follow from a config change to the same batch: elects leaders
 /// where unclean election is now allowed, and clears the ELR where the minimum ISR is now met.
-fn with_consequences<R>(
+fn with_partition_changes<R>(
     image: &MetadataImage,
     soft: &Heartbeats,
     mut decision: Decision<R>,
@@ -155,7 +127,7 @@ fn with_consequences<R>(
         after.apply_records(image.offset(), &decision.records);
         let consequences = election::reconcile(
             &after,
-            |id| soft.standing(&after, id),
+            |id| soft.eligibility(&after, id),
             None,
             "configuration changed",
         );

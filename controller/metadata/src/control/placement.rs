@@ -12,18 +12,18 @@ use super::{Random, Refusal};
 use crate::image::{BrokerImage, MetadataImage, is_internal_topic};
 
 /// Maximum number of brokers listed in an error message.
-const NAMED: usize = 5;
+const MAX_LISTED_BROKERS: usize = 5;
 
 /// Places new partitions and tracks the resulting load of each broker.
 #[derive(Clone, Debug)]
 pub struct Placer {
     brokers: Vec<Candidate>,
-    room: Room,
+    room: LimitPolicy,
 }
 
 /// How placement treats the brokers' replica limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Room {
+enum LimitPolicy {
     /// Limits are ignored.
     Unlimited,
     /// Full brokers are skipped.
@@ -48,8 +48,8 @@ struct Candidate {
 }
 
 impl Candidate {
-    fn has_room(&self) -> bool {
-        has_room(self.holds, self.limit)
+    fn has_capacity(&self) -> bool {
+        has_capacity(self.holds, self.limit)
     }
 
     /// How many more replicas it can carry.
@@ -59,7 +59,7 @@ impl Candidate {
     }
 }
 
-fn has_room(holds: usize, limit: Option<u32>) -> bool {
+fn has_capacity(holds: usize, limit: Option<u32>) -> bool {
     limit.is_none_or(|limit| holds < limit as usize)
 }
 
@@ -87,7 +87,7 @@ impl Placer {
         }
         Self {
             brokers,
-            room: Room::Limited,
+            room: LimitPolicy::Limited,
         }
     }
 
@@ -96,8 +96,8 @@ impl Placer {
     #[must_use]
     pub fn trial(&self, topic: &str) -> Self {
         let room = match is_internal_topic(topic) {
-            true => Room::Unlimited,
-            false => Room::Limited,
+            true => LimitPolicy::Unlimited,
+            false => LimitPolicy::Limited,
         };
         Self {
             room,
@@ -123,7 +123,9 @@ impl Placer {
         };
         let (placed, after) = match place(self.room) {
             // Even placement may fill the wrong brokers first, so retry by free capacity.
-            Err(refusal) if refusal.code == ErrorCode::PolicyViolation => place(Room::Scarce)?,
+            Err(refusal) if refusal.code == ErrorCode::PolicyViolation => {
+                place(LimitPolicy::Scarce)?
+            }
             done => done?,
         };
         *self = after;
@@ -149,20 +151,21 @@ impl Placer {
                 "no broker is alive to lead a new partition",
             ));
         }
-        let has_room =
-            |place: &usize| self.room == Room::Unlimited || self.brokers[*place].has_room();
+        let has_capacity = |place: &usize| {
+            self.room == LimitPolicy::Unlimited || self.brokers[*place].has_capacity()
+        };
         let scarcity = |place: usize| match self.room {
-            Room::Scarce => usize::MAX - self.brokers[place].room(),
-            Room::Unlimited | Room::Limited => 0,
+            LimitPolicy::Scarce => usize::MAX - self.brokers[place].room(),
+            LimitPolicy::Unlimited | LimitPolicy::Limited => 0,
         };
         let leader = (0..registered)
-            .filter(|place| self.brokers[*place].active && has_room(place))
+            .filter(|place| self.brokers[*place].active && has_capacity(place))
             .min_by_key(|place| {
                 let broker = &self.brokers[*place];
                 (scarcity(*place), broker.leads, broker.holds)
             });
         let Some(leader) = leader else {
-            return Err(self.no_room());
+            return Err(self.capacity_error());
         };
         // Rotate the first follower across a leader's partitions, because it takes over on
         // failover.
@@ -170,13 +173,13 @@ impl Placer {
         let mut chosen = vec![leader];
         while chosen.len() < replication_factor {
             let next = (0..registered)
-                .filter(|place| !chosen.contains(place) && has_room(place))
+                .filter(|place| !chosen.contains(place) && has_capacity(place))
                 .min_by_key(|place| {
                     let preference = self.preference(*place, leader, turn, &chosen);
                     (scarcity(*place), preference)
                 });
             let Some(next) = next else {
-                return Err(self.no_room());
+                return Err(self.capacity_error());
             };
             chosen.push(next);
         }
@@ -196,9 +199,9 @@ impl Placer {
             if !replicas.contains(&broker.id) {
                 continue;
             }
-            if self.room != Room::Unlimited && !broker.has_room() {
+            if self.room != LimitPolicy::Unlimited && !broker.has_capacity() {
                 let broker = (broker.id, broker.held, broker.limit);
-                return Err(no_room(std::iter::once(broker)));
+                return Err(capacity_error(std::iter::once(broker)));
             }
             broker.holds += 1;
             broker.leads += usize::from(replicas.first() == Some(&broker.id));
@@ -206,11 +209,11 @@ impl Placer {
         Ok(())
     }
 
-    fn no_room(&self) -> Refusal {
+    fn capacity_error(&self) -> Refusal {
         let mut full: Vec<&Candidate> = self.brokers.iter().collect();
-        full.retain(|broker| !broker.has_room());
+        full.retain(|broker| !broker.has_capacity());
         full.sort_by_key(|broker| broker.id);
-        no_room(
+        capacity_error(
             full.into_iter()
                 .map(|broker| (broker.id, broker.held, broker.limit)),
         )
@@ -238,7 +241,7 @@ impl Placer {
 }
 
 /// Whether these brokers can each carry one more replica.
-pub(super) fn check_room(image: &MetadataImage, added: &[BrokerId]) -> Result<(), Refusal> {
+pub(super) fn check_capacity(image: &MetadataImage, added: &[BrokerId]) -> Result<(), Refusal> {
     let told = |broker: &BrokerImage| {
         let holds = image.load(broker.id).replicas;
         (broker.id, holds, broker.replica_limit)
@@ -246,24 +249,24 @@ pub(super) fn check_room(image: &MetadataImage, added: &[BrokerId]) -> Result<()
     let brokers = added.iter().filter_map(|id| image.broker(*id));
     let mut full = brokers
         .map(|broker| told(broker))
-        .filter(|(_, holds, limit)| !has_room(*holds, *limit))
+        .filter(|(_, holds, limit)| !has_capacity(*holds, *limit))
         .peekable();
     match full.peek() {
         None => Ok(()),
-        Some(_) => Err(no_room(full)),
+        Some(_) => Err(capacity_error(full)),
     }
 }
 
 /// Builds the error that lists the full brokers, given as (id, replica count, limit).
-fn no_room(brokers: impl Iterator<Item = (BrokerId, usize, Option<u32>)>) -> Refusal {
+fn capacity_error(brokers: impl Iterator<Item = (BrokerId, usize, Option<u32>)>) -> Refusal {
     let mut told: Vec<String> = brokers
         .map(|(id, holds, limit)| {
             let limit = limit.map_or_else(String::new, |limit| format!(" of at most {limit}"));
             format!("broker {id} holds {holds}{limit}")
         })
         .collect();
-    let others = told.len().saturating_sub(NAMED);
-    told.truncate(NAMED);
+    let others = told.len().saturating_sub(MAX_LISTED_BROKERS);
+    told.truncate(MAX_LISTED_BROKERS);
     if others > 0 {
         told.push(format!("and so on for {others} more"));
     }

@@ -10,9 +10,9 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, DirectoryId, PartitionIndex, TopicId};
 
 use super::command::{Outcome, Reassign, ReassignPartition, ReassignResult};
-use super::election::{self, Elected, Policy, Standing, Terms};
+use super::election::{self, Elected, ElectionConfig, Eligibility, Policy};
 use super::heartbeats::Heartbeats;
-use super::placement::check_room;
+use super::placement::check_capacity;
 use super::topics::check_budget;
 use super::{Decision, Refusal, topics};
 use crate::config_def::items;
@@ -99,7 +99,7 @@ fn decide(
             )?;
             let has_none = |broker: &&BrokerId| !partition.replicas.contains(broker);
             let added: Vec<BrokerId> = target.iter().filter(has_none).copied().collect();
-            check_room(image, &added)?;
+            check_capacity(image, &added)?;
             begin(image, topic, index, partition, target)
         }
     };
@@ -211,7 +211,7 @@ fn cancel(
         ));
     }
     let kept = narrowed(partition, originals(partition));
-    let terms = Terms::of(image, topic, &kept);
+    let config = ElectionConfig::of(image, topic, &kept);
     let complete = !kept.isr.is_empty() || !kept.elr.is_empty();
     let refuse = |message: &str| {
         Err(Refusal::new(
@@ -220,15 +220,15 @@ fn cancel(
         ))
     };
     // The election below would fail too, but this gives a clearer error.
-    if !complete && terms.policy == Policy::Clean {
+    if !complete && config.policy == Policy::Clean {
         return refuse(
             "none of the original ones is in sync, so going back would lose records; let the move complete, or wait for one of them",
         );
     }
-    let standing = |replica| {
-        election::standing_of_replica(image, &kept, replica, |id| soft.standing(image, id))
+    let eligibility = |replica| {
+        election::replica_eligibility(image, &kept, replica, |id| soft.eligibility(image, id))
     };
-    let elected = election::elect(&kept, standing, terms);
+    let elected = election::elect(&kept, eligibility, config);
     let has_a_log = |leader: &BrokerId| !kept.unfilled.contains(leader);
     if !elected.leader.as_ref().is_some_and(has_a_log) && (partition.leader.is_some() || !complete)
     {
@@ -266,15 +266,15 @@ pub(super) fn complete(
     }
     let kept = narrowed(&after, target);
     let by_record = |id| match image.is_active(id) {
-        true => Standing::Active,
-        false => Standing::Out,
+        true => Eligibility::Active,
+        false => Eligibility::Out,
     };
-    let standing = |replica| election::standing_of_replica(image, &kept, replica, by_record);
-    let terms = Terms {
+    let eligibility = |replica| election::replica_eligibility(image, &kept, replica, by_record);
+    let config = ElectionConfig {
         policy: Policy::Clean,
-        ..Terms::of(image, topic, &kept)
+        ..ElectionConfig::of(image, topic, &kept)
     };
-    let elected = election::elect(&kept, standing, terms);
+    let elected = election::elect(&kept, eligibility, config);
     if elected.leader.is_none() {
         return false;
     }
@@ -473,7 +473,7 @@ pub(super) fn unthrottle(
         }
     }
     if !records.is_empty() {
-        let lifted = lift_rates(image, &records);
+        let lifted = remove_throttle_rates(image, &records);
         records.extend(lifted);
     }
     records
@@ -488,7 +488,7 @@ pub(super) fn forget_throttled(
     let mut deleted = deleted.iter().filter_map(|id| image.topic_by_id(*id));
     let was_throttled = deleted.any(|topic| is_throttled(image, topic));
     if was_throttled {
-        lift_rates(image, records)
+        remove_throttle_rates(image, records)
     } else {
         Vec::new()
     }
@@ -502,7 +502,7 @@ fn is_throttled(image: &MetadataImage, topic: &TopicImage) -> bool {
 }
 
 /// Takes the cluster's rates away if after `records` no topic lists a replica any more.
-fn lift_rates(image: &MetadataImage, records: &[MetadataRecord]) -> Vec<MetadataRecord> {
+fn remove_throttle_rates(image: &MetadataImage, records: &[MetadataRecord]) -> Vec<MetadataRecord> {
     let mut after = image.clone();
     after.apply_records(image.offset(), records);
     let throttled = after.topics().any(|topic| is_throttled(&after, topic));
@@ -594,7 +594,7 @@ pub fn plan(
         }
     }
     let wanted: usize = partitions.iter().map(|(_, _, now)| now.len()).sum();
-    let mut shares = Shares::new(image, &chosen, wanted);
+    let mut shares = PlannedLoad::new(image, &chosen, wanted);
     let stay: Vec<Vec<BrokerId>> = partitions
         .iter()
         .map(|(_, _, now)| shares.keep(now))
@@ -619,7 +619,7 @@ pub fn plan(
 }
 
 /// The replicas and leaderships assigned to each broker so far in a plan.
-struct Shares {
+struct PlannedLoad {
     racks: BTreeMap<BrokerId, Option<String>>,
     holds: BTreeMap<BrokerId, usize>,
     leads: BTreeMap<BrokerId, usize>,
@@ -628,7 +628,7 @@ struct Shares {
     rack_count: usize,
 }
 
-impl Shares {
+impl PlannedLoad {
     fn new(image: &MetadataImage, brokers: &BTreeSet<BrokerId>, wanted: usize) -> Self {
         let rack = |id: &BrokerId| image.broker(*id).and_then(|broker| broker.rack.clone());
         let racks: BTreeMap<_, _> = brokers.iter().map(|id| (*id, rack(id))).collect();

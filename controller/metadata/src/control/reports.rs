@@ -10,7 +10,7 @@ use crate::image::MetadataImage;
 use crate::record::{
     BrokerEvent, BrokerEventKind, DeletedRecords, FencedProducer, GroupRebalance, MetadataRecord,
 };
-use crate::rpc::{REPORTED_EVENTS_MOST, ReportEventsRequest, ReportedEvent};
+use crate::rpc::{MAX_REPORTED_EVENTS, ReportEventsRequest, ReportedEvent};
 
 /// Records the new events of a report. One invalid item rejects the whole report.
 ///
@@ -72,9 +72,9 @@ pub fn report(
 
 fn check_deletions(deletions: &[DeletedRecords]) -> Result<(), Refusal> {
     let refuse = |sentence: String| Err(Refusal::new(ErrorCode::InvalidRequest, sentence));
-    if deletions.len() > REPORTED_EVENTS_MOST {
+    if deletions.len() > MAX_REPORTED_EVENTS {
         return refuse(format!(
-            "deletions holds {}, more than {REPORTED_EVENTS_MOST}",
+            "deletions holds {}, more than {MAX_REPORTED_EVENTS}",
             deletions.len()
         ));
     }
@@ -89,14 +89,14 @@ fn check_deletions(deletions: &[DeletedRecords]) -> Result<(), Refusal> {
 
 fn check_rebalances(rebalances: &[GroupRebalance]) -> Result<(), Refusal> {
     let refuse = |sentence: String| Err(Refusal::new(ErrorCode::InvalidRequest, sentence));
-    if rebalances.len() > REPORTED_EVENTS_MOST {
+    if rebalances.len() > MAX_REPORTED_EVENTS {
         return refuse(format!(
-            "rebalances holds {}, more than {REPORTED_EVENTS_MOST}",
+            "rebalances holds {}, more than {MAX_REPORTED_EVENTS}",
             rebalances.len()
         ));
     }
     let is_sound =
-        |it: &GroupRebalance| it.group.len() <= WORDS_MOST && it.cause.len() <= WORDS_MOST;
+        |it: &GroupRebalance| it.group.len() <= MAX_TEXT_BYTES && it.cause.len() <= MAX_TEXT_BYTES;
     match rebalances.iter().position(|rebalance| !is_sound(rebalance)) {
         Some(place) => refuse(format!("rebalances[{place}] holds words without end")),
         None => Ok(()),
@@ -105,14 +105,14 @@ fn check_rebalances(rebalances: &[GroupRebalance]) -> Result<(), Refusal> {
 
 fn check_fenced(producers: &[FencedProducer]) -> Result<(), Refusal> {
     let refuse = |sentence: String| Err(Refusal::new(ErrorCode::InvalidRequest, sentence));
-    if producers.len() > REPORTED_EVENTS_MOST {
+    if producers.len() > MAX_REPORTED_EVENTS {
         return refuse(format!(
-            "fenced_producers holds {}, more than {REPORTED_EVENTS_MOST}",
+            "fenced_producers holds {}, more than {MAX_REPORTED_EVENTS}",
             producers.len()
         ));
     }
     let is_sound = |it: &FencedProducer| {
-        it.transactional_id.len() <= WORDS_MOST && it.cause.len() <= WORDS_MOST
+        it.transactional_id.len() <= MAX_TEXT_BYTES && it.cause.len() <= MAX_TEXT_BYTES
     };
     match producers.iter().position(|producer| !is_sound(producer)) {
         Some(place) => refuse(format!("fenced_producers[{place}] holds words without end")),
@@ -121,13 +121,13 @@ fn check_fenced(producers: &[FencedProducer]) -> Result<(), Refusal> {
 }
 
 /// Maximum length of a text field in an event, in bytes.
-pub const WORDS_MOST: usize = 256;
+pub const MAX_TEXT_BYTES: usize = 256;
 
 fn check(events: &[ReportedEvent]) -> Result<(), Refusal> {
     let refuse = |sentence: String| Err(Refusal::new(ErrorCode::InvalidRequest, sentence));
-    if events.len() > REPORTED_EVENTS_MOST {
+    if events.len() > MAX_REPORTED_EVENTS {
         return refuse(format!(
-            "events holds {} events, more than {REPORTED_EVENTS_MOST}",
+            "events holds {} events, more than {MAX_REPORTED_EVENTS}",
             events.len()
         ));
     }
@@ -148,10 +148,10 @@ fn check(events: &[ReportedEvent]) -> Result<(), Refusal> {
                 first_offset,
                 end_offset,
                 ..
-            } => item.len() <= WORDS_MOST && first_offset.0 >= 0 && end_offset >= first_offset,
-            BrokerEventKind::SalvageFailed { reason } => reason.len() <= WORDS_MOST,
+            } => item.len() <= MAX_TEXT_BYTES && first_offset.0 >= 0 && end_offset >= first_offset,
+            BrokerEventKind::SalvageFailed { reason } => reason.len() <= MAX_TEXT_BYTES,
             BrokerEventKind::SalvageDeleted { item, reason, .. } => {
-                item.len() <= WORDS_MOST && reason.len() <= WORDS_MOST
+                item.len() <= MAX_TEXT_BYTES && reason.len() <= MAX_TEXT_BYTES
             }
         };
         if !is_sound {

@@ -5,7 +5,7 @@
 
 use kuorum_protocol::{BrokerId, Now};
 
-use super::heartbeats::{Heartbeats, Silence};
+use super::heartbeats::{FenceReason, Heartbeats};
 use super::{Decision, brokers, election, reassignment};
 use crate::image::MetadataImage;
 
@@ -13,7 +13,7 @@ use crate::image::MetadataImage;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ticked {
     /// A silent broker was fenced.
-    Fenced(BrokerId, Silence),
+    Fenced(BrokerId, FenceReason),
     /// This many partitions had their leader or ISR updated to match broker liveness.
     Reconciled(usize),
     /// This many reassignments completed.
@@ -23,7 +23,7 @@ pub enum Ticked {
 impl std::fmt::Display for Ticked {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Fenced(broker, silence) => write!(f, "broker {broker}: {}", silence.cause()),
+            Self::Fenced(broker, reason) => write!(f, "broker {broker}: {}", reason.cause()),
             Self::Reconciled(partitions) => write!(f, "reconciled {partitions} partition(s)"),
             Self::Moved(partitions) => write!(f, "completed {partitions} reassignment(s)"),
         }
@@ -36,11 +36,11 @@ impl std::fmt::Display for Ticked {
 /// may have become available because a broker reconnected or first contacted this controller, or
 /// because unclean election was enabled. Finally, reassignments that are ready are completed.
 pub fn tick(image: &MetadataImage, soft: &Heartbeats, now: Now) -> Option<Decision<Ticked>> {
-    if let Some((broker, silence)) = soft.expired(image, now) {
-        let fenced = brokers::fence(image, soft, broker, silence, now);
-        return Some(fenced.map(|()| Ticked::Fenced(broker, silence)));
+    if let Some((broker, reason)) = soft.expired(image, now) {
+        let fenced = brokers::fence(image, soft, broker, reason, now);
+        return Some(fenced.map(|()| Ticked::Fenced(broker, reason)));
     }
-    let records = election::reconcile(image, |id| soft.standing(image, id), None, "reconciled");
+    let records = election::reconcile(image, |id| soft.eligibility(image, id), None, "reconciled");
     if !records.is_empty() {
         return Some(Decision {
             response: Ticked::Reconciled(records.len()),

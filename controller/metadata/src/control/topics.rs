@@ -122,7 +122,7 @@ fn plan(
     placer: &mut Placer,
     budget: usize,
 ) -> Result<Plan, Refusal> {
-    let configs = first_configs(image, topic)?;
+    let configs = initial_configs(image, topic)?;
     let left = budget.saturating_sub(1 + configs.len());
     let replicas = if topic.assignments.is_empty() {
         automatic(image, topic, placer, left)?
@@ -132,7 +132,7 @@ fn plan(
     Ok(Plan { replicas, configs })
 }
 
-fn first_configs(
+fn initial_configs(
     image: &MetadataImage,
     topic: &NewTopic,
 ) -> Result<BTreeMap<String, String>, Refusal> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use kuorum_protocol::{BrokerEpoch, BrokerId, PartitionIndex, Timestamp, TopicId};
 
 use super::differences::differences;
-use super::{Event, EventId, EventKind, PLACES};
+use super::{Event, EventId, EventKind, MAX_EVENTS_PER_ENTRY};
 use crate::delta::MetadataDelta;
 use crate::image::MetadataImage;
 use crate::record::{
@@ -34,15 +34,16 @@ pub fn derive(
     };
     // Informational records are stored separately, so not every node knows their original position.
     // Always process them last.
-    let (told, decided): (Vec<_>, Vec<_>) = records.iter().partition(|record| record.only_tells());
+    let (told, decided): (Vec<_>, Vec<_>) =
+        records.iter().partition(|record| record.is_informational());
     for record in decided.into_iter().chain(told) {
         derivation.step(record);
     }
     let mut found = derivation.found;
-    if found.len() > PLACES {
-        let missing = found.len() - (PLACES - 1);
-        found.truncate(PLACES - 1);
-        found.push(Found::of(
+    if found.len() > MAX_EVENTS_PER_ENTRY {
+        let missing = found.len() - (MAX_EVENTS_PER_ENTRY - 1);
+        found.truncate(MAX_EVENTS_PER_ENTRY - 1);
+        found.push(PendingEvent::of(
             "one decision had too many consequences to list",
             EventKind::Gap { missing },
         ));
@@ -50,8 +51,8 @@ pub fn derive(
     found
         .into_iter()
         .enumerate()
-        .map(|(place, found)| Event {
-            id: EventId::new(offset, place + 1),
+        .map(|(position, found)| Event {
+            id: EventId::new(offset, position + 1),
             at,
             topic: found.topic,
             topic_id: found.topic_id,
@@ -64,7 +65,7 @@ pub fn derive(
 }
 
 /// An event before it has its id and time.
-struct Found {
+struct PendingEvent {
     topic: Option<String>,
     topic_id: Option<TopicId>,
     partition: Option<PartitionIndex>,
@@ -73,7 +74,7 @@ struct Found {
     what: EventKind,
 }
 
-impl Found {
+impl PendingEvent {
     fn of(cause: &str, what: EventKind) -> Self {
         Self {
             topic: None,
@@ -121,7 +122,7 @@ struct Derivation {
     image: MetadataImage,
     delta: MetadataDelta,
     offset: i64,
-    found: Vec<Found>,
+    found: Vec<PendingEvent>,
     /// Index in `found` of each topic this entry creates. `grown` does the same for topics that
     /// gain partitions.
     created: BTreeMap<TopicId, usize>,
@@ -151,7 +152,8 @@ impl Derivation {
                     replication_factor: 0,
                     configs: BTreeMap::new(),
                 };
-                let found = Found::of("topic created", what).about_topic(name, Some(*topic_id));
+                let found =
+                    PendingEvent::of("topic created", what).about_topic(name, Some(*topic_id));
                 self.found.push(found);
             }
             MetadataRecord::RemoveTopic { topic_id } => {
@@ -159,8 +161,8 @@ impl Derivation {
                     let what = EventKind::TopicDeleted {
                         partitions: topic.partitions.len(),
                     };
-                    let found =
-                        Found::of("topic deleted", what).about_topic(&topic.name, Some(*topic_id));
+                    let found = PendingEvent::of("topic deleted", what)
+                        .about_topic(&topic.name, Some(*topic_id));
                     self.found.push(found);
                 }
             }
@@ -195,9 +197,9 @@ impl Derivation {
                 }
             }
             MetadataRecord::BrokerEvent(event) => {
-                if self.image.is_news(event) {
+                if self.image.is_new_report(event) {
                     let (cause, what) = reported(&event.what, event.at);
-                    let found = Found::of(cause, what)
+                    let found = PendingEvent::of(cause, what)
                         .about_partition(&self.image, event.topic_id, event.partition)
                         .about_broker(event.broker_id);
                     self.found.push(found);
@@ -215,7 +217,7 @@ impl Derivation {
                     newest_timestamp_ms: deletion.newest,
                     happened_at_ms: deletion.at,
                 };
-                let found = Found::of(&why_deleted(deletion), what)
+                let found = PendingEvent::of(&why_deleted(deletion), what)
                     .about_partition(&self.image, deletion.topic_id, deletion.partition)
                     .about_broker(*broker_id);
                 self.found.push(found);
@@ -230,7 +232,7 @@ impl Derivation {
                     members: rebalance.members,
                     happened_at_ms: rebalance.at,
                 };
-                let found = Found::of(&rebalance.cause, what)
+                let found = PendingEvent::of(&rebalance.cause, what)
                     .about_partition(&self.image, rebalance.topic_id, rebalance.partition)
                     .about_broker(*broker_id);
                 self.found.push(found);
@@ -254,7 +256,7 @@ impl Derivation {
                         happened_at_ms,
                     },
                 };
-                let found = Found::of(&fenced.cause, what)
+                let found = PendingEvent::of(&fenced.cause, what)
                     .about_partition(&self.image, fenced.topic_id, fenced.partition)
                     .about_broker(*broker_id);
                 self.found.push(found);
@@ -268,7 +270,8 @@ impl Derivation {
                     controller_epoch: *epoch,
                     previous_controller_id: self.image.controller_id(),
                 };
-                self.found.push(Found::of("controller took office", what));
+                self.found
+                    .push(PendingEvent::of("controller took office", what));
             }
             MetadataRecord::FeatureLevel { name, level } => {
                 let what = EventKind::FeatureFinalized {
@@ -276,7 +279,7 @@ impl Derivation {
                     level: *level,
                     previous_level: self.image.feature(name),
                 };
-                self.found.push(Found::of("feature finalized", what));
+                self.found.push(PendingEvent::of("feature finalized", what));
             }
             MetadataRecord::ProducerIds { .. } | MetadataRecord::CommandDecided { .. } => {}
         }
@@ -292,12 +295,12 @@ impl Derivation {
         let Some(topic) = self.image.topic_by_id(topic_id) else {
             return;
         };
-        if let Some(place) = self.created.get(&topic_id) {
+        if let Some(position) = self.created.get(&topic_id) {
             if let EventKind::TopicCreated {
                 partitions,
                 replication_factor,
                 ..
-            } = &mut self.found[*place].what
+            } = &mut self.found[*position].what
             {
                 *partitions += 1;
                 *replication_factor = replicas;
@@ -305,17 +308,17 @@ impl Derivation {
             return;
         }
         let before = topic.partitions.len();
-        let place = *self.grown.entry(topic_id).or_insert_with(|| {
+        let position = *self.grown.entry(topic_id).or_insert_with(|| {
             let what = EventKind::PartitionsAdded {
                 partitions: before,
                 previous_partitions: before,
             };
             let found =
-                Found::of("partitions added", what).about_topic(&topic.name, Some(topic_id));
+                PendingEvent::of("partitions added", what).about_topic(&topic.name, Some(topic_id));
             self.found.push(found);
             self.found.len() - 1
         });
-        if let EventKind::PartitionsAdded { partitions, .. } = &mut self.found[place].what {
+        if let EventKind::PartitionsAdded { partitions, .. } = &mut self.found[position].what {
             *partitions += 1;
         }
     }
@@ -330,8 +333,8 @@ impl Derivation {
         let topic_id = topic
             .and_then(|topic| self.image.topic(topic))
             .map(|topic| topic.id);
-        if let Some(place) = topic_id.and_then(|id| self.created.get(&id))
-            && let EventKind::TopicCreated { configs, .. } = &mut self.found[*place].what
+        if let Some(position) = topic_id.and_then(|id| self.created.get(&id))
+            && let EventKind::TopicCreated { configs, .. } = &mut self.found[*position].what
         {
             configs.extend(value.map(|value| (name.to_owned(), value.clone())));
             return;
@@ -354,7 +357,7 @@ impl Derivation {
             value: value.cloned(),
             previous_value,
         };
-        let mut found = Found::of(cause, what);
+        let mut found = PendingEvent::of(cause, what);
         if let Some(topic) = topic {
             found = found.about_topic(topic, topic_id);
         }
@@ -365,7 +368,7 @@ impl Derivation {
     }
 
     fn replay(&mut self, target: TopicId, partition: PartitionIndex, what: EventKind) {
-        let found = Found::of("asked for by an operator", what).about_partition(
+        let found = PendingEvent::of("asked for by an operator", what).about_partition(
             &self.image,
             target,
             partition,
@@ -375,7 +378,8 @@ impl Derivation {
 
     fn broker(&mut self, record: &MetadataRecord) {
         let mut push = |broker, cause: &str, what| {
-            self.found.push(Found::of(cause, what).about_broker(broker));
+            self.found
+                .push(PendingEvent::of(cause, what).about_broker(broker));
         };
         match record {
             MetadataRecord::RegisterBroker(broker) => {
@@ -479,7 +483,8 @@ impl Derivation {
             return;
         };
         for what in differences(&before, after) {
-            let found = Found::of(&change.cause, what).about_partition(&self.image, id, index);
+            let found =
+                PendingEvent::of(&change.cause, what).about_partition(&self.image, id, index);
             self.found.push(found);
         }
     }

@@ -278,8 +278,8 @@ impl fmt::Display for List<'_> {
         if self.0.is_empty() {
             return f.write_str("nobody");
         }
-        for (place, broker) in self.0.iter().enumerate() {
-            let comma = if place == 0 { "" } else { "," };
+        for (position, broker) in self.0.iter().enumerate() {
+            let comma = if position == 0 { "" } else { "," };
             write!(f, "{comma}{broker}")?;
         }
         Ok(())

@@ -35,7 +35,7 @@ pub struct Overrun {
 
 /// The first line of an encoded history.
 #[derive(Serialize, Deserialize)]
-struct Head {
+struct Header {
     floor: EventId,
     end: EventId,
 }
@@ -97,7 +97,7 @@ impl History {
         self.events.iter().map(|(event, _)| event)
     }
 
-    /// Returns up to `most` matching events after `id`, and the id of the last event scanned.
+    /// Returns up to `limit` matching events after `id`, and the id of the last event scanned.
     ///
     /// # Errors
     /// As [`History::after`].
@@ -105,12 +105,12 @@ impl History {
         &self,
         id: EventId,
         filter: &EventFilter,
-        most: usize,
+        limit: usize,
     ) -> Result<(Vec<Arc<Event>>, EventId), Overrun> {
         let mut wanted = Vec::new();
         let mut seen = id;
         for event in self.after(id)? {
-            if wanted.len() == most {
+            if wanted.len() == limit {
                 break;
             }
             seen = event.id;
@@ -143,7 +143,7 @@ impl History {
 
     /// The bytes that follow the image in a snapshot.
     pub fn encode(&self) -> Vec<u8> {
-        let mut text = line(&Head {
+        let mut text = line(&Header {
             floor: self.floor,
             end: self.end,
         });
@@ -172,7 +172,8 @@ impl History {
             .split(|byte| *byte == b'\n')
             .filter(|line| !line.is_empty());
         let wrong = |error: serde_json::Error| SnapshotError::NotUnderstood(error.to_string());
-        let head: Head = serde_json::from_slice(lines.next().unwrap_or_default()).map_err(wrong)?;
+        let head: Header =
+            serde_json::from_slice(lines.next().unwrap_or_default()).map_err(wrong)?;
         history.floor = head.floor;
         for line in lines {
             // Skip event kinds from newer versions. The checksum has already ruled out corruption.
@@ -187,7 +188,7 @@ impl History {
 }
 
 fn line(value: &impl Serialize) -> Vec<u8> {
-    let mut bytes = serde_json::to_vec(value).expect("events hold nothing JSON cannot say");
+    let mut bytes = serde_json::to_vec(value).expect("events serialize to JSON");
     bytes.push(b'\n');
     bytes
 }

@@ -156,7 +156,7 @@ impl MetadataImage {
                     delta.configs_changed.insert(resource);
                 }
                 for partition in topic.partitions.values() {
-                    self.unload(&partition.replicas);
+                    self.remove_load(&partition.replicas);
                 }
                 self.forget_replays_into(*topic_id);
                 delta.forget_topic(*topic_id, topic);
@@ -170,9 +170,9 @@ impl MetadataImage {
                     .partitions
                     .insert(partition.partition, image);
                 if let Some(before) = before {
-                    self.unload(&before.replicas);
+                    self.remove_load(&before.replicas);
                 }
-                self.load_with(&partition.replicas);
+                self.add_load(&partition.replicas);
                 let key = (partition.topic_id, partition.partition);
                 delta.partitions_changed.insert(key);
                 delta.leader_causes.insert(key, CREATED.to_owned());
@@ -192,8 +192,8 @@ impl MetadataImage {
                 let before = (change.replicas.as_ref()).map(|_| partition.replicas.clone());
                 partition.change(change);
                 if let (Some(before), Some(replicas)) = (before, &change.replicas) {
-                    self.unload(&before);
-                    self.load_with(replicas);
+                    self.remove_load(&before);
+                    self.add_load(replicas);
                 }
                 let key = (change.topic_id, change.partition);
                 delta.partitions_changed.insert(key);
@@ -226,7 +226,7 @@ impl MetadataImage {
             | MetadataRecord::ProducerFenced { .. }
             | MetadataRecord::CommandDecided { .. } => {}
             MetadataRecord::BrokerEvent(event) => {
-                if self.is_news(event)
+                if self.is_new_report(event)
                     && let Some(broker) = self.brokers.get_mut(&event.broker_id)
                 {
                     Arc::make_mut(broker).last_report = event.number;
@@ -274,20 +274,20 @@ impl MetadataImage {
     }
 
     /// Adds a partition's replicas to the per-broker load counts.
-    fn load_with(&mut self, replicas: &[BrokerId]) {
-        for (place, replica) in replicas.iter().enumerate() {
+    fn add_load(&mut self, replicas: &[BrokerId]) {
+        for (position, replica) in replicas.iter().enumerate() {
             let load = self.loads.entry(*replica).or_default();
             load.replicas += 1;
-            load.preferred += usize::from(place == 0);
+            load.preferred += usize::from(position == 0);
         }
     }
 
     /// Removes a partition's replicas from the per-broker load counts.
-    fn unload(&mut self, replicas: &[BrokerId]) {
-        for (place, replica) in replicas.iter().enumerate() {
+    fn remove_load(&mut self, replicas: &[BrokerId]) {
+        for (position, replica) in replicas.iter().enumerate() {
             let load = self.loads.entry(*replica).or_default();
             load.replicas -= 1;
-            load.preferred -= usize::from(place == 0);
+            load.preferred -= usize::from(position == 0);
             if load.replicas == 0 {
                 self.loads.remove(replica);
             }
@@ -314,7 +314,7 @@ impl MetadataImage {
     }
 
     /// Whether a report comes from the registered incarnation and was not recorded before.
-    pub(crate) fn is_news(&self, event: &BrokerEvent) -> bool {
+    pub(crate) fn is_new_report(&self, event: &BrokerEvent) -> bool {
         self.broker(event.broker_id).is_some_and(|broker| {
             broker.epoch == event.broker_epoch && broker.last_report < event.number
         })
@@ -357,7 +357,7 @@ impl MetadataImage {
     }
 }
 
-/// The epoch a batch opens, if its controller takes office by it.
+/// The epoch that a batch starts, if it activates a controller.
 fn epoch_opened_by(batch: &RecordBatch) -> Option<ControllerEpoch> {
     batch.records.iter().find_map(|record| match record {
         MetadataRecord::ControllerEpoch { epoch, .. } => Some(*epoch),
@@ -401,9 +401,9 @@ impl PartitionImage {
     }
 }
 
-fn replace<T: Clone>(place: &mut Vec<T>, with: Option<&Vec<T>>) {
+fn replace<T: Clone>(target: &mut Vec<T>, with: Option<&Vec<T>>) {
     if let Some(with) = with {
-        place.clone_from(with);
+        target.clone_from(with);
     }
 }
 

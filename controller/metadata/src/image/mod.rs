@@ -362,12 +362,12 @@ impl PartitionImage {
     /// Returns a replica's log directory, or `None` if the broker has no replica or has not
     /// reported it yet.
     pub fn directory(&self, broker: BrokerId) -> Option<DirectoryId> {
-        let place = self
+        let position = self
             .replicas
             .iter()
             .position(|replica| *replica == broker)?;
         self.directories
-            .get(place)
+            .get(position)
             .copied()
             .filter(|directory| !directory.is_zero())
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kuorum_metadata::LogState;
-use kuorum_metadata::control::heartbeats::Silence;
+use kuorum_metadata::control::heartbeats::FenceReason;
 use kuorum_metadata::control::tick::Ticked;
 use kuorum_metadata::record::{ConfigResource, MetadataRecord};
 use kuorum_metadata::rpc::AssignDirectoriesRequest;
@@ -16,7 +16,7 @@ use crate::world::{World, home, ids};
 const SESSION: u64 = 9000;
 const GRACE: u64 = 250;
 /// How long a death that its host confirms is waited with, in milliseconds.
-const SETTLE: u64 = 50;
+const MIN_DISCONNECT_GRACE: u64 = 50;
 
 fn other_place() -> DirectoryId {
     DirectoryId(Uuid::from_u128(0xfeed))
@@ -95,7 +95,7 @@ fn registration_rows() {
         ),
         (false, false, SESSION, ErrorCode::None, true),
     ];
-    for (row, (same_incarnation, same_place, silent, error, new_epoch)) in
+    for (row, (same_incarnation, same_directory, silent, error, new_epoch)) in
         rows.into_iter().enumerate()
     {
         let mut world = World::new();
@@ -108,7 +108,7 @@ fn registration_rows() {
         if same_incarnation {
             second.incarnation_id = first.incarnation_id;
         }
-        if !same_place {
+        if !same_directory {
             second.directories = vec![other_place()];
         }
         let registered = world.register(&second);
@@ -201,7 +201,7 @@ fn silence_ends_a_session() {
     world.pass(1);
     assert_eq!(
         world.tick(),
-        [Ticked::Fenced(BrokerId(1), Silence::SessionExpired)]
+        [Ticked::Fenced(BrokerId(1), FenceReason::SessionExpired)]
     );
     assert_eq!(world.line("t"), "leader=2 epoch=1 isr=2");
 }
@@ -209,7 +209,7 @@ fn silence_ends_a_session() {
 #[test]
 fn streams() {
     let mut world = World::with_brokers(2);
-    let fenced = Ticked::Fenced(BrokerId(1), Silence::Disconnected);
+    let fenced = Ticked::Fenced(BrokerId(1), FenceReason::Disconnected);
     let one = BrokerId(1);
 
     // Reopened within the grace.
@@ -244,8 +244,8 @@ fn who_may_be_dead_is_told_before_it_is_fenced() {
     let silent = |world: &World| -> Vec<(i32, u128)> {
         let ids = (1..=3).map(BrokerId);
         ids.filter_map(|id| {
-            let silence = world.soft.silent_for(&world.image, id, world.now)?;
-            Some((id.0, silence.as_millis()))
+            let reason = world.soft.silent_for(&world.image, id, world.now)?;
+            Some((id.0, reason.as_millis()))
         })
         .collect()
     };
@@ -858,7 +858,7 @@ fn a_leader_that_is_leaving_does_not_keep_members_that_are_out() {
     world.pass(1);
     assert_eq!(
         world.tick(),
-        [Ticked::Fenced(BrokerId(2), Silence::SessionExpired)]
+        [Ticked::Fenced(BrokerId(2), FenceReason::SessionExpired)]
     );
     assert_eq!(world.line("t"), "leader=1 epoch=0 isr=1");
     assert!(!world.send(&leave).unwrap().may_shut_down);
@@ -884,7 +884,7 @@ fn a_new_controller_fences_nobody_and_still_notices_a_death() {
     world.pass(SESSION - 2000);
     assert_eq!(
         world.tick(),
-        [Ticked::Fenced(BrokerId(1), Silence::SessionExpired)]
+        [Ticked::Fenced(BrokerId(1), FenceReason::SessionExpired)]
     );
     assert_eq!(world.line("t"), "leader=2 epoch=1 isr=2,3");
 }
@@ -917,7 +917,7 @@ fn a_session_follows_the_heartbeat_interval_unless_it_is_set() {
         world.soft.stalled(Duration::from_millis(stall), world.now);
         assert_eq!(world.tick(), [], "{set:?}, {interval_ms:?}");
         world.pass(1);
-        let fenced = Ticked::Fenced(BrokerId(1), Silence::SessionExpired);
+        let fenced = Ticked::Fenced(BrokerId(1), FenceReason::SessionExpired);
         assert_eq!(world.tick(), [fenced], "{set:?}, {interval_ms:?}");
     }
 }
@@ -946,7 +946,7 @@ fn who_died_with_the_controller_is_fenced_as_soon_as_its_host_says_so() {
     world.beat(2);
     assert_eq!(world.tick(), []);
     world.pass(1);
-    assert_eq!(world.tick(), [Ticked::Fenced(one, Silence::Refused)]);
+    assert_eq!(world.tick(), [Ticked::Fenced(one, FenceReason::Refused)]);
     assert_eq!(world.line("t"), "leader=2 epoch=1 isr=2,3");
     world.pass(SESSION - 2);
     world.beat(3);
@@ -997,26 +997,26 @@ fn a_broken_stream_and_an_address_that_refuses_are_a_death() {
     );
     refuse(&mut world, 1);
     assert_eq!(world.soft.missing(&world.image), []);
-    world.pass(SETTLE - 1);
+    world.pass(MIN_DISCONNECT_GRACE - 1);
     // A heartbeat that was still under way.
     world.beat(1);
     assert_eq!(world.tick(), []);
     world.pass(1);
     assert_eq!(
         world.tick(),
-        [Ticked::Fenced(BrokerId(1), Silence::Disconnected)]
+        [Ticked::Fenced(BrokerId(1), FenceReason::Disconnected)]
     );
     assert_eq!(world.line("t"), "leader=2 epoch=1 isr=2,3");
     assert!(world.beat(1).fenced, "so was this one");
 
     // It was alive all the same, and does not know that its stream broke.
-    world.pass(GRACE - SETTLE);
+    world.pass(GRACE - MIN_DISCONNECT_GRACE);
     assert!(!world.beat(1).fenced);
 
     // One that does has another.
     break_stream(&mut world, 2);
     refuse(&mut world, 2);
-    world.pass(SETTLE);
+    world.pass(MIN_DISCONNECT_GRACE);
     assert_eq!(world.tick().len(), 1);
     assert!(world.beat(2).fenced);
     world.open(2);
@@ -1037,7 +1037,7 @@ fn whoever_is_killed_together_with_the_leader_is_not_elected() {
         refuse(world, broker);
     };
     dies(&mut world, 1);
-    world.pass(SETTLE - 1);
+    world.pass(MIN_DISCONNECT_GRACE - 1);
     assert_eq!(world.tick(), []);
     dies(&mut world, 2);
     world.pass(1);
@@ -1049,11 +1049,11 @@ fn whoever_is_killed_together_with_the_leader_is_not_elected() {
     world.topic("t", "1,2,3");
     for broker in 1..=3 {
         dies(&mut world, broker);
-        world.pass(SETTLE / 5);
+        world.pass(MIN_DISCONNECT_GRACE / 5);
         assert_eq!(world.tick(), []);
     }
     for _ in 0..10 {
-        world.pass(SETTLE / 5);
+        world.pass(MIN_DISCONNECT_GRACE / 5);
         world.tick();
     }
     assert_eq!(world.line("t"), "leader=none epoch=1 isr=1,2,3");
@@ -1075,8 +1075,8 @@ fn one_broker_is_fenced_per_decision_the_longest_silent_first() {
     assert_eq!(
         world.tick(),
         [
-            Ticked::Fenced(BrokerId(2), Silence::SessionExpired),
-            Ticked::Fenced(BrokerId(1), Silence::SessionExpired)
+            Ticked::Fenced(BrokerId(2), FenceReason::SessionExpired),
+            Ticked::Fenced(BrokerId(1), FenceReason::SessionExpired)
         ]
     );
 }
@@ -1269,7 +1269,7 @@ fn nobody_who_is_due_to_be_fenced_is_elected() {
         world.pass(SESSION / 2);
         world.beat(3);
         world.pass(SESSION / 2);
-        let fenced = |id| Ticked::Fenced(BrokerId(id), Silence::SessionExpired);
+        let fenced = |id| Ticked::Fenced(BrokerId(id), FenceReason::SessionExpired);
         assert_eq!(world.tick(), [fenced(1), fenced(2)]);
         assert_eq!(world.line("t"), format!("leader=none epoch=1 {expected}"));
     }
@@ -1373,7 +1373,7 @@ fn who_is_not_intact_leaves_the_elr_and_is_remembered_while_nobody_leads() {
 
 #[test]
 fn a_forgotten_broker_brings_nothing_back() {
-    for (same_place, line) in [
+    for (same_directory, line) in [
         (true, "leader=1 epoch=2 isr=1"),
         (false, "leader=none epoch=1 isr="),
     ] {
@@ -1388,7 +1388,7 @@ fn a_forgotten_broker_brings_nothing_back() {
         });
         assert_eq!(world.line("t"), "leader=none epoch=1 isr=1");
         let mut request = world.request(1);
-        if !same_place {
+        if !same_directory {
             request.directories = vec![other_place()];
         }
         world.register(&request).unwrap();

@@ -584,7 +584,7 @@ fn an_empty_value_is_accepted_or_reported_once_with_its_key() {
 fn one_effective_value() {
     let mut world = World::with_brokers(1);
     world.topic("t", "1");
-    let in_force = |world: &World| {
+    let inherited_value = |world: &World| {
         let described = world.image.describe_topic("t");
         let value = described
             .into_iter()
@@ -599,11 +599,14 @@ fn one_effective_value() {
         (typed, value.source)
     };
     let week = 7 * 24 * 3600 * 1000;
-    assert_eq!(in_force(&world), (week, ConfigSource::BuiltIn));
+    assert_eq!(inherited_value(&world), (week, ConfigSource::BuiltIn));
 
     let file = BTreeMap::from([("log.retention.hours".to_owned(), "2".to_owned())]);
     world.new_controller(2, &file);
-    assert_eq!(in_force(&world), (2 * 3600 * 1000, ConfigSource::File));
+    assert_eq!(
+        inherited_value(&world),
+        (2 * 3600 * 1000, ConfigSource::File)
+    );
 
     assert!(
         world
@@ -614,7 +617,10 @@ fn one_effective_value() {
             )
             .is_ok()
     );
-    assert_eq!(in_force(&world), (180_000, ConfigSource::ClusterDefault));
+    assert_eq!(
+        inherited_value(&world),
+        (180_000, ConfigSource::ClusterDefault)
+    );
     assert!(
         world
             .set(
@@ -624,10 +630,10 @@ fn one_effective_value() {
             )
             .is_ok()
     );
-    assert_eq!(in_force(&world), (4, ConfigSource::ClusterDefault));
+    assert_eq!(inherited_value(&world), (4, ConfigSource::ClusterDefault));
 
     assert!(world.set(topic("t"), "retention.ms", Some("5")).is_ok());
-    assert_eq!(in_force(&world), (5, ConfigSource::Topic));
+    assert_eq!(inherited_value(&world), (5, ConfigSource::Topic));
     let described = world.image.describe_topic("t");
     let value = described
         .iter()
@@ -650,7 +656,7 @@ fn one_effective_value() {
     );
 
     assert!(world.set(topic("t"), "retention.ms", None).is_ok());
-    assert_eq!(in_force(&world), (4, ConfigSource::ClusterDefault));
+    assert_eq!(inherited_value(&world), (4, ConfigSource::ClusterDefault));
     assert!(world.set(topic("t"), "retention.ms", Some("-1")).is_ok());
     assert_eq!(world.image.effective_topic_config("t").retention_ms, None);
 

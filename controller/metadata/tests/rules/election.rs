@@ -3,7 +3,7 @@
 //! What a row does not say is not so; min.insync.replicas is 1 unless `min` says otherwise.
 
 use kuorum_metadata::PartitionImage;
-use kuorum_metadata::control::election::{Policy, Standing, Terms, change, elect};
+use kuorum_metadata::control::election::{ElectionConfig, Eligibility, Policy, change, elect};
 use kuorum_metadata::record::LeaderRecoveryState;
 use kuorum_protocol::{BrokerId, LeaderEpoch, PartitionEpoch, TopicId};
 
@@ -134,31 +134,31 @@ fn outcome(given: &str) -> String {
         removing_replicas: Vec::new(),
         original_replicas: Vec::new(),
     };
-    let standing = |replica: BrokerId| {
+    let eligibility = |replica: BrokerId| {
         if members("active").contains(&replica) {
-            Standing::Active
+            Eligibility::Active
         } else if members("suspect").contains(&replica) {
-            Standing::Suspect
+            Eligibility::Suspect
         } else if members("draining").contains(&replica) {
-            Standing::Draining
+            Eligibility::Draining
         } else if members("leaving").contains(&replica) {
-            Standing::Leaving
+            Eligibility::Leaving
         } else if members("returning").contains(&replica) {
-            Standing::Returning
+            Eligibility::Returning
         } else {
-            Standing::Out
+            Eligibility::Out
         }
     };
     let policy = match get("policy") {
         Some("unclean") => Policy::Unclean,
-        Some("hand") => Policy::ByHand,
+        Some("hand") => Policy::Manual,
         _ => Policy::Clean,
     };
-    let terms = Terms {
+    let config = ElectionConfig {
         policy,
         min_isr: get("min").map_or(1, |min| min.parse().unwrap()),
     };
-    let elected = elect(&partition, standing, terms);
+    let elected = elect(&partition, eligibility, config);
     let Some(change) = change(TopicId::ZERO, 0, &partition, &elected, "test") else {
         return "nothing".to_owned();
     };

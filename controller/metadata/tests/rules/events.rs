@@ -9,7 +9,7 @@ use kuorum_metadata::record::{
     BrokerEventKind, ConfigResource, DeletedRecords, DeletionReason, FencedProducer,
     GroupRebalance, LeaderRecoveryState, MetadataRecord, PartitionChange, RecordBatch,
 };
-use kuorum_metadata::rpc::{REPORTED_EVENTS_MOST, ReportEventsRequest, ReportedEvent};
+use kuorum_metadata::rpc::{MAX_REPORTED_EVENTS, ReportEventsRequest, ReportedEvent};
 use kuorum_metadata::{MetadataImage, snapshot};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{
@@ -709,7 +709,7 @@ fn what_only_tells_is_passed_over_by_builds_that_do_not_know_it() {
 fn a_report_with_anything_wrong_in_it_is_refused_whole() {
     let mut world = World::with_brokers(1);
     world.topic("a", "1");
-    let many = vec![(1, truncated(2, 1, false)); REPORTED_EVENTS_MOST + 1];
+    let many = vec![(1, truncated(2, 1, false)); MAX_REPORTED_EVENTS + 1];
     type Spoil = fn(&mut ReportEventsRequest);
     type Events<'a> = &'a [(u64, BrokerEventKind)];
     let rows: [(&str, Events<'_>, Spoil, ErrorCode, &str); 7] = [

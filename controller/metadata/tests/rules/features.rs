@@ -46,7 +46,7 @@ fn older(brokers: i32) -> World {
 fn a_new_cluster_has_the_highest_levels() {
     let world = World::new();
     for feature in FEATURES {
-        assert_eq!(world.image.feature(feature.name), feature.most);
+        assert_eq!(world.image.feature(feature.name), feature.max_level);
     }
 }
 
@@ -126,7 +126,7 @@ fn kuorum_version_cannot_be_lowered() {
 /// Controllers 1, 2, 3: `n` runs this version, `o` an older one, `-` does not answer.
 fn controllers(versions: &str) -> ControllerFeatures {
     let levels = versions.chars().map(|version| match version {
-        'n' => Some(features::understood()),
+        'n' => Some(features::supported()),
         'o' => Some(BTreeMap::new()),
         _ => None,
     });

@@ -70,26 +70,26 @@ fn a_controller_that_left_office_changes_nothing() {
 
 #[test]
 fn of_two_that_take_office_at_once_the_log_lets_one_through() {
-    use crate::world::take_office;
+    use crate::world::activate;
     let mut image = MetadataImage::default();
-    let one = take_office(&image, 1, &BTreeMap::new());
-    let two = take_office(&image, 2, &BTreeMap::new());
+    let one = activate(&image, 1, &BTreeMap::new());
+    let two = activate(&image, 2, &BTreeMap::new());
     assert!(matches!(image.apply_batch(0, &one), Applied::Done(_)));
     assert!(matches!(
         image.apply_batch(1, &two),
         Applied::Skipped { .. }
     ));
     assert_eq!(image.controller_id(), Some(1));
-    let again = take_office(&image, 2, &BTreeMap::new());
+    let again = activate(&image, 2, &BTreeMap::new());
     assert!(matches!(image.apply_batch(2, &again), Applied::Done(_)));
     assert_eq!(image.controller_epoch(), ControllerEpoch(2));
 }
 
 #[test]
 fn a_file_is_compared_with_what_is_recorded() {
-    use kuorum_metadata::control::office::differences;
+    use kuorum_metadata::control::activation::differences;
 
-    use crate::world::take_office;
+    use crate::world::activate;
     let file = |values: &[(&str, &str)]| -> BTreeMap<String, String> {
         let values = values.iter();
         values
@@ -98,7 +98,7 @@ fn a_file_is_compared_with_what_is_recorded() {
     };
     let mut image = MetadataImage::default();
     let one = file(&[("num.partitions", "3"), ("min.insync.replicas", "2")]);
-    let batch = take_office(&image, 1, &one);
+    let batch = activate(&image, 1, &one);
     assert!(matches!(image.apply_batch(0, &batch), Applied::Done(_)));
     assert_eq!(differences(&image, &one), []);
     let other = file(&[("num.partitions", "6"), ("log.retention.ms", "1000")]);
@@ -118,7 +118,7 @@ fn a_file_is_compared_with_what_is_recorded() {
         ]
     );
     // Whoever takes office makes its own file the one that holds.
-    let batch = take_office(&image, 2, &other);
+    let batch = activate(&image, 2, &other);
     assert!(matches!(image.apply_batch(1, &batch), Applied::Done(_)));
     assert_eq!(differences(&image, &other), []);
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kuorum_metadata::control::command::{ElectLeaders, ElectionType};
-use kuorum_metadata::control::election::{Standing, effective_min_isr};
+use kuorum_metadata::control::election::{Eligibility, effective_min_isr};
 use kuorum_metadata::control::heartbeats::SessionId;
 use kuorum_metadata::control::{Command, isr};
 use kuorum_metadata::record::{ConfigResource, LeaderRecoveryState};
@@ -236,36 +236,38 @@ impl History {
     /// What holds once time has nothing more to ask for.
     fn quiet(&self) {
         let world = &self.world;
-        let standing = |id: BrokerId| world.soft.standing(&world.image, id);
+        let eligibility = |id: BrokerId| world.soft.eligibility(&world.image, id);
         for (topic, _, partition) in world.image.partitions() {
             match partition.leader {
                 Some(leader) => {
                     assert_ne!(
-                        standing(leader),
-                        Standing::Out,
+                        eligibility(leader),
+                        Eligibility::Out,
                         "{}: a dead leader",
                         topic.name
                     );
-                    if standing(leader) == Standing::Draining {
+                    if eligibility(leader) == Eligibility::Draining {
                         let other = partition
                             .isr
                             .iter()
-                            .any(|id| standing(*id) == Standing::Active);
+                            .any(|id| eligibility(*id) == Eligibility::Active);
                         assert!(!other, "{}: a drained leader", topic.name);
                     }
-                    if standing(leader) == Standing::Active {
+                    if eligibility(leader) == Eligibility::Active {
                         let out = partition
                             .isr
                             .iter()
-                            .any(|id| standing(*id) == Standing::Out);
+                            .any(|id| eligibility(*id) == Eligibility::Out);
                         assert!(!out, "{}: a fenced broker in sync", topic.name);
                     }
                 }
                 None => {
-                    let able =
-                        partition.isr.iter().chain(&partition.elr).any(|id| {
-                            matches!(standing(*id), Standing::Active | Standing::Draining)
-                        });
+                    let able = partition.isr.iter().chain(&partition.elr).any(|id| {
+                        matches!(
+                            eligibility(*id),
+                            Eligibility::Active | Eligibility::Draining
+                        )
+                    });
                     assert!(!able, "{}: somebody could lead", topic.name);
                 }
             }

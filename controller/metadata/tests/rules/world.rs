@@ -7,10 +7,11 @@ use std::time::Duration;
 use kuorum_metadata::control::command::{
     AlterConfigs, AlterConfigsResource, ConfigOp, ConfigOpKind, CreateTopics, NewTopic,
 };
-use kuorum_metadata::control::heartbeats::{SessionId, Silence, Timings};
+use kuorum_metadata::control::heartbeats::{FenceReason, SessionId, Timings};
 use kuorum_metadata::control::tick::{Ticked, tick};
 use kuorum_metadata::control::{
-    self, Command, CommandReply, Decision, Heartbeats, Random, Refusal, brokers, features, office,
+    self, Command, CommandReply, Decision, Heartbeats, Random, Refusal, activation, brokers,
+    features,
 };
 use kuorum_metadata::record::{
     ConfigResource, Listener, MetadataRecord, PartitionChange, RecordBatch,
@@ -73,7 +74,7 @@ pub fn line(partition: &PartitionImage) -> String {
 
 /// Brokers with a single directory tell where a replica lies as soon as there is one: here in the
 /// record that makes it.
-fn tell_place(image: &MetadataImage, record: &mut MetadataRecord) {
+fn assign_directories(image: &MetadataImage, record: &mut MetadataRecord) {
     let (replicas, directories) = match record {
         MetadataRecord::Partition(partition) => (&partition.replicas, &mut partition.directories),
         MetadataRecord::PartitionChange(PartitionChange {
@@ -119,16 +120,16 @@ impl World {
     }
 
     pub fn new_controller(&mut self, id: u64, file: &BTreeMap<String, String>) {
-        let mut batch = take_office(&self.image, id, file);
+        let mut batch = activate(&self.image, id, file);
         batch.decided_at = self.now.wall;
         self.append(batch);
         self.soft = Heartbeats::new(Timings::default());
-        self.soft.take_office(&self.image, self.now);
+        self.soft.activate(&self.image, self.now);
     }
 
     pub fn append(&mut self, mut batch: RecordBatch) {
         for record in &mut batch.records {
-            tell_place(&self.image, record);
+            assign_directories(&self.image, record);
         }
         let offset = self.image.offset() + 1;
         let events = events::derive(&self.image, offset, batch.decided_at, &batch.records);
@@ -177,7 +178,7 @@ impl World {
             logs: LogStates::default(),
             some_offline: false,
             replica_limit: None,
-            features: features::understood(),
+            features: features::supported(),
         }
     }
 
@@ -245,7 +246,13 @@ impl World {
         let session = self.open(broker);
         let id = BrokerId(broker);
         self.soft.session_closed(id, session, self.now);
-        let decision = brokers::fence(&self.image, &self.soft, id, Silence::Disconnected, self.now);
+        let decision = brokers::fence(
+            &self.image,
+            &self.soft,
+            id,
+            FenceReason::Disconnected,
+            self.now,
+        );
         self.commit(decision);
     }
 
@@ -322,7 +329,7 @@ impl World {
 
 /// The first batch of a controller whose peers all run this version. If the quorum has no id yet,
 /// it gets the controller's.
-pub fn take_office(image: &MetadataImage, id: u64, file: &BTreeMap<String, String>) -> RecordBatch {
+pub fn activate(image: &MetadataImage, id: u64, file: &BTreeMap<String, String>) -> RecordBatch {
     let quorum_id = kuorum_protocol::QuorumId(Uuid::from_u128(id.into()));
-    office::take_office(image, id, file, &BTreeMap::new(), quorum_id)
+    activation::activate(image, id, file, &BTreeMap::new(), quorum_id)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kuorum_admin_api::HealthReason;
 use kuorum_metadata::config_def::Durability;
-use kuorum_metadata::control::election::{effective_min_isr, heir_by_hand};
+use kuorum_metadata::control::election::{effective_min_isr, manual_unclean_candidate};
 use kuorum_metadata::{MetadataImage, PartitionImage};
 use kuorum_protocol::{BrokerId, DirectoryId};
 
@@ -152,7 +152,7 @@ fn offline_partitions(image: &MetadataImage) -> Vec<HealthReason> {
             isr: by_number(&partition.isr),
             elr: by_number(&partition.elr),
             last_known: partition.last_known_elr.clone(),
-            candidate: heir_by_hand(image, partition)
+            candidate: manual_unclean_candidate(image, partition)
                 .map(|candidate| (candidate, partition.unfilled.contains(&candidate))),
             replicas: by_number(&partition.replicas),
             unclean: image.unclean_election_allowed(&topic.name),

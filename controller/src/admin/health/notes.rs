@@ -22,11 +22,11 @@ pub(super) fn notes(image: &MetadataImage) -> Vec<HealthNote> {
 pub(super) fn older_features(image: &MetadataImage) -> Option<HealthNote> {
     let older: Vec<&Feature> = FEATURES
         .iter()
-        .filter(|feature| image.feature(feature.name) < feature.most)
+        .filter(|feature| image.feature(feature.name) < feature.max_level)
         .collect();
     let wanted: Vec<String> = older
         .iter()
-        .map(|feature| format!("--feature {}={}", feature.name, feature.most))
+        .map(|feature| format!("--feature {}={}", feature.name, feature.max_level))
         .collect();
     (!older.is_empty() && image.feature(METADATA_VERSION) > 0).then(|| HealthNote {
         code: "OLDER_FEATURE_LEVELS".to_owned(),

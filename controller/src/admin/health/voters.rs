@@ -98,7 +98,7 @@ pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
             // Older releases report no features, and are fine while `kuorum.version` is 0.
             Probe::Voter(found)
                 if image.feature(KUORUM_VERSION) > 0
-                    && features::beyond(&image, &found.features).is_some() =>
+                    && features::first_unsupported(&image, &found.features).is_some() =>
             {
                 outdated.push(name);
             }

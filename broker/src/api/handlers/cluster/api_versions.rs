@@ -41,7 +41,7 @@ fn answer(
     }
     let finalized = image.features().filter(|(_, level)| *level > 0);
     let supported = FEATURES.iter();
-    let supported = supported.filter(|feature| feature.least > 0 || version >= LEVEL_0);
+    let supported = supported.filter(|feature| feature.min_level > 0 || version >= LEVEL_0);
     ApiVersionsResponse {
         error_code: ErrorCode::None.code(),
         api_keys: TABLE
@@ -52,8 +52,8 @@ fn answer(
         supported_features: supported
             .map(|feature| SupportedFeatureKey {
                 name: feature.name.to_owned(),
-                min_version: feature.least,
-                max_version: feature.most,
+                min_version: feature.min_level,
+                max_version: feature.max_level,
             })
             .collect(),
         // The metadata offset works as an epoch: it only grows, and every feature change is a

@@ -47,7 +47,7 @@ impl World {
             logs: logs.unwrap_or_default(),
             some_offline: false,
             replica_limit: None,
-            features: features::understood(),
+            features: features::supported(),
         };
         self.send(
             Peer::Broker(broker),
