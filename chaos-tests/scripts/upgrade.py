@@ -211,7 +211,7 @@ def rolling(cluster: Cluster, before: Path) -> None:
     expect(f"an older controller blocks the upgrade: {refusal}", "controller 3" in refusal, True)
     cluster.roll(after, "controller", "3")
     cluster.ask("features", "upgrade", "--yes")
-    expect("kuorum.version after raising it", cluster.level(), 1)
+    expect("kuorum.version after raising it", cluster.level(), 2)
     workload.stage("feature levels raised")
 
 

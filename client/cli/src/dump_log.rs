@@ -331,8 +331,8 @@ impl Dump {
     /// Shows an entry of the metadata log: who proposed it, and what it decides.
     fn entry(&self, record: &Record) -> Result<Result<(), String>, Failure> {
         let value = record.value.as_deref().unwrap_or_default();
-        let entry: Value = match serde_json::from_slice(value) {
-            Ok(entry) => entry,
+        let entry = match serde_json::from_slice(value) {
+            Ok(entry) => mask_credentials(entry),
             Err(error) => return Ok(Err(format!("not an entry of the metadata log: {error}"))),
         };
         if self.output == Output::Json {
@@ -364,6 +364,17 @@ impl Dump {
     }
 }
 
+/// Hides the SCRAM credentials of a metadata entry, which allow an offline search for passwords.
+fn mask_credentials(mut entry: Value) -> Value {
+    let records = entry.pointer_mut("/payload/Normal/records");
+    for record in records.and_then(Value::as_array_mut).into_iter().flatten() {
+        if let Some(credential) = record.get_mut("credential") {
+            *credential = json!("[hidden]");
+        }
+    }
+    entry
+}
+
 #[cfg(test)]
 mod tests {
     use kuorum_protocol::record::{BatchBuilder, BatchMut, Codec};
@@ -381,6 +392,16 @@ mod tests {
             .unwrap()
             .set_base_offset(Offset(offset));
         bytes
+    }
+
+    #[test]
+    fn credentials_are_masked() {
+        let entry = |credential: &str| {
+            let record =
+                json!({ "type": "ScramCredential", "user": "a", "credential": credential });
+            json!({ "payload": { "Normal": { "records": [record] } } })
+        };
+        assert_eq!(mask_credentials(entry("4096:a:b:c")), entry("[hidden]"));
     }
 
     #[test]

@@ -1,13 +1,16 @@
 //! Admin commands and their responses, sent to the controller by brokers and the admin API.
 //!
-//! This module has data types only. As in Kafka's messages, −1 selects the default.
+//! As in Kafka's messages, −1 selects the default.
 
 use std::collections::BTreeMap;
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
+use kuorum_security::{ScramCredential, ScramMechanism};
 use serde::{Deserialize, Serialize};
 
+use crate::acl::{AclBinding, AclFilter};
+use crate::quota::QuotaAlteration;
 use crate::record::ConfigResource;
 use crate::refusal::Refusal;
 
@@ -35,6 +38,10 @@ pub enum Command {
     },
     /// Changes the cluster's finalized feature levels.
     UpdateFeatures(UpdateFeatures),
+    CreateAcls(Vec<AclBinding>),
+    DeleteAcls(Vec<AclFilter>),
+    AlterScramCredentials(Vec<ScramChange>),
+    AlterQuotas(AlterQuotas),
 }
 
 /// The response to a command. Each variant is named after its command.
@@ -53,6 +60,14 @@ pub enum CommandReply {
     UnregisterBroker(Outcome),
     DrainBroker(Outcome),
     UpdateFeatures(Outcome),
+    /// One result per ACL, in the request's order.
+    CreateAcls(Vec<Outcome>),
+    /// One result per filter, in the request's order.
+    DeleteAcls(Vec<DeleteAclsResult>),
+    /// One result per user.
+    AlterScramCredentials(Vec<ScramResult>),
+    /// One result per alteration, in the request's order.
+    AlterQuotas(Vec<Outcome>),
 }
 
 /// The result of one item of a request.
@@ -312,4 +327,94 @@ pub struct ReassignResult {
     pub topic: String,
     pub partition: PartitionIndex,
     pub outcome: Outcome,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeleteAclsResult {
+    pub outcome: Outcome,
+    pub deleted: Vec<AclBinding>,
+}
+
+/// A change to one SCRAM credential of a user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScramChange {
+    pub user: String,
+    pub action: ScramAction,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ScramAction {
+    Set {
+        mechanism: ScramMechanism,
+        #[serde(with = "kuorum_security::credential::stored")]
+        credential: ScramCredential,
+    },
+    Delete {
+        mechanism: ScramMechanism,
+    },
+    /// The receiving node found the change invalid. It is forwarded all the same, because it also
+    /// fails any other change to that user in the request.
+    Invalid(Outcome),
+}
+
+impl ScramChange {
+    /// Converts a deletion of an AlterUserScramCredentials request.
+    pub fn deletion(user: &str, mechanism: i8) -> Self {
+        Self::new(user, mechanism, |mechanism| {
+            Ok(ScramAction::Delete { mechanism })
+        })
+    }
+
+    /// Converts an upsertion. The keys are derived here, so the salted password is not forwarded.
+    pub fn upsertion(
+        user: &str,
+        mechanism: i8,
+        salt: &[u8],
+        salted_password: &[u8],
+        iterations: i32,
+    ) -> Self {
+        let iterations = u32::try_from(iterations).unwrap_or(0);
+        Self::new(user, mechanism, |mechanism| {
+            ScramCredential::from_salted_password(mechanism, salt, salted_password, iterations)
+                .map(|credential| ScramAction::Set {
+                    mechanism,
+                    credential,
+                })
+                .map_err(|error| Refusal::new(ErrorCode::UnacceptableCredential, error.to_string()))
+        })
+    }
+
+    fn new(
+        user: &str,
+        mechanism: i8,
+        action: impl FnOnce(ScramMechanism) -> Result<ScramAction, Refusal>,
+    ) -> Self {
+        let unknown = || {
+            Refusal::new(
+                ErrorCode::UnsupportedSaslMechanism,
+                format!("unknown SCRAM mechanism {mechanism}"),
+            )
+        };
+        let action = ScramMechanism::from_id(mechanism)
+            .ok_or_else(unknown)
+            .and_then(action);
+        Self {
+            user: user.to_owned(),
+            action: action.unwrap_or_else(|refusal| ScramAction::Invalid(refusal.into())),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScramResult {
+    pub user: String,
+    pub outcome: Outcome,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AlterQuotas {
+    pub alterations: Vec<QuotaAlteration>,
+    /// Validates the request without applying it.
+    pub validate_only: bool,
 }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
+use kuorum_security::ScramMechanism;
 
 use crate::image::TopicImage;
 use crate::record::ConfigResource;
@@ -32,6 +33,15 @@ pub struct MetadataDelta {
     pub controller_changed: bool,
     /// Whether a block of producer ids was handed out.
     pub producer_ids_changed: bool,
+    /// Whether an ACL was created or deleted.
+    pub acls_changed: bool,
+    /// Whether a quota was set or removed.
+    pub quotas_changed: bool,
+    /// The SCRAM credentials that were set or deleted, by user and mechanism.
+    pub credentials_changed: BTreeSet<(String, ScramMechanism)>,
+    /// Those of `credentials_changed` that were deleted, even if they were then set again.
+    /// Connections that authenticated with them must be closed.
+    pub credentials_removed: BTreeSet<(String, ScramMechanism)>,
 }
 
 impl MetadataDelta {
@@ -53,6 +63,10 @@ impl MetadataDelta {
         self.features_changed |= later.features_changed;
         self.controller_changed |= later.controller_changed;
         self.producer_ids_changed |= later.producer_ids_changed;
+        self.acls_changed |= later.acls_changed;
+        self.quotas_changed |= later.quotas_changed;
+        self.credentials_changed.extend(later.credentials_changed);
+        self.credentials_removed.extend(later.credentials_removed);
     }
 
     /// Marks a topic as removed and drops its other changes from the delta.

@@ -15,6 +15,8 @@ use std::fmt;
 use kuorum_protocol::{BrokerId, PartitionIndex, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
+use crate::record::Actor;
+
 pub use derivation::derive;
 pub use filter::EventFilter;
 pub use history::{History, Overrun};
@@ -75,6 +77,9 @@ pub struct Event {
     pub broker: Option<BrokerId>,
     /// Why it happened.
     pub cause: String,
+    /// The client that requested the change, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub actor: Option<Actor>,
     #[serde(flatten)]
     pub what: EventKind,
 }

@@ -8,6 +8,7 @@
 #[macro_use(without)]
 extern crate kuorum_mutations as _;
 
+pub mod acl;
 pub mod command;
 pub mod config_def;
 pub mod control;
@@ -16,6 +17,7 @@ pub mod events;
 pub mod image;
 pub mod log_state;
 pub mod ownership;
+pub mod quota;
 pub mod record;
 mod refusal;
 pub mod rpc;

@@ -4,16 +4,21 @@
 //! image.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
 
 use kuorum_protocol::{
     BrokerEpoch, BrokerId, ControllerEpoch, DirectoryId, IncarnationId, LeaderEpoch, Offset,
     PartitionEpoch, PartitionIndex, ProducerEpoch, ProducerId, QuorumId, Timestamp, TopicId,
 };
+use kuorum_security::{ScramCredential, ScramMechanism};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 use uuid::Uuid;
 
+use crate::acl::AclBinding;
 use crate::command::CommandReply;
+use crate::quota::{QuotaEntity, QuotaKey, QuotaValue};
 
 /// The name of the metadata log. No topic may have it.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
@@ -25,7 +30,7 @@ pub const QUORUM_ID: &str = "quorum.id";
 /// Informational records, which do not change the image, are serialized in a separate `told` field
 /// so that older builds can ignore them.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(from = "WrittenBatch")]
+#[serde(from = "StoredBatch")]
 pub struct RecordBatch {
     /// The epoch of the controller that wrote the batch. Batches from deposed controllers are
     /// skipped.
@@ -169,6 +174,31 @@ pub enum MetadataRecord {
         records: u64,
         at: Timestamp,
     },
+    /// Creates an ACL. This and the next four records need `kuorum.version` 2.
+    Acl(AclBinding),
+    /// Deletes an ACL.
+    RemoveAcl(AclBinding),
+    /// Sets a user's credential for one SCRAM mechanism.
+    ScramCredential(UserCredential),
+    /// Deletes a user's credential for one SCRAM mechanism.
+    RemoveScramCredential {
+        user: String,
+        mechanism: ScramMechanism,
+    },
+    /// Sets a quota, or with `None` removes it.
+    ClientQuota {
+        entity: QuotaEntity,
+        key: QuotaKey,
+        value: Option<QuotaValue>,
+    },
+    /// Names the client that requested one of the entry's decisions. Informational only.
+    RequestedBy {
+        actor: Actor,
+        /// The number of the decision's records, not counting informational ones.
+        count: usize,
+        /// The index of the first of them in the entry. Set by [`finish_entry`].
+        first: Option<usize>,
+    },
     /// Retention deleted records on a partition's leader. Informational only.
     RecordsDeleted {
         broker_id: BrokerId,
@@ -212,8 +242,54 @@ impl MetadataRecord {
                 | Self::GroupRebalanced { .. }
                 | Self::ProducerFenced { .. }
                 | Self::CommandDecided { .. }
+                | Self::RequestedBy { .. }
         )
     }
+}
+
+/// Turns the concatenated records of several decisions into one log entry.
+///
+/// Informational records are stored last, so they are moved there, and every controller applies
+/// the same order. A `RequestedBy` record then no longer follows its decision, so it is given the
+/// decision's position first.
+pub fn finish_entry(records: &mut [MetadataRecord]) {
+    let mut decided = 0_usize;
+    for record in records.iter_mut() {
+        decided += usize::from(!record.is_informational());
+        if let MetadataRecord::RequestedBy {
+            count,
+            first: first @ None,
+            ..
+        } = record
+        {
+            *first = decided.checked_sub(*count);
+        }
+    }
+    records.sort_by_key(MetadataRecord::is_informational);
+}
+
+/// The client that requested a change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Actor {
+    /// Such as `User:alice`.
+    pub principal: String,
+    pub address: IpAddr,
+}
+
+impl fmt::Display for Actor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} from {}", self.principal, self.address)
+    }
+}
+
+/// A user's credential for one SCRAM mechanism.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserCredential {
+    pub user: String,
+    pub mechanism: ScramMechanism,
+    /// `kuorum dump-log` masks the field of this name.
+    #[serde(with = "kuorum_security::credential::stored")]
+    pub credential: ScramCredential,
 }
 
 /// A consumer group began a new generation.
@@ -329,13 +405,13 @@ pub enum ConfigResource {
 /// An address of a broker, by listener name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listener {
-    /// `CLIENT` or `INTERNAL`.
+    /// Any name for a client listener. The one that other nodes use is registered as `INTERNAL`.
     pub name: String,
     /// The advertised host.
     pub host: String,
     /// The advertised port.
     pub port: u16,
-    /// Currently always `PLAINTEXT`.
+    /// `PLAINTEXT`, `SSL`, `SASL_PLAINTEXT` or `SASL_SSL`.
     pub security_protocol: String,
 }
 
@@ -370,7 +446,7 @@ pub struct RegisterBroker {
 
 #[allow(
     clippy::trivially_copy_pass_by_ref,
-    reason = "serde hands a reference to it"
+    reason = "serde passes a reference"
 )]
 fn is_zero(number: &u64) -> bool {
     *number == 0

@@ -20,6 +20,10 @@ use crate::record::{
     MetadataRecord,
 };
 
+mod command_query;
+
+pub use command_query::CommandQuery;
+
 /// The cluster the sender belongs to.
 pub const HEADER_CLUSTER_ID: &str = "kuorum-cluster-id";
 
@@ -61,7 +65,7 @@ pub const PATH_PRODUCER_IDS: &str = "/rpc/v1/producer-ids/allocate";
 /// POST, `ReportEventsRequest` → `()`: adds broker events to the event history.
 pub const PATH_REPORT_EVENTS: &str = "/rpc/v1/brokers/events";
 /// POST, `control::Command` → `control::CommandReply`: forwards a client's admin request to the
-/// controller. With `?request_id=UUID`, a retry gets the reply of the first attempt.
+/// controller. The query string is a [`CommandQuery`].
 pub const PATH_COMMAND: &str = "/rpc/v1/command";
 /// POST, `()` → `QuorumReply`: the quorum as the active controller sees it.
 pub const PATH_QUORUM: &str = "/rpc/v1/quorum";
@@ -250,7 +254,7 @@ pub struct QuorumObserver {
     pub caught_up_at: Timestamp,
 }
 
-/// The most events in one report.
+/// The maximum number of events in one report.
 pub const MAX_REPORTED_EVENTS: usize = 256;
 
 /// A broker's events, in sequence number order. The broker retries until acknowledged, and the

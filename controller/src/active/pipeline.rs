@@ -73,10 +73,8 @@ impl Active {
         let mut state = self.inner.state.lock();
         let state = state.as_mut().filter(|state| state.term == term)?;
         let entry = state.queued.pop_front()?;
-        // Informational records are stored last. Use that order here too, so that every controller
-        // applies the same entry.
         let mut records = entry.records.clone();
-        records.sort_by_key(MetadataRecord::is_informational);
+        kuorum_metadata::record::finish_entry(&mut records);
         let batch = RecordBatch {
             controller_epoch: state.epoch,
             decided_at: entry.decided_at,

@@ -169,6 +169,7 @@ mod tests {
             partition,
             broker: None,
             cause: format!("cause {id}"),
+            actor: None,
             what,
         }
     }

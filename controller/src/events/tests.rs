@@ -49,6 +49,7 @@ impl Story {
             partition: Some(0),
             broker: None,
             cause: "why".to_owned(),
+            actor: None,
             what: EventKind::LeaderRecovered {
                 leader_epoch: LeaderEpoch(1),
             },

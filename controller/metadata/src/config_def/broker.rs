@@ -14,8 +14,8 @@ use super::listeners::{self, CLIENT, INTERNAL};
 use super::node::LogFormat;
 use super::table::settings;
 use super::values::Values;
-use crate::timings::{FALLBACK_SESSION, default_session};
 use crate::record::Listener;
+use crate::timings::{FALLBACK_SESSION, default_session};
 
 settings! {
     /// A broker's configuration. Topic defaults are not included: they come from the metadata image.

@@ -9,7 +9,9 @@ use kuorum_protocol::error_code::ErrorCode;
 
 use super::command::{FeatureUpdate, Outcome, UpdateFeatures};
 use super::{Decision, Refusal};
-use crate::image::{KUORUM_VERSION, METADATA_VERSION, MetadataImage, TRANSACTION_VERSION};
+use crate::image::{
+    KUORUM_VERSION, METADATA_VERSION, MetadataImage, SECURITY_LEVEL, TRANSACTION_VERSION,
+};
 use crate::record::MetadataRecord;
 
 /// A feature and the range of levels this build supports.
@@ -41,7 +43,7 @@ pub const FEATURES: [Feature; 3] = [
     Feature {
         name: KUORUM_VERSION,
         min_level: 0,
-        max_level: 1,
+        max_level: SECURITY_LEVEL,
     },
 ];
 

@@ -18,6 +18,7 @@ pub mod producer_ids;
 pub mod reassignment;
 pub mod reports;
 pub mod salvage;
+pub mod security;
 pub mod tick;
 pub mod topics;
 
@@ -31,7 +32,7 @@ pub use heartbeats::Heartbeats;
 pub use random::Random;
 
 use crate::image::MetadataImage;
-use crate::record::MetadataRecord;
+use crate::record::{Actor, MetadataRecord};
 use crate::rpc::RpcError;
 
 /// The records to propose, and the response to send once they are applied.
@@ -54,6 +55,24 @@ impl<R> Decision<R> {
             records: Vec::new(),
             response,
         }
+    }
+
+    /// Records who requested the decision, so that its events name them. Call this after the last
+    /// record that changes the image was added.
+    pub fn by(mut self, actor: Option<Actor>) -> Self {
+        let count = self
+            .records
+            .iter()
+            .filter(|record| !record.is_informational())
+            .count();
+        if let Some(actor) = actor.filter(|_| count > 0) {
+            self.records.push(MetadataRecord::RequestedBy {
+                actor,
+                count,
+                first: None,
+            });
+        }
+        self
     }
 
     /// Whether there are no records, so the response can be sent immediately.
@@ -109,6 +128,19 @@ pub fn decide(
             broker_id,
             draining,
         } => brokers::drain(image, soft, *broker_id, *draining).map(CommandReply::DrainBroker),
+        Command::CreateAcls(acls) => {
+            security::create_acls(image, acls).map(CommandReply::CreateAcls)
+        }
+        Command::DeleteAcls(filters) => {
+            security::delete_acls(image, filters).map(CommandReply::DeleteAcls)
+        }
+        Command::AlterScramCredentials(changes) => {
+            security::alter_scram_credentials(image, changes)
+                .map(CommandReply::AlterScramCredentials)
+        }
+        Command::AlterQuotas(request) => {
+            security::alter_quotas(image, request).map(CommandReply::AlterQuotas)
+        }
         Command::UpdateFeatures(request) => {
             features::update(image, request).map(CommandReply::UpdateFeatures)
         }

@@ -12,7 +12,7 @@ use super::{Event, EventId, EventKind, MAX_EVENTS_PER_ENTRY};
 use crate::delta::MetadataDelta;
 use crate::image::MetadataImage;
 use crate::record::{
-    BrokerEventKind, ConfigResource, DeletedRecords, DeletionReason, MetadataRecord,
+    Actor, BrokerEventKind, ConfigResource, DeletedRecords, DeletionReason, MetadataRecord,
     PartitionChange,
 };
 
@@ -34,10 +34,26 @@ pub fn derive(
     };
     // Informational records are stored separately, so not every node knows their original position.
     // Always process them last.
-    let (told, decided): (Vec<_>, Vec<_>) =
+    let (informational, decided): (Vec<_>, Vec<_>) =
         records.iter().partition(|record| record.is_informational());
-    for record in decided.into_iter().chain(told) {
+    let mut actors = vec![None; decided.len()];
+    for record in &informational {
+        if let MetadataRecord::RequestedBy {
+            actor,
+            count,
+            first: Some(first),
+        } = record
+            && let Some(requested) = actors.get_mut(*first..first.saturating_add(*count))
+        {
+            requested.fill(Some(actor));
+        }
+    }
+    for (index, record) in decided.into_iter().chain(informational).enumerate() {
+        let earlier = derivation.found.len();
         derivation.step(record);
+        for event in &mut derivation.found[earlier..] {
+            event.actor = actors.get(index).copied().flatten().cloned();
+        }
     }
     let mut found = derivation.found;
     if found.len() > MAX_EVENTS_PER_ENTRY {
@@ -59,6 +75,7 @@ pub fn derive(
             partition: found.partition,
             broker: found.broker,
             cause: found.cause,
+            actor: found.actor,
             what: found.what,
         })
         .collect()
@@ -71,6 +88,7 @@ struct PendingEvent {
     partition: Option<PartitionIndex>,
     broker: Option<BrokerId>,
     cause: String,
+    actor: Option<Actor>,
     what: EventKind,
 }
 
@@ -82,6 +100,7 @@ impl PendingEvent {
             partition: None,
             broker: None,
             cause: cause.to_owned(),
+            actor: None,
             what,
         }
     }
@@ -281,9 +300,37 @@ impl Derivation {
                 };
                 self.found.push(PendingEvent::of("feature finalized", what));
             }
-            MetadataRecord::ProducerIds { .. } | MetadataRecord::CommandDecided { .. } => {}
+            MetadataRecord::Acl(acl) => self.requested(EventKind::AclCreated(acl.clone())),
+            MetadataRecord::RemoveAcl(acl) => self.requested(EventKind::AclDeleted(acl.clone())),
+            MetadataRecord::ScramCredential(set) => self.requested(EventKind::ScramCredentialSet {
+                user: set.user.clone(),
+                mechanism: set.mechanism,
+                iterations: set.credential.iterations,
+            }),
+            MetadataRecord::RemoveScramCredential { user, mechanism } => {
+                self.requested(EventKind::ScramCredentialDeleted {
+                    user: user.clone(),
+                    mechanism: *mechanism,
+                });
+            }
+            MetadataRecord::ClientQuota { entity, key, value } => {
+                self.requested(EventKind::QuotaChanged {
+                    entity: entity.clone(),
+                    key: *key,
+                    value: *value,
+                    previous_value: self.image.quotas().get(entity, *key),
+                })
+            }
+            MetadataRecord::ProducerIds { .. }
+            | MetadataRecord::CommandDecided { .. }
+            | MetadataRecord::RequestedBy { .. } => {}
         }
         self.apply(record);
+    }
+
+    fn requested(&mut self, what: EventKind) {
+        self.found
+            .push(PendingEvent::of("changed on request", what));
     }
 
     fn apply(&mut self, record: &MetadataRecord) {

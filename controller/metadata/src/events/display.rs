@@ -5,6 +5,7 @@ use std::fmt;
 use kuorum_protocol::BrokerId;
 
 use super::{Event, EventKind};
+use crate::quota::QuotaValue;
 use crate::record::ConfigResource;
 
 impl fmt::Display for Event {
@@ -232,6 +233,30 @@ impl EventKind {
             Self::SalvageReplayStarted { item } => write!(f, "{item} is being replayed"),
             Self::SalvageReplayed { item, records } => {
                 write!(f, "{item} was replayed, {records} records")
+            }
+            Self::AclCreated(acl) => write!(f, "ACL created: {acl}"),
+            Self::AclDeleted(acl) => write!(f, "ACL deleted: {acl}"),
+            Self::ScramCredentialSet {
+                user, mechanism, ..
+            } => write!(f, "user {user}: {mechanism} credential set"),
+            Self::ScramCredentialDeleted { user, mechanism } => {
+                write!(f, "user {user}: {mechanism} credential deleted")
+            }
+            Self::QuotaChanged {
+                entity,
+                key,
+                value,
+                previous_value,
+            } => {
+                let shown = |value: Option<QuotaValue>| {
+                    value.map_or_else(|| "(none)".to_owned(), |value| value.0.to_string())
+                };
+                write!(
+                    f,
+                    "quota of {entity}: {key} = {}, was {}",
+                    shown(*value),
+                    shown(*previous_value)
+                )
             }
             Self::Gap { missing } => write!(f, "{missing} more events are not listed"),
         }

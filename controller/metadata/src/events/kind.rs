@@ -8,8 +8,11 @@ use kuorum_protocol::{
     BrokerEpoch, BrokerId, ControllerEpoch, DirectoryId, IncarnationId, LeaderEpoch, Offset,
     PartitionEpoch, ProducerEpoch, ProducerId, Timestamp,
 };
+use kuorum_security::ScramMechanism;
 use serde::{Deserialize, Serialize};
 
+use crate::acl::AclBinding;
+use crate::quota::{QuotaEntity, QuotaKey, QuotaValue};
 use crate::record::{ConfigResource, DeletionReason};
 
 /// The kind of an event, with its details.
@@ -208,6 +211,28 @@ pub enum EventKind {
     SalvageReplayStarted { item: String },
     /// All records of a salvaged item were replayed into the topic exactly once.
     SalvageReplayed { item: String, records: u64 },
+    /// An ACL was created.
+    AclCreated(AclBinding),
+    /// An ACL was deleted.
+    AclDeleted(AclBinding),
+    /// A user's SCRAM credential was created or replaced.
+    ScramCredentialSet {
+        user: String,
+        mechanism: ScramMechanism,
+        iterations: u32,
+    },
+    /// A user's SCRAM credential was deleted.
+    ScramCredentialDeleted {
+        user: String,
+        mechanism: ScramMechanism,
+    },
+    /// A quota was set or removed.
+    QuotaChanged {
+        entity: QuotaEntity,
+        key: QuotaKey,
+        value: Option<QuotaValue>,
+        previous_value: Option<QuotaValue>,
+    },
     /// One entry had more events than an id can count.
     Gap { missing: usize },
 }
@@ -225,7 +250,7 @@ pub struct IsrChange {
 
 impl EventKind {
     /// Every kind's name, as in `type`.
-    pub const NAMES: [&str; 36] = [
+    pub const NAMES: [&str; 41] = [
         "controller_changed",
         "feature_finalized",
         "broker_registered",
@@ -261,6 +286,11 @@ impl EventKind {
         "producer_fenced",
         "salvage_replay_started",
         "salvage_replayed",
+        "acl_created",
+        "acl_deleted",
+        "scram_credential_set",
+        "scram_credential_deleted",
+        "quota_changed",
         "gap",
     ];
 
@@ -302,6 +332,11 @@ impl EventKind {
             Self::ProducerFenced { .. } => "producer_fenced",
             Self::SalvageReplayStarted { .. } => "salvage_replay_started",
             Self::SalvageReplayed { .. } => "salvage_replayed",
+            Self::AclCreated(_) => "acl_created",
+            Self::AclDeleted(_) => "acl_deleted",
+            Self::ScramCredentialSet { .. } => "scram_credential_set",
+            Self::ScramCredentialDeleted { .. } => "scram_credential_deleted",
+            Self::QuotaChanged { .. } => "quota_changed",
             Self::Gap { .. } => "gap",
         }
     }

@@ -224,7 +224,40 @@ impl MetadataImage {
             MetadataRecord::RecordsDeleted { .. }
             | MetadataRecord::GroupRebalanced { .. }
             | MetadataRecord::ProducerFenced { .. }
-            | MetadataRecord::CommandDecided { .. } => {}
+            | MetadataRecord::CommandDecided { .. }
+            | MetadataRecord::RequestedBy { .. } => {}
+            MetadataRecord::Acl(acl) => {
+                self.acls.insert(acl);
+                delta.acls_changed = true;
+            }
+            MetadataRecord::RemoveAcl(acl) => {
+                self.acls.remove(acl);
+                delta.acls_changed = true;
+            }
+            MetadataRecord::ScramCredential(set) => {
+                let credentials = Arc::make_mut(self.scram.entry(set.user.clone()).or_default());
+                credentials.insert(set.mechanism, set.credential.clone());
+                delta
+                    .credentials_changed
+                    .insert((set.user.clone(), set.mechanism));
+            }
+            MetadataRecord::RemoveScramCredential { user, mechanism } => {
+                let Some(credentials) = self.scram.get_mut(user).map(Arc::make_mut) else {
+                    return;
+                };
+                if credentials.remove(mechanism).is_none() {
+                    return;
+                }
+                if credentials.is_empty() {
+                    self.scram.remove(user);
+                }
+                delta.credentials_changed.insert((user.clone(), *mechanism));
+                delta.credentials_removed.insert((user.clone(), *mechanism));
+            }
+            MetadataRecord::ClientQuota { entity, key, value } => {
+                self.quotas.set(entity, *key, *value);
+                delta.quotas_changed = true;
+            }
             MetadataRecord::BrokerEvent(event) => {
                 if self.is_new_report(event)
                     && let Some(broker) = self.brokers.get_mut(&event.broker_id)

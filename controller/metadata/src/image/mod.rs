@@ -4,8 +4,10 @@
 //! same image on every node. Records that refer to unknown entities are ignored. Cloning an image
 //! copies only a few pointers.
 
+pub mod acls;
 mod apply;
 pub mod configs;
+pub mod quotas;
 mod snapshot_records;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,9 +19,12 @@ use kuorum_protocol::{
     BrokerEpoch, BrokerId, ControllerEpoch, DirectoryId, IncarnationId, LeaderEpoch,
     PartitionEpoch, PartitionIndex, ProducerId, QuorumId, Timestamp, TopicId,
 };
+use kuorum_security::{ScramCredential, ScramMechanism};
 
+pub use acls::{Acls, Authorization, Authorizer, AuthorizerOptions};
 pub use apply::Applied;
 pub use configs::{ConfigSource, ConfigSynonym, EffectiveValue, is_internal_topic};
+pub use quotas::{ClientQuota, Quotas};
 
 use crate::log_state::LogState;
 use crate::record::{
@@ -33,6 +38,8 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// The feature that gates Kuorum's own stored formats. At level 0 nothing is written that the last
 /// release without this feature cannot read, so an upgrade can be rolled back.
 pub const KUORUM_VERSION: &str = "kuorum.version";
+/// The level of [`KUORUM_VERSION`] from which ACLs, SCRAM credentials and quotas may be stored.
+pub const SECURITY_LEVEL: i16 = 2;
 
 /// The cluster's metadata as of [`MetadataImage::offset`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +60,10 @@ pub struct MetadataImage {
     pub(crate) producer_ids: Option<ProducerIdsImage>,
     /// By item and target.
     pub(crate) salvage_replays: OrdMap<(String, TopicId), SalvageReplayImage>,
+    pub(crate) acls: Acls,
+    /// By user. A user without credentials has no entry.
+    pub(crate) scram: OrdMap<String, Arc<BTreeMap<ScramMechanism, ScramCredential>>>,
+    pub(crate) quotas: Quotas,
 }
 
 /// A registered broker.
@@ -176,6 +187,9 @@ impl Default for MetadataImage {
             configs: OrdMap::new(),
             producer_ids: None,
             salvage_replays: OrdMap::new(),
+            acls: Acls::default(),
+            scram: OrdMap::new(),
+            quotas: Quotas::default(),
         }
     }
 }
@@ -335,6 +349,45 @@ impl MetadataImage {
     /// The last block of producer ids that was handed out.
     pub fn producer_ids(&self) -> Option<ProducerIdsImage> {
         self.producer_ids
+    }
+
+    /// Whether the feature level allows ACLs, SCRAM credentials and quotas.
+    pub fn supports_security(&self) -> bool {
+        self.feature(KUORUM_VERSION) >= SECURITY_LEVEL
+    }
+
+    pub fn acls(&self) -> &Acls {
+        &self.acls
+    }
+
+    pub fn quotas(&self) -> &Quotas {
+        &self.quotas
+    }
+
+    /// The names of the users that have a SCRAM credential, sorted.
+    pub fn scram_users(&self) -> impl Iterator<Item = &str> {
+        self.scram.keys().map(String::as_str)
+    }
+
+    pub fn scram_credential(
+        &self,
+        user: &str,
+        mechanism: ScramMechanism,
+    ) -> Option<&ScramCredential> {
+        self.scram.get(user)?.get(&mechanism)
+    }
+
+    /// All credentials of a user; none if the user is unknown.
+    pub fn scram_credentials<'a>(
+        &'a self,
+        user: &str,
+    ) -> impl Iterator<Item = (ScramMechanism, &'a ScramCredential)> + use<'a> {
+        let credentials = self
+            .scram
+            .get(user)
+            .into_iter()
+            .flat_map(|credentials| credentials.iter());
+        credentials.map(|(mechanism, credential)| (*mechanism, credential))
     }
 }
 

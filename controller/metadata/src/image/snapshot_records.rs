@@ -5,11 +5,13 @@
 
 use std::sync::Arc;
 
+use imbl::ordmap::DiffItem;
 use kuorum_protocol::{PartitionIndex, TopicId};
+use kuorum_security::ScramMechanism;
 
 use super::{BrokerImage, MetadataImage, PartitionImage};
 use crate::delta::MetadataDelta;
-use crate::record::{MetadataRecord, PartitionRecord, RegisterBroker};
+use crate::record::{MetadataRecord, PartitionRecord, RegisterBroker, UserCredential};
 
 impl MetadataImage {
     /// The records that build this image from nothing.
@@ -86,6 +88,25 @@ impl MetadataImage {
                 });
             }
         }
+        records.extend(self.acls.iter().cloned().map(MetadataRecord::Acl));
+        for (user, credentials) in &self.scram {
+            for (mechanism, credential) in credentials.iter() {
+                records.push(MetadataRecord::ScramCredential(UserCredential {
+                    user: user.clone(),
+                    mechanism: *mechanism,
+                    credential: credential.clone(),
+                }));
+            }
+        }
+        for (entity, values) in self.quotas.iter() {
+            for (key, value) in values {
+                records.push(MetadataRecord::ClientQuota {
+                    entity: entity.clone(),
+                    key: *key,
+                    value: Some(*value),
+                });
+            }
+        }
         records
     }
 
@@ -107,6 +128,8 @@ impl MetadataImage {
             features_changed: self.features != earlier.features,
             controller_changed: self.controller_epoch != earlier.controller_epoch,
             producer_ids_changed: self.producer_ids != earlier.producer_ids,
+            acls_changed: self.acls != earlier.acls,
+            quotas_changed: self.quotas != earlier.quotas,
             ..MetadataDelta::default()
         };
         for (topic_id, topic) in &earlier.topics {
@@ -135,6 +158,20 @@ impl MetadataImage {
                 || earlier.configs.get(resource) != Some(values)
             {
                 delta.configs_changed.insert(resource.clone());
+            }
+        }
+        for change in earlier.scram.diff(&self.scram) {
+            let (DiffItem::Add(user, _)
+            | DiffItem::Remove(user, _)
+            | DiffItem::Update { old: (user, _), .. }) = change;
+            for mechanism in ScramMechanism::ALL {
+                let credential = self.scram_credential(user, mechanism);
+                if credential != earlier.scram_credential(user, mechanism) {
+                    delta.credentials_changed.insert((user.clone(), mechanism));
+                    if credential.is_none() {
+                        delta.credentials_removed.insert((user.clone(), mechanism));
+                    }
+                }
             }
         }
         delta

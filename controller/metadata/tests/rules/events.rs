@@ -781,6 +781,7 @@ fn numbered(id: i64) -> Event {
         partition: Some(0),
         broker: None,
         cause: "why".to_owned(),
+        actor: None,
         what: EventKind::LeaderRecovered {
             leader_epoch: LeaderEpoch(1),
         },

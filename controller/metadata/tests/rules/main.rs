@@ -50,6 +50,7 @@
     reason = "a test that finds nothing to unwrap has failed"
 )]
 
+mod acls;
 mod brokers;
 mod committed;
 mod configs;
@@ -60,7 +61,9 @@ mod image;
 mod isr;
 mod ownership;
 mod properties;
+mod quotas;
 mod reassignment;
 mod salvage;
+mod security;
 mod topics;
 mod world;

@@ -131,6 +131,7 @@ impl World {
         for record in &mut batch.records {
             assign_directories(&self.image, record);
         }
+        kuorum_metadata::record::finish_entry(&mut batch.records);
         let offset = self.image.offset() + 1;
         let events = events::derive(&self.image, offset, batch.decided_at, &batch.records);
         self.history.push(events);

@@ -1,0 +1,410 @@
+//! The stored ACLs, and authorization with the semantics of Kafka's `StandardAuthorizer`.
+//!
+//! Invariant: [`Authorizer::authorize`] does not allocate, and examines only the ACLs that name the
+//! resource and either the principal or `User:*`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use imbl::{HashMap, OrdSet};
+use ipnet::IpNet;
+
+use super::MetadataImage;
+use crate::acl::{
+    AclBinding, AclFilter, Operation, PatternType, Permission, Resource, ResourceType, WILDCARD,
+    WILDCARD_PRINCIPAL,
+};
+
+/// All ACLs of the cluster. A clone shares its memory with the original.
+#[derive(Clone, Default)]
+pub struct Acls {
+    all: OrdSet<Arc<AclBinding>>,
+    /// The same ACLs by resource, with one index per resource type.
+    indexes: [Index; ResourceType::ALL.len()],
+}
+
+#[derive(Clone, Default)]
+struct Index {
+    literal: HashMap<Arc<str>, Rules>,
+    prefixed: HashMap<Arc<str>, Rules>,
+    /// The number of prefixed ACLs per prefix length. A lookup tries only these lengths.
+    prefix_lengths: Arc<BTreeMap<usize, usize>>,
+}
+
+/// The ACLs of one resource pattern, sorted by principal. Never empty.
+type Rules = Arc<Vec<Rule>>;
+
+#[derive(Clone)]
+struct Rule {
+    acl: Arc<AclBinding>,
+    hosts: Hosts,
+}
+
+/// The parsed host of an ACL.
+#[derive(Clone, Copy)]
+enum Hosts {
+    All,
+    Range(IpNet),
+    /// The host is not an address, so it matches no client.
+    None,
+}
+
+impl Hosts {
+    fn parse(host: &str) -> Self {
+        if host == WILDCARD {
+            return Self::All;
+        }
+        let address = host
+            .parse()
+            .map(|address: IpAddr| IpNet::from(address.to_canonical()));
+        address
+            .or_else(|_| host.parse())
+            .map_or(Self::None, Self::Range)
+    }
+
+    fn contains(self, address: IpAddr) -> bool {
+        match self {
+            Self::All => true,
+            // A dual-stack socket reports an IPv4 client as `::ffff:a.b.c.d`.
+            Self::Range(range) => range.contains(&address.to_canonical()),
+            Self::None => false,
+        }
+    }
+}
+
+impl Index {
+    fn patterns_mut(&mut self, pattern_type: PatternType) -> &mut HashMap<Arc<str>, Rules> {
+        match pattern_type {
+            PatternType::Literal => &mut self.literal,
+            PatternType::Prefixed => &mut self.prefixed,
+        }
+    }
+
+    /// The rules of each pattern that covers `name`, most specific pattern first.
+    fn covering<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Rules> {
+        let lengths = self.prefix_lengths.range(..=name.len()).rev();
+        let prefixed =
+            lengths.filter_map(move |(length, _)| self.prefixed.get(name.get(..*length)?));
+        let wildcard = self.literal.get(WILDCARD).filter(|_| name != WILDCARD);
+        self.literal
+            .get(name)
+            .into_iter()
+            .chain(prefixed)
+            .chain(wildcard)
+    }
+}
+
+fn slot(resource_type: ResourceType) -> usize {
+    resource_type as usize - ResourceType::Topic as usize
+}
+
+impl Acls {
+    pub fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub fn contains(&self, acl: &AclBinding) -> bool {
+        self.all.contains(acl)
+    }
+
+    /// All ACLs, sorted.
+    pub fn iter(&self) -> impl Iterator<Item = &AclBinding> {
+        self.all.iter().map(|acl| &**acl)
+    }
+
+    /// The ACLs that a filter selects, sorted.
+    pub fn matching(&self, filter: &AclFilter) -> Vec<&AclBinding> {
+        let mut found: Vec<&AclBinding> = match (&filter.resource_name, &filter.principal) {
+            (Some(name), _) => {
+                let patterns = self.indexes.iter().flat_map(|index| index.covering(name));
+                patterns
+                    .flat_map(|rules| rules.iter().map(|rule| &*rule.acl))
+                    .collect()
+            }
+            (None, Some(principal)) => self.of_principal(principal).collect(),
+            (None, None) => self.iter().collect(),
+        };
+        found.retain(|acl| filter.matches(acl));
+        found.sort_unstable();
+        found
+    }
+
+    fn of_principal<'a>(&'a self, principal: &str) -> impl Iterator<Item = &'a AclBinding> {
+        let first = Arc::new(AclBinding {
+            principal: principal.to_owned(),
+            resource_type: ResourceType::ALL[0],
+            pattern_type: PatternType::ALL[0],
+            resource_name: String::new(),
+            host: String::new(),
+            operation: Operation::ALL[0],
+            permission: Permission::ALL[0],
+        });
+        let following = self.all.range(first..).map(|acl| &**acl);
+        following.take_while(move |acl| acl.principal == principal)
+    }
+
+    pub(super) fn insert(&mut self, acl: &AclBinding) {
+        if self.contains(acl) {
+            return;
+        }
+        let acl = Arc::new(acl.clone());
+        self.all.insert(Arc::clone(&acl));
+        let index = &mut self.indexes[slot(acl.resource_type)];
+        if acl.pattern_type == PatternType::Prefixed {
+            let lengths = Arc::make_mut(&mut index.prefix_lengths);
+            *lengths.entry(acl.resource_name.len()).or_default() += 1;
+        }
+        let patterns = index.patterns_mut(acl.pattern_type);
+        let rules = Arc::make_mut(
+            patterns
+                .entry(Arc::from(acl.resource_name.as_str()))
+                .or_default(),
+        );
+        let position = rules.partition_point(|rule| rule.acl < acl);
+        let hosts = Hosts::parse(&acl.host);
+        rules.insert(position, Rule { acl, hosts });
+    }
+
+    pub(super) fn remove(&mut self, acl: &AclBinding) {
+        if self.all.remove(acl).is_none() {
+            return;
+        }
+        let name = acl.resource_name.as_str();
+        let index = &mut self.indexes[slot(acl.resource_type)];
+        if acl.pattern_type == PatternType::Prefixed {
+            Arc::make_mut(&mut index.prefix_lengths).retain(|length, count| {
+                *count -= usize::from(*length == name.len());
+                *count > 0
+            });
+        }
+        let patterns = index.patterns_mut(acl.pattern_type);
+        let Some(rules) = patterns.get_mut(name).map(Arc::make_mut) else {
+            return;
+        };
+        if let Ok(position) = rules.binary_search_by(|rule| (*rule.acl).cmp(acl)) {
+            rules.remove(position);
+        }
+        if rules.is_empty() {
+            patterns.remove(name);
+        }
+    }
+}
+
+// The indexes are derived from `all`, so comparing and printing leave them out.
+impl PartialEq for Acls {
+    fn eq(&self, other: &Self) -> bool {
+        self.all == other.all
+    }
+}
+
+impl Eq for Acls {}
+
+impl fmt::Debug for Acls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.iter()).finish()
+    }
+}
+
+/// The settings of a node that affect authorization.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AuthorizerOptions {
+    /// `super.users`: principals such as `User:admin`.
+    pub super_users: BTreeSet<String>,
+    /// `allow.everyone.if.no.acl.found`
+    pub allow_everyone_if_no_acl_found: bool,
+}
+
+/// The result of an authorization check, with the rule that decided it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub enum Authorization<'a> {
+    SuperUser,
+    Allowed(&'a AclBinding),
+    Denied(&'a AclBinding),
+    /// No ACL covers the resource, so `allow.everyone.if.no.acl.found` decides.
+    NoAclFound {
+        allowed: bool,
+    },
+    /// Some ACLs cover the resource, but none allows the request.
+    NoMatchingAcl,
+}
+
+impl<'a> Authorization<'a> {
+    pub fn is_allowed(self) -> bool {
+        matches!(
+            self,
+            Self::SuperUser | Self::Allowed(_) | Self::NoAclFound { allowed: true }
+        )
+    }
+
+    /// The ACL that decided, if one did.
+    pub fn acl(self) -> Option<&'a AclBinding> {
+        match self {
+            Self::Allowed(acl) | Self::Denied(acl) => Some(acl),
+            Self::SuperUser | Self::NoAclFound { .. } | Self::NoMatchingAcl => None,
+        }
+    }
+}
+
+impl fmt::Display for Authorization<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::SuperUser => f.write_str("the principal is in super.users"),
+            Self::Allowed(acl) | Self::Denied(acl) => write!(f, "matched the ACL {acl}"),
+            Self::NoAclFound { allowed } => {
+                write!(
+                    f,
+                    "the resource has no ACLs, and allow.everyone.if.no.acl.found is {allowed}"
+                )
+            }
+            Self::NoMatchingAcl => f.write_str("none of the resource's ACLs allows it"),
+        }
+    }
+}
+
+/// Authorizes requests against the ACLs of one metadata image.
+#[derive(Clone, Copy, Debug)]
+pub struct Authorizer<'a> {
+    options: &'a AuthorizerOptions,
+    acls: &'a Acls,
+}
+
+impl<'a> Authorizer<'a> {
+    pub fn new(options: &'a AuthorizerOptions, image: &'a MetadataImage) -> Self {
+        Self {
+            options,
+            acls: &image.acls,
+        }
+    }
+
+    /// Decides whether `principal` (such as `User:alice`), connected from `address`, may perform
+    /// an operation. Super users come first, then any Deny, then any Allow.
+    pub fn authorize(
+        &self,
+        principal: &str,
+        address: IpAddr,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Authorization<'a> {
+        if self.options.super_users.contains(principal) {
+            return Authorization::SuperUser;
+        }
+        let mut has_acls = false;
+        let mut allowing = None;
+        for rules in self.acls.indexes[slot(resource.resource_type)].covering(resource.name) {
+            has_acls = true;
+            for principal in [principal, WILDCARD_PRINCIPAL] {
+                let first = rules.partition_point(|rule| rule.acl.principal.as_str() < principal);
+                let own = rules[first..]
+                    .iter()
+                    .take_while(|rule| rule.acl.principal == principal);
+                for rule in own
+                    .filter(|rule| rule.hosts.contains(address) && applies_to(&rule.acl, operation))
+                {
+                    match rule.acl.permission {
+                        Permission::Deny => return Authorization::Denied(&rule.acl),
+                        Permission::Allow => allowing = allowing.or(Some(&*rule.acl)),
+                    }
+                }
+            }
+        }
+        match allowing {
+            Some(acl) => Authorization::Allowed(acl),
+            None if has_acls => Authorization::NoMatchingAcl,
+            None => Authorization::NoAclFound {
+                allowed: self.options.allow_everyone_if_no_acl_found,
+            },
+        }
+    }
+
+    /// Like [`Self::authorize`], without the reason.
+    pub fn allows(
+        &self,
+        principal: &str,
+        address: IpAddr,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        self.authorize(principal, address, operation, resource)
+            .is_allowed()
+    }
+
+    /// Whether the operation is allowed on at least one resource of a type, existing or not.
+    /// InitProducerId asks this for Write on topics. As in Kafka, implied operations do not count.
+    /// The cost grows with the number of ACLs of the principal and of `User:*`.
+    pub fn allows_any(
+        &self,
+        principal: &str,
+        address: IpAddr,
+        operation: Operation,
+        resource_type: ResourceType,
+    ) -> bool {
+        // Only wildcard ACLs cover the empty name. This also settles super users and
+        // `allow.everyone.if.no.acl.found`.
+        let unnamed = self.authorize(
+            principal,
+            address,
+            operation,
+            Resource::new(resource_type, ""),
+        );
+        if unnamed.is_allowed() || unnamed.acl().is_some() {
+            return unnamed.is_allowed();
+        }
+        let acls = self
+            .acls
+            .of_principal(principal)
+            .chain(self.acls.of_principal(WILDCARD_PRINCIPAL));
+        let mut allowing = acls.filter(|acl| {
+            acl.resource_type == resource_type
+                && acl.permission == Permission::Allow
+                && [operation, Operation::All].contains(&acl.operation)
+                && Hosts::parse(&acl.host).contains(address)
+        });
+        allowing.any(|acl| {
+            // A literal Deny cannot cancel a prefixed Allow, so probe a longer name under the
+            // prefix. The suffix is a Unicode noncharacter, which no real resource name contains.
+            let name = match acl.pattern_type {
+                PatternType::Literal => acl.resource_name.clone(),
+                PatternType::Prefixed => format!("{}{}", acl.resource_name, char::MAX),
+            };
+            self.allows(
+                principal,
+                address,
+                operation,
+                Resource::new(resource_type, &name),
+            )
+        })
+    }
+
+    /// The `authorized_operations` field of Kafka's responses: one bit per allowed operation, at
+    /// the position of the operation's code.
+    pub fn authorized_operations(
+        &self,
+        principal: &str,
+        address: IpAddr,
+        resource: Resource<'_>,
+    ) -> i32 {
+        let operations = resource.resource_type.operations().iter();
+        let allowed =
+            operations.filter(|operation| self.allows(principal, address, **operation, resource));
+        allowed.fold(0, |bits, operation| bits | (1 << operation.code()))
+    }
+}
+
+/// Whether an ACL decides about an operation. Only an Allow implies other operations.
+fn applies_to(acl: &AclBinding, operation: Operation) -> bool {
+    use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+    let is_implied = matches!(
+        (acl.operation, operation),
+        (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs)
+    );
+    acl.operation == All
+        || acl.operation == operation
+        || (is_implied && acl.permission == Permission::Allow)
+}
