@@ -48,7 +48,7 @@ pub enum SnapshotError {
     #[error("the metadata snapshot declares {0} bytes of records, more than {LIMIT}")]
     TooLarge(u64),
     /// The checksum matches, but the content cannot be decoded.
-    #[error("the metadata snapshot holds what this build does not understand: {0}")]
+    #[error("this build cannot decode the metadata snapshot: {0}")]
     NotUnderstood(String),
 }
 

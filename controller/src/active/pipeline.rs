@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use kuorum_metadata::control::{Decision, Heartbeats, Random, Refusal};
 use kuorum_metadata::rpc::RpcError;
-use kuorum_metadata::{MetadataImage, MetadataRecord, RecordBatch};
+use kuorum_metadata::{MetadataImage, RecordBatch};
 use kuorum_protocol::Now;
 use kuorum_protocol::error_code::ErrorCode;
 use tokio::sync::Notify;

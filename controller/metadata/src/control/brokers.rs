@@ -77,7 +77,7 @@ pub fn register(
 fn check_registration(image: &MetadataImage, request: &RegisterRequest) -> Result<(), Refusal> {
     let refuse = |message: String| Err(Refusal::new(ErrorCode::InvalidRegistration, message));
     if request.broker_id.0 < 0 {
-        return refuse(format!("{} is not a broker's number", request.broker_id));
+        return refuse(format!("{} is not a valid broker id", request.broker_id));
     }
     let distinct: BTreeSet<&DirectoryId> = request.directories.iter().collect();
     let has_zero = distinct.contains(&DirectoryId::ZERO);
@@ -274,7 +274,7 @@ pub fn heartbeat(
     } else if request.want_fence && !broker.fenced {
         records.push(state_change(broker, Some(true), None));
         reply.fenced = true;
-        "broker fenced: on its own wish"
+        "broker fenced: at its own request"
     } else if !request.want_fence
         && broker.fenced
         && caught_up

@@ -202,7 +202,7 @@ fn after_operations(image: &MetadataImage, resource: &ConfigResource, ops: &[Con
             ConfigOpKind::Append | ConfigOpKind::Subtract if !key.kind.is_list() => {
                 return Err(Refusal::new(
                     ErrorCode::InvalidConfig,
-                    format!("{name} is no list: nothing can be appended or subtracted"),
+                    format!("{name} is not a list: nothing can be appended or subtracted"),
                 ));
             }
             ConfigOpKind::Append | ConfigOpKind::Subtract => {
@@ -245,7 +245,7 @@ fn check_resource(image: &MetadataImage, resource: &ConfigResource) -> Result<()
         ConfigResource::Broker(id) => brokers::registered(image, *id).map(drop),
         ConfigResource::ControllerFile => Err(Refusal::new(
             ErrorCode::InvalidRequest,
-            "what a controller's file says is changed in the file",
+            "values from a controller's config file can only be changed in that file",
         )),
         ConfigResource::Group(name) if name.is_empty() => Err(Refusal::new(
             ErrorCode::InvalidRequest,

@@ -177,8 +177,8 @@ fn change(
     }
     if update.downgrade != (level < current) {
         return refused(match update.downgrade {
-            true => "that is no downgrade",
-            false => "that is a downgrade, and has to be asked for as one",
+            true => "that is not a downgrade",
+            false => "that is a downgrade, and must be requested as one",
         });
     }
     let mut brokers = image.brokers();
@@ -192,7 +192,7 @@ fn change(
         && !update.downgrade
     {
         return refused(&format!(
-            "broker {} runs a version that does not know it. Install this one there and start it",
+            "broker {} runs a version that does not support it: upgrade and start that broker",
             broker.id
         ));
     }

@@ -79,7 +79,7 @@ fn preferred(
     if preferred == partition.leader {
         return Err(Refusal::new(
             ErrorCode::ElectionNotNeeded,
-            "the preferred leader leads",
+            "the preferred replica is already the leader",
         ));
     }
     let eligibility = eligibility(image, soft, partition);
@@ -131,7 +131,7 @@ fn unclean(
     election::change(topic.id, index, partition, &elected, UNCLEAN_ELECTION).ok_or_else(|| {
         Refusal::new(
             ErrorCode::EligibleLeadersNotAvailable,
-            "no replica may lead: none is alive, or one that may have more is just returning",
+            "no replica is eligible: none is alive, or one that may have more records is still starting",
         )
     })
 }

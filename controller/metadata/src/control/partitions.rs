@@ -76,8 +76,8 @@ fn plan(
         return Err(Refusal::new(
             ErrorCode::InvalidRequest,
             format!(
-                "{name} keeps its {present} partition(s): what it stores is found by their number, and with another one consumer \
-                 groups would lose their offsets. {key} counts only when the topic is made."
+                "{name} keeps its {present} partition(s): keys are mapped to partitions by their count, so with a different count consumer \
+                 groups would lose their offsets. {key} applies only when the topic is created."
             ),
         ));
     }

@@ -268,12 +268,12 @@ fn capacity_error(brokers: impl Iterator<Item = (BrokerId, usize, Option<u32>)>)
     let others = told.len().saturating_sub(MAX_LISTED_BROKERS);
     told.truncate(MAX_LISTED_BROKERS);
     if others > 0 {
-        told.push(format!("and so on for {others} more"));
+        told.push(format!("and {others} more"));
     }
     Refusal::new(
         ErrorCode::PolicyViolation,
         format!(
-            "the brokers have no room for so many replicas: {}. A broker carries half as many as its process may have files \
+            "the brokers have no room for so many replicas: {}. A broker holds at most half as many replicas as it may have files \
              open: raise that limit (ulimit -Hn) and restart it, or add brokers",
             told.join(", ")
         ),

@@ -42,7 +42,7 @@ pub fn reassign(
         let decided = if request.throttle.is_some_and(|rate| rate < 1) {
             Err(Refusal::new(
                 ErrorCode::InvalidRequest,
-                "throttle: a limit is at least 1 byte a second",
+                "throttle: must be at least 1 byte per second",
             ))
         } else if !seen.insert((&wanted.topic, wanted.partition)) {
             Err(Refusal::new(
@@ -144,7 +144,7 @@ fn check_target(
         return Err(Refusal::new(
             ErrorCode::InvalidReplicationFactor,
             format!(
-                "replicas: the partition has {factor}, not {}; if it shall get more or fewer, say so with \
+                "replicas: the partition has {factor}, not {}; to change the replication factor, set \
                  allow_replication_factor_change (--allow-replication-factor-change of kuorum reassignments run)",
                 target.len()
             ),
@@ -222,7 +222,7 @@ fn cancel(
     // The election below would fail too, but this gives a clearer error.
     if !complete && config.policy == Policy::Clean {
         return refuse(
-            "none of the original ones is in sync, so going back would lose records; let the move complete, or wait for one of them",
+            "none of the original replicas is in sync, so going back would lose records; let the move complete, or wait for one of them",
         );
     }
     let eligibility = |replica| {
@@ -233,7 +233,7 @@ fn cancel(
     if !elected.leader.as_ref().is_some_and(has_a_log) && (partition.leader.is_some() || !complete)
     {
         return refuse(
-            "none of the original ones that could lead is alive and has the records; wait for one of them",
+            "none of the original replicas that could lead is alive and has the records; wait for one of them",
         );
     }
     let mut change = PartitionChange::of(

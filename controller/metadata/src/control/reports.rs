@@ -80,9 +80,7 @@ fn check_deletions(deletions: &[DeletedRecords]) -> Result<(), Refusal> {
     }
     let is_sound = |it: &DeletedRecords| it.first_offset.0 >= 0 && it.end_offset >= it.first_offset;
     match deletions.iter().position(|deletion| !is_sound(deletion)) {
-        Some(place) => refuse(format!(
-            "deletions[{place}] holds offsets that no log can have"
-        )),
+        Some(place) => refuse(format!("deletions[{place}] has invalid offsets")),
         None => Ok(()),
     }
 }
@@ -98,7 +96,7 @@ fn check_rebalances(rebalances: &[GroupRebalance]) -> Result<(), Refusal> {
     let is_sound =
         |it: &GroupRebalance| it.group.len() <= MAX_TEXT_BYTES && it.cause.len() <= MAX_TEXT_BYTES;
     match rebalances.iter().position(|rebalance| !is_sound(rebalance)) {
-        Some(place) => refuse(format!("rebalances[{place}] holds words without end")),
+        Some(place) => refuse(format!("rebalances[{place}] has a text that is too long")),
         None => Ok(()),
     }
 }
@@ -115,7 +113,9 @@ fn check_fenced(producers: &[FencedProducer]) -> Result<(), Refusal> {
         it.transactional_id.len() <= MAX_TEXT_BYTES && it.cause.len() <= MAX_TEXT_BYTES
     };
     match producers.iter().position(|producer| !is_sound(producer)) {
-        Some(place) => refuse(format!("fenced_producers[{place}] holds words without end")),
+        Some(place) => refuse(format!(
+            "fenced_producers[{place}] has a text that is too long"
+        )),
         None => Ok(()),
     }
 }
@@ -156,7 +156,7 @@ fn check(events: &[ReportedEvent]) -> Result<(), Refusal> {
         };
         if !is_sound {
             return refuse(format!(
-                "events[{place}].what holds offsets that no log can have, or words without end"
+                "events[{place}].what has invalid offsets or a text that is too long"
             ));
         }
     }

@@ -65,10 +65,7 @@ pub fn reserve(
     if is_internal_topic(&topic.name) {
         return Err(Refusal::new(
             ErrorCode::InvalidTopicException,
-            format!(
-                "nothing is replayed into {}: it is the cluster's own",
-                topic.name
-            ),
+            format!("cannot replay into {}: it is an internal topic", topic.name),
         ));
     }
     if topic.partition(partition).is_none() {
@@ -198,7 +195,7 @@ pub fn finish(
         return Err(Refusal::new(
             ErrorCode::InvalidRequest,
             format!(
-                "{records} records are replayed, and {} were asked for",
+                "{records} records were replayed, but {} were requested",
                 replay.records
             ),
         ));

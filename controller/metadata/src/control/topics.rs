@@ -244,7 +244,7 @@ pub(super) fn check_budget(partitions: usize, budget: usize) -> Result<(), Refus
     Err(Refusal::new(
         ErrorCode::PolicyViolation,
         format!(
-            "one request may lead to {MAX_RECORDS_PER_COMMAND} changes and no more, a partition being one; ask for less at once"
+            "a request may make at most {MAX_RECORDS_PER_COMMAND} changes, one per partition; split it"
         ),
     ))
 }
@@ -302,7 +302,7 @@ pub(super) fn check_assignment(
     }
     if replicas.len() != factor {
         return refuse(format!(
-            "all partitions of a topic have equally many replicas: {factor}, not {}",
+            "all partitions of a topic must have the same number of replicas: {factor}, not {}",
             replicas.len()
         ));
     }
@@ -453,11 +453,11 @@ pub fn check_name(name: &str) -> Result<(), Refusal> {
         |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_' | '-');
     if !name.chars().all(is_legal) {
         return refuse(format!(
-            "topic name '{name}' holds something other than ASCII letters, digits, '.', '_' and '-'"
+            "topic name '{name}' contains characters other than ASCII letters, digits, '.', '_' and '-'"
         ));
     }
     if name == CLUSTER_METADATA {
-        return refuse(format!("{name} is the controllers' own log"));
+        return refuse(format!("{name} is reserved for the metadata log"));
     }
     Ok(())
 }

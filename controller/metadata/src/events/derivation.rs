@@ -60,7 +60,7 @@ pub fn derive(
         let missing = found.len() - (MAX_EVENTS_PER_ENTRY - 1);
         found.truncate(MAX_EVENTS_PER_ENTRY - 1);
         found.push(PendingEvent::of(
-            "one decision had too many consequences to list",
+            "one metadata entry had too many events to list",
             EventKind::Gap { missing },
         ));
     }
@@ -290,7 +290,7 @@ impl Derivation {
                     previous_controller_id: self.image.controller_id(),
                 };
                 self.found
-                    .push(PendingEvent::of("controller took office", what));
+                    .push(PendingEvent::of("controller became active", what));
             }
             MetadataRecord::FeatureLevel { name, level } => {
                 let what = EventKind::FeatureFinalized {
@@ -395,7 +395,7 @@ impl Derivation {
             return;
         }
         let cause = match resource {
-            ConfigResource::ControllerFile => "the active controller's file says so",
+            ConfigResource::ControllerFile => "set in the active controller's config file",
             _ => "changed on request",
         };
         let what = EventKind::ConfigChanged {
@@ -415,7 +415,7 @@ impl Derivation {
     }
 
     fn replay(&mut self, target: TopicId, partition: PartitionIndex, what: EventKind) {
-        let found = PendingEvent::of("asked for by an operator", what).about_partition(
+        let found = PendingEvent::of("requested by an operator", what).about_partition(
             &self.image,
             target,
             partition,
@@ -467,7 +467,7 @@ impl Derivation {
                         true => EventKind::DrainStarted,
                         false => EventKind::DrainEnded,
                     };
-                    push(*broker_id, "asked for by an operator", what);
+                    push(*broker_id, "requested by an operator", what);
                 }
             }
             MetadataRecord::BrokerRegistrationChange {
@@ -505,7 +505,7 @@ impl Derivation {
                         push(*broker_id, cause, EventKind::BrokerFenced { broker_epoch });
                     }
                     (Some(false), true) => {
-                        let cause = "heard from, and caught up with the metadata log";
+                        let cause = "sending heartbeats and caught up with the metadata log";
                         push(
                             *broker_id,
                             cause,
@@ -549,7 +549,7 @@ fn why_deleted(deletion: &DeletedRecords) -> String {
             None => "older than retention.ms".to_owned(),
         },
         DeletionReason::Size => "more than retention.bytes".to_owned(),
-        DeletionReason::StartMoved => "the log begins above them".to_owned(),
+        DeletionReason::StartMoved => "below the log start offset".to_owned(),
     }
 }
 
@@ -582,7 +582,7 @@ fn reported(what: &BrokerEventKind, happened_at: Timestamp) -> (&str, EventKind)
             to,
             leader_epoch,
         } => (
-            "the leader's log begins later than this one could continue",
+            "the leader's log start offset is above this replica's log end offset",
             EventKind::ReplicaRestarted {
                 from: *from,
                 to: *to,

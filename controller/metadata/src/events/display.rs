@@ -107,8 +107,8 @@ impl EventKind {
                     None => write!(f, "nobody leads, epoch {leader_epoch}")?,
                 }
                 match previous_leader {
-                    Some(previous) => write!(f, ", before it {previous}"),
-                    None => write!(f, ", before it nobody"),
+                    Some(previous) => write!(f, ", previously {previous}"),
+                    None => write!(f, ", previously nobody"),
                 }
             }
             Self::UncleanElection {
@@ -154,7 +154,7 @@ impl EventKind {
             } => write!(f, "broker {broker} cut {records} offsets, [{to}, {from})"),
             Self::ReplicaRestarted { from, to, .. } => write!(
                 f,
-                "broker {broker} began anew at {to}, its log had ended at {from}"
+                "broker {broker} restarted its log at offset {to}; it had ended at {from}"
             ),
             Self::SalvageSetAside {
                 item,
@@ -169,12 +169,12 @@ impl EventKind {
                 )?;
                 match complete {
                     true => Ok(()),
-                    false => write!(f, ", not all of what it cut"),
+                    false => write!(f, ", only part of the truncated records"),
                 }
             }
             Self::SalvageFailed { .. } => write!(
                 f,
-                "broker {broker} could not set aside what it cuts off: nobody may have it any more"
+                "broker {broker} could not salvage the truncated records; they may be lost"
             ),
             Self::SalvageDeleted { item, records, .. } => {
                 write!(f, "broker {broker} no longer keeps {item}")?;
@@ -199,7 +199,7 @@ impl EventKind {
                         let age = happened_at_ms.millis_since(*newest);
                         write!(f, "the newest record {} old", Age(age))
                     }
-                    None => write!(f, "no record had a time"),
+                    None => write!(f, "no record had a timestamp"),
                 }
             }
             Self::GroupRebalanced {
@@ -228,7 +228,7 @@ impl EventKind {
                 ..
             } => write!(
                 f,
-                "{transactional_id} is no longer that of producer {producer_id} in epoch {producer_epoch}"
+                "{transactional_id} fenced producer {producer_id} in epoch {producer_epoch}"
             ),
             Self::SalvageReplayStarted { item } => write!(f, "{item} is being replayed"),
             Self::SalvageReplayed { item, records } => {

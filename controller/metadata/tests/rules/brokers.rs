@@ -505,7 +505,7 @@ fn not_intact_leaves_even_as_the_last_member() {
 /// Whoever followed it would cut all that it has (found by replacing a disk after a power cut).
 #[test]
 fn a_replica_without_its_log_leads_only_when_nobody_may_have_more() {
-    for is_same_place in [true, false] {
+    for is_same_directory in [true, false] {
         let mut world = World::with_brokers(3);
         let topic = world.topic("t", "1,2,3");
         world.set(
@@ -519,7 +519,7 @@ fn a_replica_without_its_log_leads_only_when_nobody_may_have_more() {
         world.pass(SESSION);
         let mut request = world.request(1);
         request.logs.insert(topic, 0, LogState::Empty);
-        if !is_same_place {
+        if !is_same_directory {
             request.directories = vec![other_place()];
         }
         world.register(&request).unwrap();
@@ -1091,7 +1091,7 @@ fn a_living_broker_is_not_forgotten() {
             broker_id: BrokerId(id),
         });
         let CommandReply::UnregisterBroker(outcome) = reply else {
-            panic!("an answer to another command");
+            panic!("the reply to another command");
         };
         outcome.code()
     };
@@ -1393,7 +1393,11 @@ fn a_forgotten_broker_brings_nothing_back() {
         }
         world.register(&request).unwrap();
         world.beat(1);
-        assert_eq!(world.line("t"), line, "the same directory: {same_place}");
+        assert_eq!(
+            world.line("t"),
+            line,
+            "the same directory: {same_directory}"
+        );
     }
 }
 
@@ -1404,7 +1408,7 @@ fn drain(world: &mut World, broker: i32, draining: bool) -> ErrorCode {
         draining,
     });
     let CommandReply::DrainBroker(outcome) = reply else {
-        panic!("an answer to another command");
+        panic!("the reply to another command");
     };
     outcome.code()
 }

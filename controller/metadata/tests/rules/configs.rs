@@ -433,7 +433,7 @@ fn what_is_wrong_with_a_file_is_one_sentence() {
         ),
         (
             broker("listeners=SSL://127.0.0.1:1").err(),
-            "listeners: there is no listener SSL, only CLIENT and INTERNAL",
+            "listeners: there is not a listener SSL, only CLIENT and INTERNAL",
         ),
         (
             broker("listeners=127.0.0.1:1").err(),
@@ -889,7 +889,7 @@ fn ops(world: &mut World, ops: &[(&str, ConfigOpKind, Option<&str>)]) -> Outcome
         validate_only: false,
     });
     let CommandReply::AlterConfigs(results) = world.command(&command) else {
-        panic!("an answer to another command");
+        panic!("the reply to another command");
     };
     results[0].outcome.clone()
 }
@@ -1216,7 +1216,7 @@ fn a_resource_named_twice_is_refused() {
         validate_only: false,
     }));
     let CommandReply::AlterConfigs(results) = reply else {
-        panic!("an answer to another command");
+        panic!("the reply to another command");
     };
     assert!(
         results

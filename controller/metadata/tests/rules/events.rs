@@ -51,7 +51,7 @@ fn a_story_and_what_is_told_of_it() {
             |world| world.fence(1),
             &[
                 "broker_fenced | broker 1: fenced | broker fenced: session stream broken",
-                "leader_changed | a-0: broker 2 leads in epoch 1, before it 1 | broker fenced: session stream broken",
+                "leader_changed | a-0: broker 2 leads in epoch 1, previously 1 | broker fenced: session stream broken",
                 "isr_shrunk | a-0: in sync 2,3, was 1,2,3 | broker fenced: session stream broken",
                 "isr_shrunk | a-1: in sync 2,3, was 2,3,1 | broker fenced: session stream broken",
             ],
@@ -63,7 +63,7 @@ fn a_story_and_what_is_told_of_it() {
             },
             &[
                 "broker_registered | broker 1: registered in epoch 9 | broker restarted",
-                "broker_unfenced | broker 1: unfenced | heard from, and caught up with the metadata log",
+                "broker_unfenced | broker 1: unfenced | sending heartbeats and caught up with the metadata log",
             ],
         ),
         (
@@ -86,9 +86,9 @@ fn a_story_and_what_is_told_of_it() {
             },
             &[
                 "controlled_shutdown_started | broker 2: hands over its leaderships | controlled shutdown",
-                "leader_changed | a-0: broker 3 leads in epoch 2, before it 2 | controlled shutdown",
+                "leader_changed | a-0: broker 3 leads in epoch 2, previously 2 | controlled shutdown",
                 "isr_shrunk | a-0: in sync 3, was 2,3 | controlled shutdown",
-                "leader_changed | a-1: broker 3 leads in epoch 1, before it 2 | controlled shutdown",
+                "leader_changed | a-1: broker 3 leads in epoch 1, previously 2 | controlled shutdown",
                 "isr_shrunk | a-1: in sync 3, was 2,3 | controlled shutdown",
             ],
         ),
@@ -137,8 +137,8 @@ fn a_story_and_what_is_told_of_it() {
                 world.new_controller(2, &file);
             },
             &[
-                "controller_changed | controller 2 is active in epoch 2 | controller took office",
-                "config_changed | controllers' file num.partitions = 7, was (default) | the active controller's file says so",
+                "controller_changed | controller 2 is active in epoch 2 | controller became active",
+                "config_changed | controllers' file num.partitions = 7, was (default) | set in the active controller's config file",
             ],
         ),
         (
@@ -224,7 +224,7 @@ fn rows() {
                 })
             },
             &[
-                "leader_changed | a-0: broker 3 leads in epoch 1, before it 1 | why",
+                "leader_changed | a-0: broker 3 leads in epoch 1, previously 1 | why",
                 "unclean_election | a-0: broker 3 was elected uncleanly in epoch 1, in sync were 1,2 | why",
                 "isr_changed | a-0: in sync 3, was 1,2 | why",
             ],
@@ -237,7 +237,7 @@ fn rows() {
                     change.leader_epoch = Some(LeaderEpoch(1));
                 })
             },
-            &["leader_changed | a-0: nobody leads, epoch 1, before it 1 | why"],
+            &["leader_changed | a-0: nobody leads, epoch 1, previously 1 | why"],
         ),
         (
             "a higher epoch under the same leader",
@@ -246,7 +246,7 @@ fn rows() {
                     change.leader_epoch = Some(LeaderEpoch(1))
                 })
             },
-            &["leader_changed | a-0: broker 1 leads in epoch 1, before it 1 | why"],
+            &["leader_changed | a-0: broker 1 leads in epoch 1, previously 1 | why"],
         ),
         (
             "a joiner",
@@ -519,8 +519,7 @@ fn a_report_is_recorded_once() {
     let failed = [(9, BrokerEventKind::SalvageFailed { reason })];
     let decision = reports::report(&world.image, &reported(&world, 2, &failed)).unwrap();
     world.commit(decision);
-    let sentence =
-        "a-0: broker 2 could not set aside what it cuts off: nobody may have it any more";
+    let sentence = "a-0: broker 2 could not salvage the truncated records; they may be lost";
     assert_eq!(
         told(&world, before),
         [format!("salvage_failed | {sentence} | no room")]
@@ -570,12 +569,12 @@ fn what_retention_deletes_is_told_with_its_reason() {
         (
             DeletionReason::Size,
             None,
-            "no record had a time | more than retention.bytes",
+            "no record had a timestamp | more than retention.bytes",
         ),
         (
             DeletionReason::StartMoved,
             Some(1_767_225_590_000),
-            "the newest record 10 seconds old | the log begins above them",
+            "the newest record 10 seconds old | below the log start offset",
         ),
     ];
     for (reason, newest, sentence) in rows {
@@ -668,7 +667,7 @@ fn a_producer_that_is_cut_off_is_told_with_its_cause() {
         told(&world, before),
         [
             "transaction_timed_out | a-0: the transaction of shop was aborted, it had not ended within 60 seconds | its time was over",
-            "producer_fenced | a-0: shop is no longer that of producer 7 in epoch 3 | late"
+            "producer_fenced | a-0: shop fenced producer 7 in epoch 3 | late"
         ]
     );
 }

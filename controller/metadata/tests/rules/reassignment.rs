@@ -330,7 +330,7 @@ fn request(topic: &str, replicas: Option<&str>) -> Reassign {
 
 fn command(world: &mut World, request: Reassign) -> Vec<Outcome> {
     let CommandReply::Reassign(results) = world.command(&Command::Reassign(request)) else {
-        panic!("an answer to another command");
+        panic!("the reply to another command");
     };
     results.into_iter().map(|result| result.outcome).collect()
 }

@@ -202,7 +202,7 @@ fn each_topic_of_a_request_has_its_own_answer() {
     };
     for validate_only in [true, false] {
         let CommandReply::CreateTopics(results) = world.command(&request(validate_only)) else {
-            panic!("an answer to another command");
+            panic!("the reply to another command");
         };
         let codes: Vec<ErrorCode> = results.iter().map(|result| result.outcome.code()).collect();
         assert_eq!(
@@ -329,7 +329,7 @@ fn deleting() {
             .iter()
             .map(|result| result.outcome.code())
             .collect::<Vec<_>>(),
-        other => panic!("an answer to another command: {other:?}"),
+        other => panic!("the reply to another command: {other:?}"),
     };
     let forbid = world.set(
         ConfigResource::ClusterDefault,
@@ -396,7 +396,7 @@ fn more_partitions() {
             validate_only: false,
         });
         let CommandReply::CreatePartitions(results) = world.command(&command) else {
-            panic!("an answer to another command");
+            panic!("the reply to another command");
         };
         assert_eq!(results.len(), 1, "every topic is answered");
         assert_eq!(results[0].outcome.code(), error, "{name} to {count}");
@@ -428,7 +428,7 @@ fn elect(
         partitions,
     });
     let CommandReply::ElectLeaders(results) = world.command(&command) else {
-        panic!("an answer to another command");
+        panic!("the reply to another command");
     };
     let results = results.into_iter();
     results
@@ -643,7 +643,7 @@ fn a_full_cluster_goes_on() {
         validate_only: false,
     });
     let CommandReply::CreateTopics(results) = world.command(&request) else {
-        panic!("an answer to another command");
+        panic!("the reply to another command");
     };
     let [large, small] = &results[..] else {
         panic!("{results:?}");
@@ -668,7 +668,7 @@ fn a_full_cluster_goes_on() {
         validate_only: false,
     });
     let CommandReply::CreatePartitions(results) = world.command(&more) else {
-        panic!("an answer to another command");
+        panic!("the reply to another command");
     };
     assert_eq!(results[0].outcome.code(), ErrorCode::PolicyViolation);
     // Without it no consumer group works.

@@ -266,7 +266,7 @@ impl World {
             validate_only: false,
         });
         let CommandReply::CreateTopics(results) = self.command(&command) else {
-            panic!("an answer to another command");
+            panic!("the reply to another command");
         };
         (results[0].outcome.code(), results[0].topic_id)
     }
@@ -313,7 +313,7 @@ impl World {
             validate_only: false,
         });
         let CommandReply::AlterConfigs(results) = self.command(&command) else {
-            panic!("an answer to another command");
+            panic!("the reply to another command");
         };
         results[0].outcome.clone()
     }
