@@ -29,7 +29,7 @@ kuorum-shell-tests: *
 "
 # Nothing below may reach these crates at all, however indirectly.
 pure="kuorum-checks kuorum-security kuorum-mutations kuorum-coordinator kuorum-protocol kuorum-metadata kuorum-admin-api kuorum-replication"
-impure="kuorum-checks tokio axum reqwest openraft rustix parking_lot"
+impure="tokio axum reqwest openraft rustix parking_lot"
 
 failed=0
 complain() { echo "layers: $*" >&2; failed=1; }
