@@ -22,6 +22,7 @@ use kuorum_metadata::config_def::{self, ListenAddress};
 use kuorum_metadata::rpc::is_cluster_id;
 use kuorum_protocol::{DirectoryId, IncarnationId};
 use kuorum_storage::{AnyDir, Dir, Flusher, LogDirs, RealDir};
+use kuorum_transport::http::client::Client;
 use kuorum_transport::{Accepting, Clock, Dialing, Network, Supervisor, SystemNetwork};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -31,8 +32,8 @@ use uuid::Uuid;
 pub use error::{Failure, StartError};
 
 use crate::api::services::BrokerServices;
-use crate::cluster::carrier::{self, Carrier};
 use crate::cluster::control_runtime::ControlRuntime;
+use crate::cluster::http_client;
 use crate::cluster::{ClusterServices, watchdog};
 use crate::config::{BrokerConfig, CLIENT, INTERNAL};
 use crate::coordinators::services::CoordinatorServices;
@@ -84,8 +85,8 @@ pub struct Environment<N> {
     pub flusher: Flusher,
     /// Used for listening and for connecting to other brokers.
     pub network: Arc<N>,
-    /// The transport for requests to the controllers.
-    pub carrier: Arc<dyn Carrier>,
+    /// The client for HTTP requests to the controllers and to other brokers.
+    pub http: Client,
     /// The runtime that sends heartbeats.
     pub heartbeat_runtime: ControlRuntime,
     /// The runtime that follows the metadata log. It is separate so that parsing a large snapshot
@@ -106,10 +107,8 @@ impl Environment<SystemNetwork> {
         let essential = move || owner.watch("thread that flushes logs");
         let flusher = Flusher::new(values.log_dirs.len(), FLUSH_THREADS, essential)
             .map_err(|cause| unavailable("threads to flush logs", cause.to_string()))?;
-        let client = carrier::http_client()
-            .map_err(|cause| unavailable("HTTP client", cause.to_string()))?;
         let dedicated = |name| {
-            ControlRuntime::dedicated(name).map_err(|cause| {
+            ControlRuntime::dedicated(name, http_client(None)).map_err(|cause| {
                 unavailable("thread to talk to the controllers", cause.to_string())
             })
         };
@@ -118,7 +117,7 @@ impl Environment<SystemNetwork> {
             disks: real_dirs(values).map(AnyDir::new).collect(),
             flusher,
             network: Arc::new(SystemNetwork),
-            carrier: Arc::new(client),
+            http: http_client(None),
             heartbeat_runtime: dedicated("heartbeats")?,
             metadata_runtime: dedicated("metadata")?,
             supervisor,
@@ -139,7 +138,7 @@ impl Broker {
             disks,
             flusher,
             network,
-            carrier,
+            http,
             heartbeat_runtime,
             metadata_runtime,
             supervisor,
@@ -158,7 +157,7 @@ impl Broker {
         let cluster = ClusterServices::new(
             &config,
             IncarnationId(Uuid::from_u128(clock.random_u128())),
-            Arc::clone(&carrier),
+            http.clone(),
             Arc::clone(&network),
             &metrics,
         );
@@ -188,7 +187,7 @@ impl Broker {
         let mut listeners = vec![http::start(
             &services,
             sockets.http,
-            carrier,
+            http,
             &supervisor,
             &close_listeners,
             &stop,

@@ -38,7 +38,7 @@ use crate::api::handlers::log;
 use crate::api::reply::Reply;
 use crate::api::services::BrokerServices;
 use crate::cluster::ClusterServices;
-use crate::cluster::carrier::http_client;
+use crate::cluster::http_client;
 use crate::config::{BrokerConfig, CLIENT, INTERNAL};
 use crate::coordinators::services::CoordinatorServices;
 use crate::coordinators::transactions::markers::{Decided, MarkerSender};
@@ -172,7 +172,7 @@ impl TestBroker {
         let cluster = ClusterServices::new(
             &config,
             IncarnationId(Uuid::from_u128(1)),
-            Arc::new(http_client().expect("a client")),
+            http_client(None),
             Arc::clone(&neighbours) as Arc<dyn Dialing>,
             &metrics,
         );
@@ -222,11 +222,10 @@ impl TestBroker {
     pub(crate) async fn listen_http(&self) -> String {
         let socket = tcp::listen("127.0.0.1:0").await.expect("a free port");
         let address = socket.local_addr().expect("bound").to_string();
-        let carrier = Arc::new(http_client().expect("a client"));
         http::start(
             &self.services,
             socket,
-            carrier,
+            http_client(None),
             &Supervisor::new(),
             &self.stop,
             &self.stop,

@@ -82,13 +82,13 @@ impl Controller {
             address_of(&admin_listener, &config)?,
         );
         let supervisor = Supervisor::new();
-        let client = Client::new(CONNECT_TIMEOUT);
+        let client = Client::new(CONNECT_TIMEOUT, None);
         let quorum = Quorum::open(
             directory.dir.clone(),
             directory.identity.clone(),
             quorum_config(&config),
             // Raft gets its own client, because connections run on the threads that opened them.
-            Client::new(CONNECT_TIMEOUT),
+            Client::new(CONNECT_TIMEOUT, None),
             clock.clone(),
             supervisor.clone(),
             Threads::Own,

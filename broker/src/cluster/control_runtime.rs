@@ -3,31 +3,28 @@
 //!
 //! Invariant: it shares neither a thread nor a connection with the runtime that serves requests.
 
-use std::sync::Arc;
-
+use kuorum_transport::http::client::{BoxError, Client};
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::cluster::ControllerClient;
-use crate::cluster::carrier::{self, Carrier, Cause};
 
 /// The runtime for either the heartbeats or the metadata feed.
 #[derive(Debug)]
 pub struct ControlRuntime {
     handle: Handle,
     /// A pooled connection is driven by the runtime that opened it, so no pool can be shared.
-    carrier: Arc<dyn Carrier>,
+    http: Client,
     _thread: Option<DropGuard>,
 }
 
 impl ControlRuntime {
     /// Starts a runtime on a new thread called `name`. Dropping the result stops the thread and its
-    /// tasks.
+    /// tasks. No other runtime may use `http`.
     ///
     /// # Errors
     /// If the system refuses a thread or a file descriptor.
-    pub fn dedicated(name: &str) -> Result<Self, Cause> {
-        let carrier = Arc::new(carrier::http_client()?);
+    pub fn dedicated(name: &str, http: Client) -> Result<Self, BoxError> {
         let dropped = CancellationToken::new();
         let guard = dropped.clone().drop_guard();
         // The runtime is built on its own thread, because async code may not drop one.
@@ -45,16 +42,16 @@ impl ControlRuntime {
             .spawn(run)?;
         Ok(Self {
             handle: start.recv()??,
-            carrier,
+            http,
             _thread: Some(guard),
         })
     }
 
     /// Uses the caller's runtime, for single-threaded simulations.
-    pub fn current(carrier: Arc<dyn Carrier>) -> Self {
+    pub fn current(http: Client) -> Self {
         Self {
             handle: Handle::current(),
-            carrier,
+            http,
             _thread: None,
         }
     }
@@ -65,7 +62,7 @@ impl ControlRuntime {
 
     /// Returns a clone of `controllers` that uses this runtime's own connections.
     pub(crate) fn client(&self, controllers: &ControllerClient) -> ControllerClient {
-        controllers.with_carrier(Arc::clone(&self.carrier))
+        controllers.with_http(self.http.clone())
     }
 }
 

@@ -4,13 +4,11 @@
 //! response.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use axum::http::{Method, Request, Response, header};
-use futures_util::TryStreamExt;
+use axum::http::{Method, Response, header};
 use kuorum_metadata::control::{Command, CommandReply};
 use kuorum_metadata::rpc::{
     self, AllocateProducerIdsReply, AllocateProducerIdsRequest, AlterPartitionReply,
@@ -19,6 +17,8 @@ use kuorum_metadata::rpc::{
 };
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, QuorumId};
+use kuorum_transport::http::client::{self, Body, Client, read_body};
+use kuorum_transport::tls;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -26,13 +26,18 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-use super::carrier::{Body, Carrier, Cause};
-
+/// Timeout for connecting to another node.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for one attempt, after which the next controller is tried.
 const ATTEMPT: Duration = Duration::from_secs(2);
 /// Initial retry backoff while no active controller is known. Doubles up to `PAUSE_MOST`.
 const PAUSE_LEAST: Duration = Duration::from_millis(10);
 const PAUSE_MOST: Duration = Duration::from_millis(250);
+
+/// Creates a broker's HTTP client for other nodes, with its own connections.
+pub fn http_client(tls: Option<tls::Connector>) -> Client {
+    Client::new(CONNECT_TIMEOUT, tls)
+}
 
 /// One controller: its id and the `host:port` of its `controller.listener`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,7 +76,7 @@ impl From<&ControllerError> for ErrorCode {
 /// A broker's client for the controller quorum. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ControllerClient {
-    carrier: Arc<dyn Carrier>,
+    http: Client,
     shared: Arc<Shared>,
 }
 
@@ -109,7 +114,7 @@ impl ControllerClient {
     /// Creates a client that identifies itself as broker `me` of `cluster_id`. `controllers` must
     /// not be empty.
     pub fn new(
-        carrier: Arc<dyn Carrier>,
+        http: Client,
         cluster_id: String,
         me: BrokerId,
         controllers: Vec<ControllerPeer>,
@@ -128,16 +133,16 @@ impl ControllerClient {
             strangers: watch::Sender::default(),
         };
         Self {
-            carrier,
+            http,
             shared: Arc::new(shared),
         }
     }
 
-    /// A clone that sends its requests through another carrier.
+    /// A clone that sends its requests through another HTTP client.
     #[must_use]
-    pub fn with_carrier(&self, carrier: Arc<dyn Carrier>) -> Self {
+    pub fn with_http(&self, http: Client) -> Self {
         Self {
-            carrier,
+            http,
             shared: Arc::clone(&self.shared),
         }
     }
@@ -388,7 +393,7 @@ impl ControllerClient {
     ) -> Result<Reply<A>, String> {
         let exchange = async {
             let sent = self.send(controller, Method::POST, path, body).await;
-            let response = sent.map_err(|cause| describe(&*cause))?;
+            let response = sent.map_err(|cause| cause.to_string())?;
             answer(response).await.map_err(|error| error.to_string())
         };
         match timeout(wait, exchange).await {
@@ -408,7 +413,7 @@ impl ControllerClient {
         let sent = self.send(controller, method, path, body);
         match timeout(ATTEMPT, sent).await {
             Ok(Ok(response)) => Ok(response),
-            Ok(Err(cause)) => Err(ControllerError::Unreachable(describe(&*cause))),
+            Ok(Err(cause)) => Err(ControllerError::Unreachable(cause.to_string())),
             Err(_) => Err(ControllerError::Unreachable("no answer".to_owned())),
         }
     }
@@ -419,10 +424,10 @@ impl ControllerClient {
         method: Method,
         path: &str,
         body: Vec<u8>,
-    ) -> Result<Response<Body>, Cause> {
-        let mut request = Request::builder()
-            .method(method)
-            .uri(format!("http://{}{path}", controller.address))
+    ) -> Result<Response<Body>, client::Error> {
+        let mut request = self
+            .http
+            .request(method, &controller.address, path)
             .header(rpc::HEADER_CLUSTER_ID, &self.shared.cluster_id)
             .header(rpc::HEADER_FROM, &self.shared.from)
             .header(rpc::HEADER_TO, format!("controller-{}", controller.id))
@@ -434,7 +439,7 @@ impl ControllerClient {
         if !body.is_empty() {
             request = request.header(header::CONTENT_TYPE, "application/json");
         }
-        self.carrier.carry(request.body(body)?).await
+        request.body(body).send().await
     }
 
     /// Returns the index of the controller to try first: the one believed active, or else the one
@@ -534,31 +539,13 @@ async fn answer<A: DeserializeOwned>(
     response: Response<Body>,
 ) -> Result<Reply<A>, ControllerError> {
     let status = response.status();
-    let gathered = response
-        .into_body()
-        .try_fold(Vec::new(), async |mut body, piece| {
-            body.extend_from_slice(&piece);
-            Ok(body)
-        });
-    let body = gathered
+    let body = read_body(response.into_body(), usize::MAX)
         .await
-        .map_err(|cause| ControllerError::Unreachable(describe(&*cause)))?;
+        .map_err(|cause| ControllerError::Unreachable(cause.to_string()))?;
     serde_json::from_slice(&body).map_err(|error| {
         let text = String::from_utf8_lossy(&body[..body.len().min(200)]).into_owned();
         ControllerError::Unreachable(format!(
             "HTTP {status}, unreadable answer ({error}): {text}"
         ))
     })
-}
-
-/// Formats an error with its chain of sources, which reqwest's `Display` omits.
-fn describe(error: &(dyn Error + Send + Sync + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        text.push_str(": ");
-        text.push_str(&inner.to_string());
-        cause = inner.source();
-    }
-    text
 }

@@ -3,7 +3,6 @@
 //!
 //! This module makes no decisions about partitions.
 
-pub mod carrier;
 pub mod control_runtime;
 pub mod controller_client;
 pub mod event_reporter;
@@ -18,16 +17,16 @@ pub(crate) mod watchdog;
 use std::sync::Arc;
 
 use kuorum_protocol::IncarnationId;
+use kuorum_transport::http::client::Client;
 use kuorum_transport::{Dialing, Supervisor};
 use tokio_util::sync::CancellationToken;
 
-pub use controller_client::{ControllerClient, ControllerError};
+pub use controller_client::{ControllerClient, ControllerError, http_client};
 pub use lifecycle::Membership;
 pub use metadata_cache::MetadataCache;
 
 use crate::config::BrokerConfig;
 use crate::metrics::Metrics;
-use carrier::Carrier;
 use controller_client::ControllerPeer;
 use event_reporter::EventReports;
 use peers::Peers;
@@ -45,12 +44,12 @@ pub(crate) struct ClusterServices {
 }
 
 impl ClusterServices {
-    /// Creates the components. Controllers are reached through `carrier`, and brokers through
+    /// Creates the components. Controllers are reached through `http`, and brokers through
     /// `network`.
     pub fn new(
         config: &BrokerConfig,
         incarnation: IncarnationId,
-        carrier: Arc<dyn Carrier>,
+        http: Client,
         network: Arc<dyn Dialing>,
         metrics: &Metrics,
     ) -> Self {
@@ -62,7 +61,7 @@ impl ClusterServices {
             address: voter.address.to_string(),
         });
         let controllers =
-            ControllerClient::new(carrier, config.cluster_id.clone(), me, voters.collect());
+            ControllerClient::new(http, config.cluster_id.clone(), me, voters.collect());
         Self {
             peers: Arc::new(Peers::new(me, network, Arc::clone(&metadata))),
             producer_ids: Arc::new(ProducerIds::new(

@@ -54,10 +54,3 @@ pub(crate) fn is_of(services: &BrokerServices, headers: &HeaderMap) -> bool {
 pub(crate) fn stranger() -> Response {
     (StatusCode::FORBIDDEN, "not of this cluster\n").into_response()
 }
-
-/// Decodes a hex-encoded name. Names are sent in hex because they may contain any character.
-pub(crate) fn unhex(text: &str) -> Option<String> {
-    let digits = text.as_bytes().chunks(2);
-    let bytes = digits.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());
-    String::from_utf8(bytes.collect::<Option<Vec<u8>>>()?).ok()
-}

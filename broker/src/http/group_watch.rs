@@ -23,12 +23,12 @@ use kuorum_metadata::rpc::RpcError;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, Monotonic, PartitionIndex};
 use kuorum_transport::Clock;
+use kuorum_transport::http::client::Client;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::MetadataCache;
-use crate::cluster::carrier::Carrier;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
 use crate::replicas::replica_manager::ReplicaManager;
@@ -68,14 +68,14 @@ pub struct GroupWatch {
 }
 
 impl GroupWatch {
-    /// Starts with no survey. Other brokers are queried through `carrier`.
+    /// Starts with no survey. Other brokers are queried through `http`.
     pub fn new(
         me: BrokerId,
         clock: Clock,
         metadata: Arc<MetadataCache>,
         replicas: Arc<ReplicaManager>,
         coordinators: Arc<Coordinators<Groups>>,
-        carrier: Arc<dyn Carrier>,
+        http: Client,
     ) -> Self {
         Self {
             leaders: Leaders {
@@ -83,7 +83,7 @@ impl GroupWatch {
                 clock: clock.clone(),
                 metadata,
                 replicas,
-                carrier,
+                http,
                 backlogs: Arc::default(),
             },
             clock,

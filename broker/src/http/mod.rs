@@ -16,31 +16,33 @@ use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use axum::{Router, routing::get};
-use kuorum_metadata::rpc::internal::{PATH_STRAYS, StrayLog};
+use kuorum_metadata::rpc::internal::{
+    EpochReport, EpochStart, EpochsQuery, PATH_EPOCHS, PATH_LISTENERS, PATH_PARTITIONS,
+    PATH_STRAYS, PartitionReport, PartitionsQuery, ReplicaReport, StrayLog,
+};
 use kuorum_storage::Dirt;
+use kuorum_transport::http::client::Client;
 use kuorum_transport::http::{self, ReadyQuery};
 use kuorum_transport::metrics::MetricsFormat;
 use kuorum_transport::{Accepting, Supervisor};
-use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::services::BrokerServices;
-use crate::cluster::carrier::Carrier;
 use common::{HttpServices, WeakServices, going_down};
 use group_watch::GroupWatch;
-use transaction_watch::producers::SilentTransaction;
+use transaction_watch::producers::silent_transactions;
 
 /// Maximum number of open connections; further ones wait. Controllers, Prometheus and operators
 /// need only a few.
 const MOST: usize = 256;
 
 /// Spawns the HTTP listener, which runs until `shutdown` is cancelled, and the consumer group
-/// monitor, which runs until `stop` is. Other brokers are queried through `carrier`.
+/// monitor, which runs until `stop` is. Other brokers are queried through `http`.
 pub(crate) fn start<L: Accepting>(
     services: &Arc<BrokerServices>,
     socket: L,
-    carrier: Arc<dyn Carrier>,
+    http: Client,
     supervisor: &Supervisor,
     shutdown: &CancellationToken,
     stop: &CancellationToken,
@@ -51,7 +53,7 @@ pub(crate) fn start<L: Accepting>(
         Arc::clone(&services.metadata),
         Arc::clone(&services.replicas),
         Arc::clone(&services.coordinators),
-        carrier,
+        http,
     ));
     let task = Arc::clone(&group_watch).run(stop.clone());
     supervisor.spawn("consumer group monitor", task);
@@ -73,9 +75,9 @@ fn router(services: Weak<HttpServices>) -> Router {
         .route("/readyz", get(ready))
         .route("/metrics", get(broker_metrics))
         .route("/metrics/partitions", get(partition_metrics))
-        .route("/internal/v1/partitions", get(partitions))
-        .route("/internal/v1/epochs", get(epochs))
-        .route("/internal/v1/listeners", get(listeners))
+        .route(PATH_PARTITIONS, get(partitions))
+        .route(PATH_EPOCHS, get(epochs))
+        .route(PATH_LISTENERS, get(listeners))
         .route(PATH_STRAYS, get(strays))
         .merge(salvage::routes())
         .merge(group_watch::http::routes())
@@ -151,49 +153,6 @@ async fn strays(State(services): WeakServices) -> Response {
     Json(strays.collect::<Vec<_>>()).into_response()
 }
 
-#[derive(Debug, Deserialize)]
-struct PartitionsQuery {
-    topic: Option<String>,
-}
-
-/// A partition as its leader sees it.
-#[derive(Debug, Serialize)]
-struct PartitionReport {
-    topic: String,
-    partition: i32,
-    leader_epoch: i32,
-    /// The log end offset when this broker became leader.
-    leader_epoch_start_offset: Option<i64>,
-    log_start_offset: i64,
-    high_watermark: i64,
-    last_stable_offset: i64,
-    log_end_offset: i64,
-    flushed_end_offset: i64,
-    /// The first offset at which a read found corruption.
-    damaged_offset: Option<i64>,
-    /// The timestamp of the most recent records, if any.
-    latest_timestamp: Option<i64>,
-    silent_transactions: Vec<SilentTransaction>,
-    /// The size of the leader's log.
-    size_bytes: u64,
-    /// For a compacted topic, the cleanable bytes not yet compacted. `dirty_ratio` is their share
-    /// of all cleanable bytes.
-    dirty_bytes: Option<u64>,
-    dirty_ratio: Option<f64>,
-    replicas: Vec<ReplicaReport>,
-}
-
-/// A follower as its leader sees it.
-#[derive(Debug, Serialize)]
-struct ReplicaReport {
-    broker: i32,
-    leo: Option<i64>,
-    /// The approximate lag behind the leader, in bytes.
-    bytes_behind: Option<u64>,
-    last_fetch_ms_ago: Option<u64>,
-    caught_up_ms_ago: Option<u64>,
-}
-
 /// The partitions this broker leads, of one topic or of all.
 async fn partitions(
     State(services): WeakServices,
@@ -236,7 +195,7 @@ async fn partitions(
                 let last_stable = partition.last_stable_offset();
                 let size_bytes = log.size_bytes();
                 let damaged = log.damaged_at();
-                let silent = SilentTransaction::all(log.producers(), now.wall);
+                let silent = silent_transactions(log.producers(), now.wall);
                 Some((
                     status,
                     last_stable,
@@ -269,15 +228,15 @@ async fn partitions(
                 partition: hosted.index,
                 leader_epoch: status.leader_epoch.0,
                 leader_epoch_start_offset: Some(epoch_start.0),
-                log_start_offset: status.log_start.0,
-                high_watermark: status.high_watermark.0,
-                last_stable_offset: last_stable.0,
-                log_end_offset: status.log_end.0,
-                flushed_end_offset: status.flushed_end.0,
+                log_start_offset: Some(status.log_start.0),
+                high_watermark: Some(status.high_watermark.0),
+                last_stable_offset: Some(last_stable.0),
+                log_end_offset: Some(status.log_end.0),
+                flushed_end_offset: Some(status.flushed_end.0),
                 damaged_offset: damaged.map(|offset| offset.0),
-                latest_timestamp: latest.map(|latest| latest.0),
+                latest_timestamp: latest,
                 silent_transactions: silent,
-                size_bytes,
+                size_bytes: Some(size_bytes),
                 dirty_bytes: dirt.map(|dirt| dirt.bytes),
                 dirty_ratio: dirt.map(Dirt::ratio),
                 replicas,
@@ -286,27 +245,6 @@ async fn partitions(
         .collect();
     reports.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     Json(reports).into_response()
-}
-
-#[derive(Debug, Deserialize)]
-struct EpochsQuery {
-    topic: String,
-    partition: i32,
-}
-
-/// The start offsets of a partition's leader epochs.
-#[derive(Debug, Serialize)]
-struct EpochReport {
-    leader_epoch: i32,
-    log_end_offset: i64,
-    /// The epochs that have records in the leader's log, oldest first.
-    epochs: Vec<EpochStart>,
-}
-
-#[derive(Debug, Serialize)]
-struct EpochStart {
-    epoch: i32,
-    start_offset: i64,
 }
 
 /// The leader epochs of one partition that this broker leads; 404 if it does not.

@@ -13,9 +13,13 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
 use bytes::Bytes;
-use kuorum_protocol::{ProducerId, TopicId};
+use kuorum_metadata::rpc::internal::{
+    BatchQuery, PATH_PRODUCER, PATH_SALVAGE, PATH_SALVAGE_BATCH, PATH_SALVAGE_ITEM,
+    PATH_SALVAGE_RECORDS, PATH_SALVAGE_SEGMENT, ProducerQuery, ProducerReport, RecordPage,
+    RecordsQuery, SalvageList, SalvageQuery, SegmentQuery,
+};
+use kuorum_protocol::ProducerId;
 use kuorum_storage::salvage::{ItemId, Visit as Shown};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::api::services::BrokerServices;
@@ -34,12 +38,12 @@ const RAW_BYTES: usize = 4 * 1024 * 1024;
 /// Returns the salvage routes.
 pub fn routes() -> Router<Weak<HttpServices>> {
     Router::new()
-        .route("/internal/v1/salvage", get(list))
-        .route("/internal/v1/salvage/{id}", get(show).delete(delete))
-        .route("/internal/v1/salvage/{id}/records", get(records))
-        .route("/internal/v1/salvage/{id}/segment", get(segment))
-        .route("/internal/v1/salvage/{id}/batch", get(batch))
-        .route("/internal/v1/producers/{producer_id}", get(producer))
+        .route(PATH_SALVAGE, get(list))
+        .route(PATH_SALVAGE_ITEM, get(show).delete(delete))
+        .route(PATH_SALVAGE_RECORDS, get(records))
+        .route(PATH_SALVAGE_SEGMENT, get(segment))
+        .route(PATH_SALVAGE_BATCH, get(batch))
+        .route(PATH_PRODUCER, get(producer))
 }
 
 fn unknown() -> Response {
@@ -70,22 +74,14 @@ fn report(entry: &Entry) -> Value {
     })
 }
 
-#[derive(Debug, Deserialize)]
-struct ListQuery {
-    /// List the items after this id.
-    #[serde(default)]
-    after: String,
-    limit: Option<usize>,
-}
-
-async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> Response {
+async fn list(State(services): WeakServices, Query(query): Query<SalvageQuery>) -> Response {
     let Some(services) = services.upgrade() else {
         return going_down();
     };
     let limit = query.limit.unwrap_or(ITEMS).min(ITEMS);
     let entries = services.salvage.list(&query.after, limit);
     let items: Vec<Value> = entries.iter().map(report).collect();
-    Json(json!({ "items": items })).into_response()
+    Json(SalvageList { items }).into_response()
 }
 
 /// Looks up an item by the id from a request path.
@@ -154,14 +150,6 @@ async fn read<T: IntoResponse + Send + 'static>(
     off_thread(move || work(&entry)).await
 }
 
-#[derive(Debug, Deserialize)]
-struct RecordsQuery {
-    /// The index of the first record to return.
-    #[serde(default)]
-    from: u64,
-    limit: Option<usize>,
-}
-
 async fn records(
     State(services): WeakServices,
     Path(id): Path<String>,
@@ -185,7 +173,7 @@ async fn records(
         })?;
         let next = query.from + items.len() as u64;
         let next = (!items.is_empty() && next < entry.summary.records).then_some(next);
-        Ok(Json(json!({ "items": items, "next": next })))
+        Ok(Json(RecordPage { items, next }))
     });
     page.await
 }
@@ -221,14 +209,6 @@ fn insert_bytes(object: &mut Value, name: &str, bytes: Option<&[u8]>) {
     }
 }
 
-#[derive(Debug, Deserialize)]
-struct SegmentQuery {
-    /// The byte to begin at.
-    #[serde(default)]
-    from: u64,
-    max_bytes: Option<usize>,
-}
-
 async fn segment(
     State(services): WeakServices,
     Path(id): Path<String>,
@@ -241,14 +221,6 @@ async fn segment(
     bytes.await
 }
 
-#[derive(Debug, Deserialize)]
-struct BatchQuery {
-    /// The index of the first record to return.
-    from: u64,
-    max_bytes: usize,
-    producer_id: i64,
-}
-
 /// Returns records as a producer batch whose base sequence is the first record's index. The body is
 /// empty past the last record.
 async fn batch(
@@ -258,17 +230,10 @@ async fn batch(
 ) -> Response {
     let batch = read(&services, &id, move |entry| {
         let max_bytes = query.max_bytes.min(RAW_BYTES);
-        let producer_id = ProducerId(query.producer_id);
-        let batch = batch_from(entry, query.from, max_bytes, producer_id)?;
+        let batch = batch_from(entry, query.from, max_bytes, query.producer_id)?;
         Ok(batch.unwrap_or_default())
     });
     batch.await
-}
-
-#[derive(Debug, Deserialize)]
-struct ProducerQuery {
-    topic_id: TopicId,
-    partition: i32,
 }
 
 /// Returns the leader's state for an idempotent producer in one partition.
@@ -289,11 +254,11 @@ async fn producer(
         }
         let producer = partition.log().producers().get(ProducerId(producer_id));
         let last = producer.and_then(|producer| producer.batches.back());
-        Some(json!({
-            "last_sequence": last.map(|batch| batch.last_sequence),
-            "last_offset": last.map(|batch| batch.last_offset),
-            "high_watermark": partition.high_watermark(),
-        }))
+        Some(ProducerReport {
+            last_sequence: last.map(|batch| batch.last_sequence.0),
+            last_offset: last.map(|batch| batch.last_offset.0),
+            high_watermark: partition.high_watermark().0,
+        })
     });
     match report {
         Some(report) => Json(report).into_response(),

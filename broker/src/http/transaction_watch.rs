@@ -13,17 +13,22 @@ use std::sync::Weak;
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Query, State};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
 use kuorum_coordinator::transaction::{Ask, Transaction};
 use kuorum_metadata::rpc::RpcError;
+use kuorum_metadata::rpc::internal::{
+    CoordinatorPage, ListQuery, PATH_ABORT_TRANSACTION, PATH_DESCRIBE_TRANSACTION,
+    PATH_LOOKUP_PRODUCERS, PATH_TRANSACTIONS, ProducerLookup, ProducerTransaction,
+    TransactionRequest,
+};
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::{PartitionIndex, ProducerEpoch, ProducerId, Timestamp};
-use serde::{Deserialize, Serialize};
+use kuorum_protocol::{ProducerEpoch, ProducerId, Timestamp};
+use serde::Serialize;
 use serde_json::json;
 
-use crate::http::common::{HttpServices, WeakServices, going_down, is_of, reply, stranger, unhex};
+use crate::http::common::{HttpServices, WeakServices, going_down, is_of, reply, stranger};
 
 /// Maximum number of transactional ids per response.
 const MOST: usize = 1_001;
@@ -33,10 +38,10 @@ const QUESTIONS_BYTES: usize = 8 * 1024 * 1024;
 /// Returns the transaction routes.
 pub fn routes() -> Router<Weak<HttpServices>> {
     Router::new()
-        .route("/internal/v1/transactions", get(list))
-        .route("/internal/v1/transactions/describe", post(describe))
-        .route("/internal/v1/transactions/abort", post(abort))
-        .route("/internal/v1/transactions/holders", post(holders))
+        .route(PATH_TRANSACTIONS, get(list))
+        .route(PATH_DESCRIBE_TRANSACTION, post(describe))
+        .route(PATH_ABORT_TRANSACTION, post(abort))
+        .route(PATH_LOOKUP_PRODUCERS, post(lookup_producers))
         .merge(producers::routes())
         .layer(DefaultBodyLimit::max(QUESTIONS_BYTES))
 }
@@ -72,43 +77,33 @@ impl Listed {
     }
 }
 
-#[derive(Debug, Deserialize)]
-struct ListQuery {
-    /// List the ids after this one. Hex-encoded, because ids may contain any character.
-    #[serde(default)]
-    after: String,
-    limit: Option<usize>,
-    /// List only transactions that have been open for at least this long.
-    open_for_ms: Option<i64>,
-}
-
 /// Lists the transactional ids that this broker coordinates, sorted by id.
 async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> Response {
     let Some(services) = services.upgrade() else {
         return going_down();
     };
-    let Some(after) = unhex(&query.after) else {
-        return (StatusCode::BAD_REQUEST, "after is not in hex\n").into_response();
-    };
     let now = services.clock.now().wall;
     let mut items = Vec::new();
     let partitions = services.transactions.for_each_loaded(|shard| {
-        let later = shard.iter().filter(|(id, _)| **id > *after);
+        let later = shard.iter().filter(|(id, _)| **id > *query.after);
         let listed = later.map(|(id, known)| Listed::new(id, known, now));
         let wanted = listed.filter(|it| it.open_ms >= query.open_for_ms);
         items.extend(wanted.take(MOST));
     });
     items.sort_by(|a, b| a.id.cmp(&b.id));
     items.truncate(query.limit.unwrap_or(MOST).min(MOST));
-    Json(json!({ "items": items, "partitions": partitions })).into_response()
+    Json(CoordinatorPage {
+        items,
+        partitions,
+        unreachable_brokers: Vec::new(),
+    })
+    .into_response()
 }
 
-#[derive(Debug, Deserialize)]
-struct Named {
-    id: String,
-}
-
-async fn describe(State(services): WeakServices, Json(Named { id }): Json<Named>) -> Response {
+async fn describe(
+    State(services): WeakServices,
+    Json(TransactionRequest { id }): Json<TransactionRequest>,
+) -> Response {
     let Some(services) = services.upgrade() else {
         return going_down();
     };
@@ -130,7 +125,7 @@ async fn describe(State(services): WeakServices, Json(Named { id }): Json<Named>
 async fn abort(
     State(services): WeakServices,
     headers: HeaderMap,
-    Json(Named { id }): Json<Named>,
+    Json(TransactionRequest { id }): Json<TransactionRequest>,
 ) -> Response {
     let Some(services) = services.upgrade() else {
         return going_down();
@@ -168,47 +163,37 @@ fn refused(id: &str, error: ErrorCode) -> RpcError {
     RpcError::new(error, sentence)
 }
 
-/// A lookup of a producer's transactional id, and of whether its open transaction includes this
-/// partition.
-#[derive(Clone, Debug, Deserialize)]
-struct Question {
-    producer_id: ProducerId,
-    topic: String,
-    partition: PartitionIndex,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct Holder {
-    id: String,
-    state: &'static str,
-    timeout_ms: i32,
-    open_ms: Option<i64>,
-    holds: bool,
-}
-
 /// Looks up the transactional id of each producer. Results are in request order.
-async fn holders(State(services): WeakServices, Json(questions): Json<Vec<Question>>) -> Response {
+async fn lookup_producers(
+    State(services): WeakServices,
+    Json(lookups): Json<Vec<ProducerLookup>>,
+) -> Response {
     let Some(services) = services.upgrade() else {
         return going_down();
     };
     let now = services.clock.now().wall;
-    let mut items: Vec<Option<Holder>> = vec![None; questions.len()];
+    let mut items: Vec<Option<ProducerTransaction>> = vec![None; lookups.len()];
     let partitions = services.transactions.for_each_loaded(|shard| {
         for (id, known) in shard.iter() {
-            for (question, item) in questions.iter().zip(&mut items) {
-                if question.producer_id == known.producer.id {
+            for (lookup, item) in lookups.iter().zip(&mut items) {
+                if lookup.producer_id == known.producer.id {
                     let listed = Listed::new(id, known, now);
-                    let is_part = known.has(&question.topic, question.partition);
-                    *item = Some(Holder {
-                        holds: known.state.is_open() && is_part,
+                    let is_part = known.has(&lookup.topic, lookup.partition);
+                    *item = Some(ProducerTransaction {
+                        includes_partition: known.state.is_open() && is_part,
                         id: listed.id,
-                        state: listed.state,
-                        timeout_ms: listed.timeout_ms,
+                        state: listed.state.to_owned(),
+                        timeout_ms: listed.timeout_ms.into(),
                         open_ms: listed.open_ms,
                     });
                 }
             }
         }
     });
-    Json(json!({ "items": items, "partitions": partitions })).into_response()
+    Json(CoordinatorPage {
+        items,
+        partitions,
+        unreachable_brokers: Vec::new(),
+    })
+    .into_response()
 }

@@ -1,11 +1,11 @@
 //! Each listener's open connections and their limit, for metrics and for the controllers' health
 //! check.
 
+use kuorum_metadata::rpc::internal::ListenerReport;
 use parking_lot::Mutex;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use serde::Serialize;
 
 use crate::connection_limit::ConnectionLimit;
 
@@ -15,16 +15,6 @@ pub struct Listeners {
     limits: Mutex<Vec<(&'static str, ConnectionLimit)>>,
     open_gauges: Family<[(&'static str, String); 1], Gauge>,
     limit_gauges: Family<[(&'static str, &'static str); 2], Gauge>,
-}
-
-/// One listener, as `GET /internal/v1/listeners` reports it.
-#[derive(Debug, Serialize)]
-pub(crate) struct ListenerReport {
-    name: &'static str,
-    connections: i64,
-    limit: usize,
-    /// Advice on how to raise the limit.
-    advice: &'static str,
 }
 
 impl Listeners {
@@ -58,10 +48,10 @@ impl Listeners {
 
     pub(crate) fn report(&self) -> Vec<ListenerReport> {
         let report = |&(name, limit): &(&'static str, ConnectionLimit)| ListenerReport {
-            name,
-            connections: self.connections(name).get(),
-            limit: limit.max,
-            advice: limit.advice,
+            name: name.to_owned(),
+            connections: self.connections(name).get().try_into().unwrap_or(0),
+            limit: limit.max as u64,
+            advice: limit.advice.to_owned(),
         };
         self.limits.lock().iter().map(report).collect()
     }

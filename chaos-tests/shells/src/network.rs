@@ -17,7 +17,6 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
-use kuorum_broker::cluster::carrier;
 use kuorum_transport::http::client::{self, Body, BoxError, Transport};
 use kuorum_transport::tcp::Dialed;
 use kuorum_transport::{Accepting, CallError, Connection, Dialing, Instant, Network};
@@ -46,22 +45,6 @@ impl Transport for Roads {
     ) -> BoxFuture<'static, Result<Response<Body>, client::Error>> {
         let roads = self.clone();
         async move { roads.stream(request).await.map_err(client::Error::Request) }.boxed()
-    }
-}
-
-impl carrier::Carrier for Roads {
-    fn carry(
-        &self,
-        request: Request<Vec<u8>>,
-    ) -> BoxFuture<'static, Result<Response<carrier::Body>, carrier::Cause>> {
-        let roads = self.clone();
-        async move {
-            Ok(roads
-                .stream(request.map(Bytes::from))
-                .await?
-                .map(|body| body.map(|chunk| Ok(chunk?)).boxed()))
-        }
-        .boxed()
     }
 }
 

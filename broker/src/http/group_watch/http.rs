@@ -11,13 +11,15 @@ use axum::extract::{DefaultBodyLimit, Query, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
-use serde::Deserialize;
-use serde_json::json;
+use kuorum_metadata::rpc::internal::{
+    CoordinatorPage, GroupRequest, ListQuery, PATH_DELETE_GROUP, PATH_DESCRIBE_GROUP, PATH_GROUPS,
+    PATH_OFFSETS, PATH_RESET_GROUP,
+};
 
 use super::change::Reset;
-use super::leaders::{self, Question};
+use super::leaders::Question;
 use super::report::Report;
-use crate::http::common::{HttpServices, WeakServices, going_down, is_of, reply, stranger, unhex};
+use crate::http::common::{HttpServices, WeakServices, going_down, is_of, reply, stranger};
 
 /// Maximum number of groups per response.
 const GROUPS: usize = 1_001;
@@ -27,11 +29,11 @@ const QUESTIONS_BYTES: usize = 8 * 1024 * 1024;
 /// Returns the consumer group routes.
 pub fn routes() -> Router<Weak<HttpServices>> {
     Router::new()
-        .route("/internal/v1/groups", get(list))
-        .route("/internal/v1/groups/describe", post(describe))
-        .route("/internal/v1/groups/reset", post(reset))
-        .route("/internal/v1/groups/delete", post(delete))
-        .route(leaders::PATH, post(places))
+        .route(PATH_GROUPS, get(list))
+        .route(PATH_DESCRIBE_GROUP, post(describe))
+        .route(PATH_RESET_GROUP, post(reset))
+        .route(PATH_DELETE_GROUP, post(delete))
+        .route(PATH_OFFSETS, post(places))
         .layer(DefaultBodyLimit::max(QUESTIONS_BYTES))
 }
 
@@ -43,17 +45,6 @@ async fn places(State(services): WeakServices, Json(questions): Json<Vec<Questio
     Json(services.group_watch.leaders.answer(&questions).await).into_response()
 }
 
-#[derive(Debug, Deserialize)]
-struct ListQuery {
-    /// List the groups after this name. Hex-encoded, because names may contain any character.
-    #[serde(default)]
-    after: String,
-    limit: Option<usize>,
-    /// List only stuck groups.
-    #[serde(default)]
-    stuck: bool,
-}
-
 /// Lists the groups that this broker coordinates, sorted by name.
 async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> Response {
     let Some(services) = services.upgrade() else {
@@ -62,33 +53,25 @@ async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> 
     let Some(survey) = services.group_watch.survey().await else {
         return (StatusCode::SERVICE_UNAVAILABLE, "looking took too long\n").into_response();
     };
-    let Some(after) = unhex(&query.after) else {
-        return (StatusCode::BAD_REQUEST, "after is not in hex\n").into_response();
-    };
     let limit = query.limit.unwrap_or(GROUPS).min(GROUPS);
     let wanted = survey
         .groups
         .iter()
-        .filter(|(name, group)| **name > after && (!query.stuck || group.stuck.is_some()));
+        .filter(|(name, group)| **name > query.after && (!query.stuck || group.stuck.is_some()));
     let groups: Vec<&Report> = wanted.map(|(_, group)| group).take(limit).collect();
-    Json(json!({
-        "items": groups,
-        "partitions": survey.partitions,
-        "unreachable_brokers": survey.silent,
-    }))
+    Json(CoordinatorPage {
+        items: groups,
+        partitions: survey.partitions.clone(),
+        unreachable_brokers: survey.silent.iter().copied().collect(),
+    })
     .into_response()
 }
 
-#[derive(Debug, Deserialize)]
-struct Named {
-    group: String,
-}
-
-async fn describe(State(services): WeakServices, Json(named): Json<Named>) -> Response {
+async fn describe(State(services): WeakServices, Json(request): Json<GroupRequest>) -> Response {
     let Some(services) = services.upgrade() else {
         return going_down();
     };
-    reply(services.group_watch.describe(&named.group).await)
+    reply(services.group_watch.describe(&request.group).await)
 }
 
 async fn reset(
@@ -108,13 +91,13 @@ async fn reset(
 async fn delete(
     State(services): WeakServices,
     headers: HeaderMap,
-    Json(named): Json<Named>,
+    Json(request): Json<GroupRequest>,
 ) -> Response {
     let Some(services) = services.upgrade() else {
         return going_down();
     };
     match is_of(&services, &headers) {
-        true => reply(services.group_watch.delete(&named.group).await),
+        true => reply(services.group_watch.delete(&request.group).await),
         false => stranger(),
     }
 }

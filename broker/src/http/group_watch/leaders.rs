@@ -7,24 +7,22 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::{Request, header};
 use futures_util::future::join_all;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use kuorum_metadata::MetadataImage;
+use kuorum_metadata::rpc::internal::PATH_OFFSETS;
 use kuorum_protocol::{BrokerId, Offset, PartitionIndex, Timestamp};
 use kuorum_storage::Backlog;
 use kuorum_transport::Clock;
+use kuorum_transport::http::client::{Client, read_body};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::backlogs::{Backlogs, Pending};
 use crate::cluster::MetadataCache;
-use crate::cluster::carrier::Carrier;
 use crate::replicas::replica_manager::ReplicaManager;
 use kuorum_partition::{Isolation, OffsetQuery, Reader};
 
-/// The HTTP path for queries to leaders.
-pub(super) const PATH: &str = "/internal/v1/places";
 /// The base timeout for a request to another broker.
 const DEADLINE: Duration = Duration::from_millis(600);
 /// Added to the timeout for each query in the request.
@@ -125,7 +123,7 @@ pub(super) struct Leaders {
     pub clock: Clock,
     pub metadata: Arc<MetadataCache>,
     pub replicas: Arc<ReplicaManager>,
-    pub carrier: Arc<dyn Carrier>,
+    pub http: Client,
     pub backlogs: Arc<Backlogs>,
 }
 
@@ -175,24 +173,14 @@ impl Leaders {
         if leader == self.me {
             return Some(self.answer(questions).await);
         }
-        let http = &image.broker(leader)?.http;
-        let request = Request::post(format!("http://{http}{PATH}"))
-            .header(header::CONTENT_TYPE, "application/json")
-            .body(serde_json::to_vec(questions).ok()?)
-            .ok()?;
+        let address = &image.broker(leader)?.http;
+        let request = self.http.post(address, PATH_OFFSETS).json(questions);
         let exchange = async {
-            let answer = self.carrier.carry(request).await.ok()?;
+            let answer = request.send().await.ok()?;
             if !answer.status().is_success() {
                 return None;
             }
-            let mut pieces = answer.into_body();
-            let mut body = Vec::new();
-            while let Some(piece) = pieces.try_next().await.ok()? {
-                if body.len() + piece.len() > ANSWER_BYTES {
-                    return None;
-                }
-                body.extend_from_slice(&piece);
-            }
+            let body = read_body(answer.into_body(), ANSWER_BYTES).await.ok()?;
             let places: Vec<_> = serde_json::from_slice(&body).ok()?;
             (places.len() == questions.len()).then_some(places)
         };

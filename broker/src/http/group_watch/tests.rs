@@ -9,35 +9,40 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use kuorum_coordinator::{Commit, Committer, Join, Protocol};
 use kuorum_protocol::{LeaderEpoch, Offset};
+use kuorum_transport::http::client::{self, Body, Transport};
 
 use super::change::{Chosen, Reset, To};
 use super::*;
-use crate::cluster::carrier::{Body, Cause};
 use crate::coordinators::groups::WRITE_PATIENCE;
 use crate::testing::{ME, TestBroker, Topic, batch_at, topic_id};
 
 const GROUP: &str = "billing";
 
 /// Nobody answers; who was asked is remembered.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Silence {
-    asked: Mutex<Vec<String>>,
+    asked: Arc<Mutex<Vec<String>>>,
 }
 
-impl Carrier for Silence {
-    fn carry(
+impl Transport for Silence {
+    fn send(
         &self,
-        request: axum::http::Request<Vec<u8>>,
-    ) -> BoxFuture<'static, Result<Response<Body>, Cause>> {
+        request: axum::http::Request<Bytes>,
+    ) -> BoxFuture<'static, Result<Response<Body>, client::Error>> {
         self.asked.lock().unwrap().push(request.uri().to_string());
-        async { Err("nobody is there".into()) }.boxed()
+        async {
+            Err(client::Error::Connect(
+                std::io::ErrorKind::ConnectionRefused.into(),
+            ))
+        }
+        .boxed()
     }
 }
 
 struct Office {
     broker: TestBroker,
     watch: Arc<GroupWatch>,
-    silence: Arc<Silence>,
+    silence: Silence,
     stop: CancellationToken,
 }
 
@@ -61,14 +66,14 @@ impl Office {
         };
         let broker = TestBroker::with(&[Topic::default(), internal, far]).await;
         let services = &broker.services;
-        let silence = Arc::new(Silence::default());
+        let silence = Silence::default();
         let watch = Arc::new(GroupWatch::new(
             ME,
             services.clock.clone(),
             Arc::clone(&services.metadata),
             Arc::clone(&services.replicas),
             Arc::clone(&services.coordinators),
-            Arc::clone(&silence) as Arc<dyn Carrier>,
+            Client::with_transport(silence.clone()),
         ));
         let stop = CancellationToken::new();
         tokio::spawn(Arc::clone(&services.coordinators).run(stop.clone()));

@@ -9,13 +9,16 @@ use axum::http::HeaderMap;
 use axum::response::{Json, Response};
 use axum::routing::{get, post};
 use kuorum_metadata::rpc::RpcError;
+use kuorum_metadata::rpc::internal::{
+    AbortHangingRequest, PATH_ABORT_HANGING, PATH_PRODUCERS, ProducersQuery, SilentTransaction,
+};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use kuorum_protocol::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Timestamp, TopicId};
+use kuorum_protocol::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use kuorum_storage::ProducerStates;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::api::context::{ANONYMOUS, Context};
 use crate::api::handlers::log::write_txn_markers::write_txn_markers;
@@ -33,45 +36,25 @@ const MOST_SILENT: usize = 1_000;
 
 pub(super) fn routes() -> Router<Weak<HttpServices>> {
     Router::new()
-        .route("/internal/v1/producers", get(producers))
-        .route("/internal/v1/producers/abort", post(abort))
+        .route(PATH_PRODUCERS, get(producers))
+        .route(PATH_ABORT_HANGING, post(abort))
 }
 
-/// A transaction that is open in a partition, and whose producer is silent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct SilentTransaction {
-    producer_id: ProducerId,
-    producer_epoch: ProducerEpoch,
-    start_offset: i64,
-    /// The time since its producer last wrote to this partition.
-    idle_ms: i64,
-}
-
-impl SilentTransaction {
-    /// Returns up to `MOST_SILENT` silent transactions, ordered by start offset. They hold back
-    /// `read_committed` consumers.
-    pub fn all(producers: &ProducerStates, now: Timestamp) -> Vec<Self> {
-        let open = producers.open_transactions();
-        let open = open.map(|(start, producer_id, producer)| Self {
-            producer_id,
-            producer_epoch: producer.epoch,
-            start_offset: start.0,
-            idle_ms: now.millis_since(producer.last_append),
-        });
-        let silent = open.filter(|open| open.idle_ms >= SILENT_MS);
-        silent.take(MOST_SILENT).collect()
-    }
-}
-
-#[derive(Clone, Debug, Deserialize)]
-struct ProducersQuery {
-    topic_id: TopicId,
-    partition: PartitionIndex,
-    /// List the producers after this id.
-    after: Option<i64>,
-    limit: Option<usize>,
-    /// List only the producer whose open transaction starts at this offset.
-    start_offset: Option<i64>,
+/// Returns up to `MOST_SILENT` silent transactions, ordered by start offset. They hold back
+/// `read_committed` consumers.
+pub(crate) fn silent_transactions(
+    producers: &ProducerStates,
+    now: Timestamp,
+) -> Vec<SilentTransaction> {
+    let open = producers.open_transactions();
+    let open = open.map(|(start, producer_id, producer)| SilentTransaction {
+        producer_id: producer_id.0,
+        producer_epoch: producer.epoch.0,
+        start_offset: start.0,
+        idle_ms: now.millis_since(producer.last_append),
+    });
+    let silent = open.filter(|open| open.idle_ms >= SILENT_MS);
+    silent.take(MOST_SILENT).collect()
 }
 
 /// A producer. Its fields are those of the admin API.
@@ -122,19 +105,12 @@ async fn producers(State(services): WeakServices, Query(query): Query<ProducersQ
     reply(producers.ok_or_else(not_the_leader))
 }
 
-#[derive(Clone, Copy, Debug, Deserialize)]
-struct Hanging {
-    topic_id: TopicId,
-    partition: PartitionIndex,
-    start_offset: i64,
-}
-
 /// Aborts the transaction that starts at an offset, in this partition only. The controllers have
 /// already checked whether a coordinator still tracks it.
 async fn abort(
     State(services): WeakServices,
     headers: HeaderMap,
-    Json(hanging): Json<Hanging>,
+    Json(hanging): Json<AbortHangingRequest>,
 ) -> Response {
     let Some(services) = services.upgrade() else {
         return going_down();
@@ -145,7 +121,7 @@ async fn abort(
     }
 }
 
-async fn end(services: Arc<BrokerServices>, hanging: Hanging) -> Result<(), RpcError> {
+async fn end(services: Arc<BrokerServices>, hanging: AbortHangingRequest) -> Result<(), RpcError> {
     let hosted = services.replicas.get(hanging.topic_id, hanging.partition);
     let hosted = hosted.ok_or_else(not_the_leader)?;
     let found = services.replicas.with(&hosted, |partition, _| {
@@ -203,8 +179,8 @@ fn not_the_leader() -> RpcError {
 
 #[cfg(test)]
 mod tests {
-    use kuorum_protocol::Sequence;
     use kuorum_protocol::record::{BatchBuilder, BatchMut, Codec};
+    use kuorum_protocol::{Sequence, TopicId};
 
     use super::*;
 
@@ -229,8 +205,8 @@ mod tests {
             (Timestamp(61_001), vec![(8, 1, 60_000)]),
             (now, vec![(8, 1, 60_001), (7, 2, 60_000)]),
         ] {
-            let found = SilentTransaction::all(&known, now).into_iter();
-            let found = found.map(|open| (open.producer_id.0, open.start_offset, open.idle_ms));
+            let found = silent_transactions(&known, now).into_iter();
+            let found = found.map(|open| (open.producer_id, open.start_offset, open.idle_ms));
             assert_eq!(found.collect::<Vec<_>>(), silent);
         }
         for (after, limit, start_offset, ids) in [

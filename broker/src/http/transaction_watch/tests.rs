@@ -3,11 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::Response;
 use kuorum_coordinator::transaction::{Add, Answer, Ask, Init};
 use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, Reply};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::{BatchBuilder, BatchView, Codec};
 use kuorum_protocol::{Offset, ProducerEpoch, ProducerId, Sequence};
+use kuorum_transport::http::client::{Body, read_body};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -51,9 +54,9 @@ async fn open_transaction(broker: &TestBroker) -> i64 {
     producer.id.0
 }
 
-/// Where controllers ask this broker.
-async fn serve(broker: &TestBroker) -> String {
-    format!("http://{}/internal/v1", broker.listen_http().await)
+async fn parse<T: DeserializeOwned>(response: Response<Body>) -> T {
+    let body = read_body(response.into_body(), usize::MAX).await.unwrap();
+    serde_json::from_slice(&body).unwrap()
 }
 
 #[tokio::test]
@@ -67,8 +70,9 @@ async fn a_transaction_is_seen_and_aborted_by_controllers_of_this_cluster() {
     tokio::spawn(Arc::clone(&broker.services.transactions).run(stop.clone()));
     let _stop = stop.clone().drop_guard();
     let producer = open_transaction(&broker).await;
-    let base = format!("{}/transactions", serve(&broker).await);
-    let client = reqwest::Client::builder().no_proxy().build().unwrap();
+    let address = broker.listen_http().await.to_string();
+    let base = "/internal/v1/transactions";
+    let client = crate::cluster::http_client(None);
 
     for (query, found) in [
         ("", true),
@@ -78,8 +82,12 @@ async fn a_transaction_is_seen_and_aborted_by_controllers_of_this_cluster() {
         ("?after=73686f70", false),
         ("?limit=0", false),
     ] {
-        let answer = client.get(format!("{base}{query}")).send().await.unwrap();
-        let answer: Value = answer.json().await.unwrap();
+        let answer = client
+            .get(&address, &format!("{base}{query}"))
+            .send()
+            .await
+            .unwrap();
+        let answer: Value = parse(answer).await;
         let ids = answer["items"].as_array().unwrap().iter();
         let ids: Vec<_> = ids.map(|item| item["id"].as_str()).collect();
         assert_eq!(ids, vec![Some(ID); usize::from(found)], "{query}");
@@ -87,24 +95,22 @@ async fn a_transaction_is_seen_and_aborted_by_controllers_of_this_cluster() {
     }
 
     let ask = async |path: &str, cluster: &str, question: Value| {
-        let request = client.post(format!("{base}{path}")).json(&question);
+        let request = client
+            .post(&address, &format!("{base}{path}"))
+            .json(&question);
         let answer = request.header(HEADER_CLUSTER_ID, cluster).send();
         answer.await.unwrap()
     };
     let questions = [(producer, 0), (producer, 1), (producer + 1, 0)].map(
         |(producer, partition)| json!({ "producer_id": producer, "topic": "orders", "partition": partition }),
     );
-    let holders: Value = ask("/holders", "", json!(questions))
-        .await
-        .json()
-        .await
-        .unwrap();
+    let holders: Value = parse(ask("/holders", "", json!(questions)).await).await;
     let holds = holders["items"].as_array().unwrap().iter();
     let holds: Vec<_> = holds.map(|holder| holder["holds"].as_bool()).collect();
     assert_eq!(holds, [Some(true), Some(false), None]);
 
     let detail = ask("/describe", "", json!({ "id": ID })).await;
-    let Reply::Ok(detail) = detail.json::<Reply<Value>>().await.unwrap() else {
+    let Reply::Ok(detail) = parse::<Reply<Value>>(detail).await else {
         panic!("it is there");
     };
     assert_eq!(detail["state"], "Ongoing");
@@ -114,7 +120,7 @@ async fn a_transaction_is_seen_and_aborted_by_controllers_of_this_cluster() {
     );
     let abort = async |id: &str| {
         let answer = ask("/abort", CLUSTER, json!({ "id": id })).await;
-        match answer.json::<Reply<()>>().await.unwrap() {
+        match parse::<Reply<()>>(answer).await {
             Reply::Ok(()) => 0,
             Reply::Err(refusal) => refusal.code,
         }
@@ -149,14 +155,17 @@ async fn a_hanging_transaction_is_ended_in_its_partition() {
     written.unwrap();
     let stop = CancellationToken::new();
     let _stop = stop.clone().drop_guard();
-    let base = format!("{}/producers", serve(&broker).await);
-    let client = reqwest::Client::builder().no_proxy().build().unwrap();
+    let address = broker.listen_http().await.to_string();
+    let base = "/internal/v1/producers";
+    let client = crate::cluster::http_client(None);
     let end = async |start_offset: i64| {
         let hanging =
             json!({ "topic_id": topic_id("orders"), "partition": 0, "start_offset": start_offset });
-        let request = client.post(format!("{base}/abort")).json(&hanging);
+        let request = client
+            .post(&address, &format!("{base}/abort"))
+            .json(&hanging);
         let answer = request.header(HEADER_CLUSTER_ID, CLUSTER).send().await;
-        match answer.unwrap().json::<Reply<()>>().await.unwrap() {
+        match parse::<Reply<()>>(answer.unwrap()).await {
             Reply::Ok(()) => 0,
             Reply::Err(refusal) => refusal.code,
         }

@@ -7,6 +7,7 @@ use kuorum_metadata::record::{ConfigResource, MetadataRecord, PartitionChange};
 use kuorum_protocol::record::{BatchView, DecompressLimit, RecordsReader};
 use kuorum_protocol::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, Timestamp};
 use kuorum_replication::FollowerStep;
+use kuorum_transport::http::client::read_body;
 use serde_json::Value;
 
 use super::*;
@@ -276,11 +277,20 @@ async fn controllers_are_told_and_may_delete() {
     let broker = after_an_unclean_election(50, 20).await;
     broker.services.salvage.look(None);
     let id = only_item(&broker).item().id().to_string();
-    let base = format!("http://{}/internal/v1/salvage", broker.listen_http().await);
-    let client = reqwest::Client::builder().no_proxy().build().unwrap();
+    let address = broker.listen_http().await.to_string();
+    let base = "/internal/v1/salvage";
+    let client = crate::cluster::http_client(None);
     let ask = async |path: &str| {
-        let response = client.get(format!("{base}{path}")).send().await.unwrap();
-        (response.status().as_u16(), response.bytes().await.unwrap())
+        let response = client
+            .get(&address, &format!("{base}{path}"))
+            .send()
+            .await
+            .unwrap();
+        let status = response.status().as_u16();
+        (
+            status,
+            read_body(response.into_body(), usize::MAX).await.unwrap(),
+        )
     };
     let json = async |path: &str| -> Value {
         let (status, body) = ask(path).await;
@@ -319,7 +329,7 @@ async fn controllers_are_told_and_may_delete() {
     }
     let delete = async |cluster: &str| {
         let request = client
-            .delete(format!("{base}/{id}"))
+            .delete(&address, &format!("{base}/{id}"))
             .header("kuorum-cluster-id", cluster);
         request.send().await.unwrap().status().as_u16()
     };

@@ -25,10 +25,13 @@ use serde::Serialize;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::tcp::{self, TcpStream};
+use crate::tls;
 
 /// Servers close a connection after a minute of idleness. The pool drops it sooner, so that a
 /// request never races with the close.
 const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The TLS handshake has its own timeout, because a busy peer needs CPU time to complete it.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The idle time before the first TCP keepalive probe, and the time between probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const KEEPALIVE_PROBES: u32 = 3;
@@ -70,6 +73,10 @@ impl Error {
 }
 
 fn with_causes(error: &BoxError) -> String {
+    // In TLS 1.3, a server rejects a client certificate only after the handshake has completed.
+    if let Some(cause) = tls::explain(&**error) {
+        return cause;
+    }
     let mut text = error.to_string();
     for cause in std::iter::successors(error.source(), |cause| cause.source()) {
         text.push_str(&format!(": {cause}"));
@@ -94,12 +101,16 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client on the system's network.
-    pub fn new(connect_timeout: Duration) -> Self {
+    /// Creates a client on the system's network. With `tls`, every connection is encrypted, using
+    /// the certificates that are current when it opens.
+    pub fn new(connect_timeout: Duration, tls: Option<tls::Connector>) -> Self {
         let pool = pooled::Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(POOL_IDLE_TIMEOUT)
-            .build(Dialer { connect_timeout });
+            .build(Dialer {
+                connect_timeout,
+                tls,
+            });
         Self::with_transport(Pool(pool))
     }
 
@@ -253,6 +264,7 @@ impl Connection for Box<dyn Socket> {
 #[derive(Clone, Debug)]
 struct Dialer {
     connect_timeout: Duration,
+    tls: Option<tls::Connector>,
 }
 
 impl Dialer {
@@ -263,7 +275,11 @@ impl Dialer {
         if let Err(error) = detect_dead_peer(&stream) {
             tracing::warn!(address, "cannot enable TCP keepalive: {error}");
         }
-        Ok(TokioIo::new(Box::new(stream)))
+        let Some(tls) = self.tls else {
+            return Ok(TokioIo::new(Box::new(stream)));
+        };
+        let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.handshake(address, stream));
+        Ok(TokioIo::new(Box::new(handshake.await??)))
     }
 }
 
@@ -304,7 +320,7 @@ mod tests {
     use crate::Clock;
 
     fn client() -> Client {
-        Client::new(Duration::from_secs(10))
+        Client::new(Duration::from_secs(10), None)
     }
 
     async fn listen() -> (tcp::TcpListener, String) {

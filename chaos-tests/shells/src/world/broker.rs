@@ -11,6 +11,7 @@ use kuorum_broker::loggers::Loggers;
 use kuorum_metadata::config_def::{BrokerConfig, parse_properties};
 use kuorum_protocol::DirectoryId;
 use kuorum_storage::{AnyDir, Dir, Flusher, Flushes, LogDirs, LogDirsError};
+use kuorum_transport::http::client::Client;
 use kuorum_transport::{Clock, Ended, Supervisor};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -89,6 +90,7 @@ async fn start(
         cluster.plan.slowest_write.as_millis() as u64,
     ));
     let roads = Roads::default();
+    let http = Client::with_transport(roads.clone());
     let environment = Environment {
         clock: clock.clone(),
         disks: DIRECTORIES
@@ -96,10 +98,10 @@ async fn start(
             .map(|dir| AnyDir::new(disk.subdirectory(dir)))
             .collect(),
         flusher,
-        network: Arc::new(roads.clone()),
-        heartbeat_runtime: ControlRuntime::current(Arc::new(roads.clone())),
-        metadata_runtime: ControlRuntime::current(Arc::new(roads.clone())),
-        carrier: Arc::new(roads),
+        network: Arc::new(roads),
+        heartbeat_runtime: ControlRuntime::current(http.clone()),
+        metadata_runtime: ControlRuntime::current(http.clone()),
+        http,
         supervisor: Supervisor::new(),
         loggers: Loggers::shared(),
     };

@@ -100,7 +100,7 @@ async fn start(
     ));
     tokio::spawn(active.clone().run());
     let (founder, voters) = (quorum.clone(), voters());
-    tokio::spawn(async move { founder.found(voters).await });
+    tokio::spawn(async move { founder.bootstrap(voters).await });
     tokio::spawn(ticker::run(active.clone(), clock.clone(), None));
     tokio::spawn(watch_log(
         Arc::clone(cluster),
