@@ -3,27 +3,21 @@
 //! It is read once, at startup. Topic configs are not here: their effective values come from the
 //! metadata image.
 
-use std::collections::BTreeMap;
+use std::io;
 use std::ops::Deref;
 use std::path::Path;
 
 use anyhow::Context as _;
 use kuorum_coordinator::group::consumer::assignor::Assignor;
 use kuorum_coordinator::{ConsumerSettings, MigrationPolicy, Settings, transaction};
-use kuorum_metadata::config_def;
+use kuorum_metadata::config_def::{self, External};
 
-/// The listener for Kafka clients.
-pub const CLIENT: &str = "CLIENT";
-
-/// The listener for other brokers: the only one through which replicas may fetch.
-pub const INTERNAL: &str = "INTERNAL";
+pub use kuorum_metadata::config_def::{CLIENT, INTERNAL};
 
 /// The values from the broker's config file, plus the cluster id from its log directories.
 #[derive(Clone, Debug)]
 pub struct BrokerConfig {
     values: config_def::BrokerConfig,
-    /// The values set explicitly in the config file, by key.
-    pub file: BTreeMap<String, String>,
     /// From `meta.properties`.
     pub cluster_id: String,
 }
@@ -31,12 +25,7 @@ pub struct BrokerConfig {
 impl BrokerConfig {
     /// Combines the config file's values with the cluster id.
     pub fn new(values: config_def::BrokerConfig, cluster_id: String) -> Self {
-        let file = values.given.clone();
-        Self {
-            values,
-            file,
-            cluster_id,
-        }
+        Self { values, cluster_id }
     }
 
     /// Returns the group coordinator's settings.
@@ -91,11 +80,66 @@ impl Deref for BrokerConfig {
     }
 }
 
-/// Reads and checks a file. The error has a line for each problem.
+/// Reads and validates a config file. The error has a line for each problem.
 pub fn load(path: &Path) -> anyhow::Result<config_def::BrokerConfig> {
     let file = std::fs::read(path)
         .with_context(|| format!("cannot read the configuration file {}", path.display()))?;
     let raw = config_def::read_properties(&file)
-        .with_context(|| format!("{} cannot be understood", path.display()))?;
-    config_def::BrokerConfig::load(&raw).with_context(|| path.display().to_string())
+        .with_context(|| format!("cannot parse {}", path.display()))?;
+    let config = config_def::BrokerConfig::load_with(&raw, &read_external)
+        .with_context(|| path.display().to_string())?;
+    refuse_unserved(&config).with_context(|| path.display().to_string())?;
+    Ok(config)
+}
+
+/// Fails if the file asks for listeners or protection that the broker does not provide.
+fn refuse_unserved(config: &config_def::BrokerConfig) -> anyhow::Result<()> {
+    let mut listeners: Vec<_> = config
+        .listeners
+        .iter()
+        .map(|it| (it.name.as_str(), it.inter_broker))
+        .collect();
+    listeners.sort_unstable();
+    anyhow::ensure!(
+        listeners == [(CLIENT, false), (INTERNAL, true)],
+        "listeners must be {CLIENT}://host:port and {INTERNAL}://host:port"
+    );
+    let mut all = config.listeners.iter().chain([&config.http]);
+    anyhow::ensure!(
+        all.all(|it| it.security.tls.is_none() && it.security.sasl.is_none())
+            && config.security.node_tls.controllers.is_none()
+            && config.security.authorizer.is_none(),
+        "TLS, SASL and ACLs are not supported"
+    );
+    Ok(())
+}
+
+/// Reads a file or an environment variable that the configuration refers to.
+fn read_external(external: External<'_>) -> io::Result<Vec<u8>> {
+    match external {
+        External::File(path) => std::fs::read(path),
+        External::Env(name) => std::env::var(name)
+            .map(String::into_bytes)
+            .map_err(io::Error::other),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The coordinator crate cannot see the table of settings, so it has defaults of its own.
+    #[test]
+    fn coordinator_defaults_match_the_table() {
+        let raw = config_def::RawConfig::parse(
+            "node.id=1\ncontroller.quorum.voters=1@h:1\nlisteners=CLIENT://h:2,INTERNAL://h:3\n\
+             http.listener=h:4\nlog.dirs=/a",
+        );
+        let values = config_def::BrokerConfig::load(&raw).expect("a valid config");
+        let config = BrokerConfig::new(values, String::new());
+        let mut groups = config.groups();
+        groups.consumer.mixed_groups = true;
+        assert_eq!(groups, Settings::default());
+        assert_eq!(config.transactions(), transaction::Settings::default());
+    }
 }

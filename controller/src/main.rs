@@ -4,6 +4,7 @@
 //! Each error is reported in one line that says how to fix it. SIGTERM and SIGINT trigger a
 //! graceful shutdown.
 
+use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -12,7 +13,7 @@ use anyhow::{Context, Result, bail};
 use clap::{Args, Parser, Subcommand};
 use kuorum_controller::controller::Controller;
 use kuorum_controller::identity;
-use kuorum_metadata::config_def::{ControllerConfig, LogFormat, read_properties};
+use kuorum_metadata::config_def::{ControllerConfig, External, LogFormat, read_properties};
 use kuorum_transport::{Clock, descriptors, logging};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -81,7 +82,34 @@ fn load(path: &Path) -> Result<ControllerConfig> {
     let file = std::fs::read(path)
         .with_context(|| format!("cannot read the configuration {}", path.display()))?;
     let raw = read_properties(&file).with_context(|| path.display().to_string())?;
-    ControllerConfig::load(&raw).with_context(|| path.display().to_string())
+    let config = ControllerConfig::load_with(&raw, &read_external)
+        .with_context(|| path.display().to_string())?;
+    refuse_unserved(&config).with_context(|| path.display().to_string())?;
+    Ok(config)
+}
+
+/// Fails if the file asks for protection that the controller does not provide.
+fn refuse_unserved(config: &ControllerConfig) -> Result<()> {
+    let listeners = [&config.controller.security, &config.admin.security];
+    if listeners
+        .iter()
+        .any(|it| it.tls.is_some() || it.sasl.is_some())
+        || config.security.node_tls != Default::default()
+        || config.security.authorizer.is_some()
+    {
+        bail!("TLS, SASL and ACLs are not supported");
+    }
+    Ok(())
+}
+
+/// Reads a file or an environment variable that the configuration refers to.
+fn read_external(external: External<'_>) -> io::Result<Vec<u8>> {
+    match external {
+        External::File(path) => std::fs::read(path),
+        External::Env(name) => std::env::var(name)
+            .map(String::into_bytes)
+            .map_err(io::Error::other),
+    }
 }
 
 fn format_directory(format: &Format) -> Result<()> {

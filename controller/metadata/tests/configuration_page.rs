@@ -23,6 +23,12 @@ A topic uses the first of these values that exists:
 3. The active controller's file. A node whose file differs logs both values.
 4. The built-in default.
 
+TLS, SASL and login settings, `plaintext.allowed`, `max.connections` and `max.connection.creation.rate` can be set for one listener, as
+`listener.name.<name>.<key>`. SASL settings can also be set for one mechanism, as `listener.name.<name>.<mechanism>.<key>`.
+
+To keep a secret out of a node's file, write `${file:PATH:KEY}` for a key of another properties file, `${directory:PATH:FILE}` for a
+whole file, or `${env:NAME}`. Values of type password are never logged or described.
+
 Ranges are written [minimum, maximum]. `–` means unset.
 ";
 
@@ -113,6 +119,7 @@ fn kind(kind: &Kind) -> String {
         Kind::Double { min, max } if max.is_infinite() => format!("double, [{min}, …]"),
         Kind::Double { min, max } => format!("double, [{min}, {max}]"),
         Kind::Text => "string".to_owned(),
+        Kind::Password => "password".to_owned(),
         Kind::Choice(choices) => format!("one of {}", words(choices)),
         Kind::List => "list".to_owned(),
         Kind::ListOf(choices) => format!("list of {}", words(choices)),

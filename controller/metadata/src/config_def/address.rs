@@ -87,3 +87,29 @@ impl FromValue for Vec<Voter> {
         }
     }
 }
+
+/// The value of `max.connections.per.ip.overrides`: a limit for each host name or IP address.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConnectionOverrides(pub Vec<(String, usize)>);
+
+impl std::str::FromStr for ConnectionOverrides {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parse = |item: &str| {
+            let (host, count) = item.rsplit_once(':')?;
+            let host =
+                Some(host.trim().trim_matches(['[', ']'])).filter(|host| !host.is_empty())?;
+            Some((host.to_owned(), count.trim().parse().ok()?))
+        };
+        let overrides = items(text)
+            .map(|item| parse(item).ok_or_else(|| format!("`{item}` is not host:count")));
+        overrides.collect::<Result<_, _>>().map(Self)
+    }
+}
+
+impl FromValue for ConnectionOverrides {
+    fn from_value(name: &str, text: &str) -> Result<Self, String> {
+        text.parse().map_err(|why| format!("{name}: {why}"))
+    }
+}

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use kuorum_protocol::BrokerId;
 
-use super::address::{ListenAddress, Voter};
+use super::address::{ConnectionOverrides, ListenAddress, Voter};
 use super::key::Kind::{Boolean, Choice, Double, List, ListOf, Text};
 use super::key::{INT_MAX, int, long};
-use super::listeners::{self, CLIENT, INTERNAL};
+use super::listeners::{self, CLIENT, INTERNAL, ListenerConfig, Role};
 use super::node::LogFormat;
+use super::security::SecurityConfig;
 use super::table::settings;
 use super::values::Values;
 use crate::record::Listener;
@@ -39,6 +40,21 @@ settings! {
         /// The maximum number of connections per listener. It is also limited by a share of the
         /// process's open-file limit.
         max_connections: usize = "max.connections", int(0), INT_MAX;
+        /// The maximum number of connections from one IP address.
+        max_connections_per_ip: usize = "max.connections.per.ip", int(0), INT_MAX, dynamic();
+        /// Exceptions to `max.connections.per.ip`, as in `host:100,127.0.0.1:200`.
+        max_connections_per_ip_overrides: ConnectionOverrides = "max.connections.per.ip.overrides", Text, "", dynamic();
+        /// The maximum number of new connections per second. Further connections are delayed.
+        max_connection_creation_rate: u32 = "max.connection.creation.rate", int(0), "5000", dynamic();
+        /// The memory for received requests, above which the broker pauses reading; -1 for no limit.
+        /// It is raised to twice `socket.request.max.bytes` if that is more.
+        request_memory: Option<i64> = "queued.max.request.bytes", long(-1), "536870912";
+        /// The memory for the requests of all connections that have not authenticated yet. Kuorum
+        /// only.
+        unauthenticated_max_bytes: usize = "queued.max.unauthenticated.bytes", long(1), "67108864";
+        /// How long a client may pause in the middle of a request before it is disconnected. Kuorum
+        /// only.
+        request_read_timeout: Duration = "socket.request.read.timeout.ms", int(1), "60000";
         /// How long a connection may be idle before it is closed.
         connections_max_idle: Duration = "connections.max.idle.ms", long(1), "600000";
 
@@ -152,12 +168,23 @@ settings! {
         /// The longest session timeout to expect. The controllers determine the actual timeout.
         session_timeout: Duration = values.get::<Option<Duration>>("broker.session.timeout.ms")
             .unwrap_or_else(|| default_session(heartbeat_interval).max(FALLBACK_SESSION));
-        /// The bound listeners, by name.
-        listeners: Vec<(String, ListenAddress)> = listeners::listeners(values, "listeners");
-        /// Where Kafka clients connect.
-        client_listener: ListenAddress = listeners::find(values, &listeners, CLIENT);
-        /// Where other brokers connect.
-        internal_listener: ListenAddress = listeners::find(values, &listeners, INTERNAL);
+        /// The listeners for Kafka's protocol. Exactly one is the inter-broker listener.
+        listeners: Vec<ListenerConfig> = listeners::bound(values);
+        /// The listener at `http_listener`.
+        http: ListenerConfig = listeners::single(values, Role::Http, &http_listener);
+        security: SecurityConfig = {
+            let own_listener = listeners::inter_broker_name(values);
+            SecurityConfig::read(values, log_dirs.first().map_or(Path::new(""), PathBuf::as_path), &own_listener)
+        };
+        /// The memory for received requests. It holds at least two of the largest.
+        queued_max_request_bytes: usize = request_memory
+            .and_then(|bytes| usize::try_from(bytes).ok())
+            .filter(|bytes| *bytes > 0)
+            .map_or(usize::MAX, |bytes| bytes.max(socket_request_max_bytes.saturating_mul(2)));
+        /// The address of the listener named CLIENT, if there is one.
+        client_listener: ListenAddress = address_of(&listeners, CLIENT);
+        /// The address of the listener named INTERNAL, if there is one.
+        internal_listener: ListenAddress = address_of(&listeners, INTERNAL);
         /// The endpoints that this broker registers.
         advertised_listeners: Vec<Listener> = listeners::advertised(values, &listeners);
         /// Whether consumers may fetch from followers.
@@ -170,14 +197,28 @@ settings! {
         /// The limits of one group's own heartbeat interval.
         group_consumer_heartbeat_intervals: RangeInclusive<Duration> =
             group_consumer_min_heartbeat_interval..=group_consumer_max_heartbeat_interval;
-        /// The values set explicitly in the config file, for DescribeConfigs.
+        /// The values set explicitly in the config file, for DescribeConfigs. Secrets are blank.
         given: BTreeMap<String, String> = values.given.clone();
     }
+}
+
+fn address_of(listeners: &[ListenerConfig], name: &str) -> ListenAddress {
+    let found = listeners.iter().find(|listener| listener.name == name);
+    found.map(|it| it.address.clone()).unwrap_or_default()
 }
 
 impl BrokerConfig {
     /// Checks the rules that involve several keys.
     pub(super) fn check(&self, values: &mut Values) {
+        let inter_broker = self.listeners.iter().filter(|it| it.inter_broker);
+        self.security
+            .check(values, inter_broker.chain([&self.http]), &self.http);
+        let (limit, overrides) = ("max.connections.per.ip", "max.connections.per.ip.overrides");
+        values.require(
+            self.max_connections_per_ip > 0 || !self.max_connections_per_ip_overrides.0.is_empty(),
+            &[limit, overrides],
+            format!("{limit}=0 would reject every connection; raise it, or set {overrides}"),
+        );
         if !values.text("broker.session.timeout.ms").is_empty() {
             values.require_below("broker.heartbeat.interval.ms", "broker.session.timeout.ms");
         }

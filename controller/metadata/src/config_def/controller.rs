@@ -5,9 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::address::{ListenAddress, Voter};
-use super::key::Kind::{Boolean, Text};
+use super::key::Kind::{Boolean, List, Text};
 use super::key::{int, long};
+use super::listeners::{self, ListenerConfig, Role};
 use super::node::LogFormat;
+use super::security::SecurityConfig;
 use super::table::settings;
 use super::values::Values;
 use crate::timings::Timings;
@@ -23,6 +25,15 @@ settings! {
         /// Whether the admin API may listen on a non-loopback address without authentication. Kuorum
         /// only.
         admin_allow_unauthenticated: bool = "admin.allow.unauthenticated", Boolean, "false";
+        /// The host names that the admin API accepts in the `Host` header, besides its own address and
+        /// the names in its certificate. Kuorum only.
+        admin_allowed_hosts: Vec<String> = "admin.allowed.hosts", List, "";
+        /// How long a browser session of the admin API may be idle. Kuorum only.
+        admin_session_idle: Duration = "admin.session.idle.timeout.ms", long(1), "1800000";
+        /// The maximum lifetime of a browser session. Kuorum only.
+        admin_session_max: Duration = "admin.session.max.lifetime.ms", long(1), "43200000";
+        /// The maximum number of browser sessions. Kuorum only.
+        admin_max_sessions: usize = "admin.session.max.count", int(1), "10000";
         /// The directory that stores the metadata log, its snapshots and the Raft vote.
         metadata_log_dir: PathBuf = "metadata.log.dir", Text, Required;
         /// How long after its session connection breaks a broker is fenced. If its address refuses
@@ -54,7 +65,15 @@ settings! {
         voters: Vec<Voter> = values.get("controller.quorum.voters");
         log_format: LogFormat = values.get("log.format");
         session_timeout: Option<Duration> = values.get("broker.session.timeout.ms");
-        /// The values set explicitly in the config file, used to describe configs.
+        /// The listener at `controller_listener`.
+        controller: ListenerConfig = listeners::single(values, Role::Controller, &controller_listener);
+        /// The listener at `admin_listener`.
+        admin: ListenerConfig = listeners::single(values, Role::Admin, &admin_listener);
+        security: SecurityConfig = {
+            let own_listener = listeners::controller_name(values);
+            SecurityConfig::read(values, &metadata_log_dir, &own_listener)
+        };
+        /// The values set explicitly in the config file, used to describe configs. Secrets are blank.
         given: BTreeMap<String, String> = values.given.clone();
     }
 }
@@ -62,6 +81,8 @@ settings! {
 impl ControllerConfig {
     /// Checks the rules that involve several keys.
     pub(super) fn check(&self, values: &mut Values) {
+        self.security
+            .check(values, [&self.controller].into_iter(), &self.admin);
         let id = self.node_id;
         values.require(
             self.voters.iter().any(|voter| voter.id == id),
@@ -72,11 +93,18 @@ impl ControllerConfig {
         values.require_below("quorum.heartbeat.interval.ms", min);
         values.require_below(min, "quorum.election.timeout.max.ms");
         values.require(
-            self.admin_listener.is_loopback() || self.admin_allow_unauthenticated,
-            &["admin.listener", "admin.allow.unauthenticated"],
+            !self.admin.is_open()
+                || self.admin_listener.is_loopback()
+                || self.admin_allow_unauthenticated,
+            &[
+                "admin.listener",
+                "admin.allow.unauthenticated",
+                listeners::PROTOCOL_MAP,
+            ],
             format!(
-                "admin.listener {} is reachable from other machines without authentication; use a \
-                 loopback address, or set admin.allow.unauthenticated=true",
+                "admin.listener {} is reachable from other machines without authentication; map \
+                 ADMIN to SASL_SSL in listener.security.protocol.map, use a loopback address, or \
+                 set admin.allow.unauthenticated=true",
                 self.admin_listener
             ),
         );

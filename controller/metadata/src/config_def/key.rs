@@ -52,6 +52,8 @@ pub enum Kind {
         max: f64,
     },
     Text,
+    /// A string that is never shown.
+    Password,
     /// One of these words.
     Choice(&'static [&'static str]),
     /// Words separated by commas.
@@ -73,6 +75,7 @@ impl Kind {
             Self::Long { .. } => 5,
             Self::Double { .. } => 6,
             Self::List | Self::ListOf(_) | Self::Replicas => 7,
+            Self::Password => 9,
         }
     }
 
@@ -86,6 +89,7 @@ impl Kind {
             Self::Long { .. } => "long",
             Self::Double { .. } => "double",
             Self::List | Self::ListOf(_) | Self::Replicas => "list",
+            Self::Password => "password",
         }
     }
 
@@ -195,6 +199,11 @@ impl ConfigKey {
             KeyDefault::Is(value) => Some(value),
             KeyDefault::Null | KeyDefault::Required => None,
         }
+    }
+
+    /// Whether the value is a secret, which must not be described or logged.
+    pub fn is_sensitive(&self) -> bool {
+        self.kind == Kind::Password
     }
 
     /// Whether it can be changed while the cluster runs.

@@ -2,11 +2,15 @@
 
 use std::sync::LazyLock;
 
+use kuorum_security::Mechanism;
+
 use super::broker::BrokerConfig;
 use super::controller::ControllerConfig;
 use super::key::{ConfigKey, Scope};
+use super::listeners::ListenerConfig;
+use super::security::{AuditConfig, SecurityConfig};
 use super::topic::TopicConfig;
-use super::{cluster, listeners, node, topic, unused};
+use super::{authentication, cluster, listeners, node, topic, unused};
 
 static TOPIC_KEYS: LazyLock<Vec<ConfigKey>> =
     LazyLock::new(|| sorted([TopicConfig::KEYS, topic::OTHER_KEYS].concat()));
@@ -16,6 +20,11 @@ static FILE_KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| {
         cluster::KEYS,
         node::KEYS,
         listeners::KEYS,
+        listeners::BROKER_KEYS,
+        authentication::KEYS,
+        ListenerConfig::KEYS,
+        SecurityConfig::KEYS,
+        AuditConfig::KEYS,
         BrokerConfig::KEYS,
         ControllerConfig::KEYS,
         unused::KEYS,
@@ -100,25 +109,47 @@ pub fn did_you_mean_topic_key(name: &str) -> Option<&'static str> {
 /// Key prefixes of Kafka features that Kuorum lacks, with the reason. They are rejected because
 /// silently ignoring them would mislead.
 const UNSUPPORTED: &[(&str, &str)] = &[
-    ("ssl.", "connections are not encrypted here"),
-    ("sasl.", "nobody authenticates here"),
-    ("principal.builder.class", "nobody authenticates here"),
-    ("authorizer.class.name", "there are no access rules here"),
     (
-        "listener.name.",
-        "a listener has no settings of its own here",
+        "sasl.kerberos.",
+        "Kerberos is not supported; use SCRAM, OAUTHBEARER or client certificates",
     ),
     (
-        "listener.security.protocol.map",
-        "every listener is PLAINTEXT here",
+        "delegation.token.",
+        "delegation tokens are not supported; use OAUTHBEARER",
     ),
 ];
 
+/// Splits `listener.name.<listener>.[<mechanism>.]<key>` into the listener and the key.
+pub(super) fn split_listener_prefix(name: &str) -> Option<(&str, &str)> {
+    let (listener, rest) = name.strip_prefix("listener.name.")?.split_once('.')?;
+    let is_mechanism =
+        |word: &str| word.parse::<Mechanism>().is_ok() || word.eq_ignore_ascii_case("gssapi");
+    match rest.split_once('.') {
+        Some((mechanism, key)) if is_mechanism(mechanism) => Some((listener, key)),
+        _ => Some((listener, rest)),
+    }
+}
+
+/// Returns advice for a key that Kafka changes at runtime and Kuorum does not.
+pub(crate) fn why_not_dynamic(name: &str) -> Option<&'static str> {
+    match split_listener_prefix(name) {
+        Some((_, key)) if !key.starts_with("ssl.") => {
+            Some("set it in the file and restart the broker")
+        }
+        None if !name.starts_with("ssl.") => None,
+        _ => Some(
+            "key stores and trust stores are reloaded when their files change; for other changes, edit the \
+             configuration file and restart the node",
+        ),
+    }
+}
+
 /// Returns the error message for an unknown key.
 pub fn unknown_key(name: &str, suggestion: Option<&str>) -> String {
+    let key = split_listener_prefix(name).map_or(name, |(_, key)| key);
     let unsupported = UNSUPPORTED
         .iter()
-        .find(|(prefix, _)| name.starts_with(prefix));
+        .find(|(prefix, _)| key.starts_with(prefix));
     let more = match (unsupported, suggestion) {
         (Some((_, why)), _) => format!(": {why}"),
         (None, Some(known)) => format!("; did you mean {known}?"),

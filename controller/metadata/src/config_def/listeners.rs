@@ -1,84 +1,427 @@
-//! A broker's listeners.
+//! Listeners: their names, addresses, protocols and per-listener settings.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kuorum_security::{ClientAuth, ListenerSecurity, SecurityProtocol, TlsOptions, settings};
 
 use super::address::ListenAddress;
-use super::key::ConfigKey;
-use super::key::Kind::List;
-use super::table::keys;
+use super::key::Kind::{Boolean, List, Text};
+use super::key::{ConfigKey, int};
+use super::table::{FromValue, keys, settings};
 use super::value::items;
 use super::values::Values;
 use crate::record::Listener;
 
-/// The listener clients use.
+/// The usual name of the listener for clients.
 pub const CLIENT: &str = "CLIENT";
-/// The listener brokers use among themselves.
+/// The name under which every broker registers its inter-broker listener.
 pub const INTERNAL: &str = "INTERNAL";
+pub(super) const ADMIN: &str = "ADMIN";
+pub(super) const HTTP: &str = "HTTP";
+const CONTROLLER: &str = "CONTROLLER";
 const PLAINTEXT: &str = "PLAINTEXT";
 
-pub(super) const KEYS: &[ConfigKey] = keys! { Broker;
-    "listeners", List, Required, "Where to listen: `CLIENT://host:port` for clients, `INTERNAL://host:port` for brokers.";
-    "advertised.listeners", List, Null, "The addresses that clients and other nodes connect to. Defaults to `listeners`.";
+/// The listeners that are plaintext unless they are mapped.
+pub(super) const BUILT_IN: [&str; 5] = [CLIENT, INTERNAL, CONTROLLER, ADMIN, HTTP];
+
+pub(super) const LISTENERS: &str = "listeners";
+pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+pub(super) const CONTROLLER_NAMES: &str = "controller.listener.names";
+const ADVERTISED: &str = "advertised.listeners";
+const INTER_BROKER_NAME: &str = "inter.broker.listener.name";
+const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
+
+pub(super) const BROKER_KEYS: &[ConfigKey] = keys! { Broker;
+    "listeners", List, Required,
+        "The listeners for Kafka's protocol, each as `NAME://host:port`. An empty host binds all IPv4 interfaces.";
+    "advertised.listeners", List, Null,
+        "The addresses that clients and other nodes connect to, each as `NAME://host:port`. Defaults to `listeners`.";
 };
 
-pub(super) fn find(
-    values: &mut Values,
-    listeners: &[(String, ListenAddress)],
-    name: &str,
-) -> ListenAddress {
-    let found = listeners.iter().find(|(listener, _)| listener == name);
-    let message = format!("listeners has no {name}; write {name}://host:port");
-    values.require(found.is_some(), &["listeners"], message);
-    found
-        .map(|(_, address)| address.clone())
-        .unwrap_or_default()
+pub(super) const KEYS: &[ConfigKey] = keys! { Process;
+    "listener.security.protocol.map", List, Null,
+        "The protocol of each listener, as `NAME:PROTOCOL` with `PLAINTEXT`, `SSL`, `SASL_PLAINTEXT` or `SASL_SSL`. \
+         `CONTROLLER`, `ADMIN` and `HTTP` stand for `controller.listener`, `admin.listener` and `http.listener`. \
+         These, `CLIENT` and `INTERNAL` default to `PLAINTEXT`. Use the same map on brokers and controllers.";
+    "inter.broker.listener.name", Text, Null,
+        "The listener that other nodes connect to. It may also serve clients. Defaults to `INTERNAL`, or else \
+         `PLAINTEXT`.";
+    "security.inter.broker.protocol", Text, Null,
+        "Selects the listener named after this protocol, instead of `inter.broker.listener.name`.";
+    "controller.listener.names", List, "CONTROLLER",
+        "The first name stands for `controller.listener` in the protocol map and in prefixes. Brokers ignore \
+         `listeners` with these names.";
+};
+
+/// Whether a key can be set for one listener, as `listener.name.<name>.<key>`.
+pub(super) fn is_per_listener(name: &str) -> bool {
+    let others = [
+        "connections.max.reauth.ms",
+        "principal.builder.class",
+        "max.connections",
+        "max.connection.creation.rate",
+        "num.network.threads",
+    ];
+    name.starts_with("ssl.")
+        || name.starts_with("sasl.")
+        || others.contains(&name)
+        || ListenerConfig::KEYS.iter().any(|key| key.name == name)
 }
 
-/// Parses a comma-separated list of `NAME://host:port`. Kafka's usual name `PLAINTEXT` is an alias
-/// for `CLIENT`.
-pub(super) fn listeners(values: &mut Values, key: &'static str) -> Vec<(String, ListenAddress)> {
-    let mut listeners: Vec<(String, ListenAddress)> = Vec::new();
-    let text = values.text(key).to_owned();
-    for item in items(&text) {
-        let parsed = item
-            .split_once("://")
-            .and_then(|(name, address)| Some((name, ListenAddress::parse(address)?)));
-        let Some((name, address)) = parsed else {
-            values.reject(key, format!("{key}: `{item}` is not NAME://host:port"));
-            continue;
-        };
-        let name = if name == PLAINTEXT { CLIENT } else { name };
-        if name != CLIENT && name != INTERNAL {
-            let only = format!("only {CLIENT} and {INTERNAL}");
-            values.reject(key, format!("{key}: there is no listener {name}, {only}"));
-        } else if listeners.iter().any(|(known, _)| known == name) {
-            values.reject(key, format!("{key} names {name} twice"));
-        } else {
-            listeners.push((name.to_owned(), address));
+settings! {
+    /// One listener, with its prefixed settings applied.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct ListenerConfig: Process {
+        /// Whether a TLS listener also accepts plaintext connections, which are not authenticated.
+        /// Use it only while migrating to TLS. Kuorum only.
+        plaintext_allowed: bool = "plaintext.allowed", Boolean, "false";
+        /// The maximum size of a request before a client has authenticated.
+        login_max_frame_bytes: usize = "sasl.server.max.receive.size", int(1), "524288";
+        /// How long a new connection may take for the TLS handshake and SASL authentication. Kuorum
+        /// only.
+        login_timeout: Duration = "connection.authentication.timeout.ms", int(1), "30000";
+        /// How long the response to a failed authentication is delayed.
+        failed_login_delay: Duration = "connection.failed.authentication.delay.ms", int(0), "100";
+    }
+    computed(values: &mut Prefixed<'_>, endpoint: Endpoint) {
+        security: ListenerSecurity = values.security(&endpoint);
+        /// Whether other nodes use this listener for Kafka's protocol.
+        inter_broker: bool = endpoint.role == Role::InterBroker;
+        /// The name in metadata, metrics and logs.
+        name: String = endpoint.name;
+        address: ListenAddress = endpoint.address;
+        /// Set only if this listener overrides the broker's limit.
+        max_connections: Option<usize> = values.own("max.connections");
+        /// A limit for this listener, in addition to the broker's.
+        max_connection_creation_rate: Option<u32> = values.own("max.connection.creation.rate");
+    }
+}
+
+impl ListenerConfig {
+    /// Whether a peer can connect without authenticating.
+    pub fn is_open(&self) -> bool {
+        let tls = self.security.tls.as_ref();
+        let needs_certificate = tls.is_some_and(|tls| tls.client_auth == ClientAuth::Required);
+        self.plaintext_allowed || !(needs_certificate || self.security.protocol.uses_sasl())
+    }
+}
+
+/// What a listener is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Client,
+    InterBroker,
+    Controller,
+    Admin,
+    Http,
+}
+
+/// A listener before its settings are applied.
+#[derive(Debug)]
+pub(super) struct Endpoint {
+    name: String,
+    /// The name in the protocol map and in prefixes.
+    configured_name: String,
+    address: ListenAddress,
+    role: Role,
+}
+
+/// Reads keys with one listener's prefix, and falls back to the plain key.
+pub(super) struct Prefixed<'a> {
+    values: &'a mut Values,
+    prefix: String,
+}
+
+impl<'a> Prefixed<'a> {
+    pub fn new(values: &'a mut Values, listener: &str) -> Self {
+        let prefix = format!("listener.name.{}.", listener.to_ascii_lowercase());
+        Self { values, prefix }
+    }
+
+    /// Returns the key that supplies this listener's value of `name`.
+    fn key(&self, name: &str) -> String {
+        let own = format!("{}{name}", self.prefix);
+        match self.values.explicit(&own) {
+            Some(_) => own,
+            None => name.to_owned(),
         }
     }
+
+    fn get<T: FromValue + Default>(&mut self, name: &str) -> T {
+        let key = self.key(name);
+        self.values.get(&key)
+    }
+
+    fn own<T: FromValue>(&mut self, name: &str) -> Option<T> {
+        self.values.get(&format!("{}{name}", self.prefix))
+    }
+
+    /// Returns the TLS options for connecting to this listener of another node.
+    pub fn dial_options(&mut self) -> TlsOptions {
+        let get = |name: &str| match name {
+            "ssl.client.auth" => None,
+            _ => self.values.explicit(&self.key(name)).map(str::to_owned),
+        };
+        let options = settings::tls_options(&get);
+        self.values.or_reject(options)
+    }
+
+    fn security(&mut self, endpoint: &Endpoint) -> ListenerSecurity {
+        let name = &endpoint.configured_name;
+        let protocol = protocol(self.values, name);
+        if let Some(problem) = unsuitable(protocol, endpoint) {
+            let message = format!("{PROTOCOL_MAP}: {name} cannot use {protocol}: {problem}");
+            self.values.reject(PROTOCOL_MAP, message);
+            return ListenerSecurity::default();
+        }
+        // Nodes are recognised by their certificates, so the listeners they use must ask for one.
+        let auth_key = format!("{}ssl.client.auth", self.prefix);
+        let configured = match protocol.uses_sasl() {
+            true => self.values.text(&auth_key),
+            false => self.values.text(&self.key("ssl.client.auth")),
+        };
+        let is_off = configured.is_empty() || configured.eq_ignore_ascii_case("none");
+        let client_auth = match endpoint.role {
+            Role::Controller => Some("required"),
+            Role::InterBroker | Role::Http if is_off => Some("requested"),
+            _ => None,
+        };
+        let get = |key: &str| {
+            let forced = client_auth.filter(|_| key == auth_key);
+            forced.or(self.values.explicit(key)).map(str::to_owned)
+        };
+        let jaas_file = self.values.jaas_files.get(&self.key("sasl.jaas.file"));
+        let jaas_file = jaas_file.map(|text| text.expose().as_str());
+        let security = settings::listener_security(name, protocol, &get, jaas_file);
+        ListenerSecurity {
+            protocol,
+            ..self.values.or_reject(security)
+        }
+    }
+}
+
+/// Returns why a listener cannot use a protocol, if it cannot.
+fn unsuitable(protocol: SecurityProtocol, endpoint: &Endpoint) -> Option<&'static str> {
+    use SecurityProtocol::{SaslPlaintext, SaslSsl};
+    match (endpoint.role, protocol) {
+        (Role::Controller, SaslPlaintext | SaslSsl) => {
+            Some("nodes authenticate to each other with certificates; use SSL")
+        }
+        (Role::InterBroker, SaslPlaintext) => Some(
+            "it is the inter-broker listener, and nodes authenticate to each other with certificates; use SSL or \
+             SASL_SSL, or add a listener for nodes",
+        ),
+        (Role::Admin | Role::Http, SaslPlaintext) if !endpoint.address.is_loopback() => {
+            Some("HTTP would send passwords unencrypted; use SASL_SSL or a loopback address")
+        }
+        _ => None,
+    }
+}
+
+/// The value of `listener.security.protocol.map`.
+#[derive(Default)]
+struct ProtocolMap(BTreeMap<String, SecurityProtocol>);
+
+impl FromValue for ProtocolMap {
+    fn from_value(key: &str, text: &str) -> Result<Self, String> {
+        let mut map = BTreeMap::new();
+        for item in items(text) {
+            let (name, protocol) = item
+                .split_once(':')
+                .ok_or_else(|| format!("{key}: `{item}` is not NAME:PROTOCOL"))?;
+            let protocol = protocol.parse().map_err(|why| format!("{key}: {why}"))?;
+            let name = name.trim().to_ascii_uppercase();
+            if map.insert(name.clone(), protocol).is_some() {
+                return Err(format!("{key} lists {name} twice"));
+            }
+        }
+        Ok(Self(map))
+    }
+}
+
+/// Returns the protocol of the listener that the file calls `name`.
+pub(super) fn protocol(values: &mut Values, name: &str) -> SecurityProtocol {
+    let map: ProtocolMap = values.get(PROTOCOL_MAP);
+    let mapped = map.0.get(name).copied().or_else(|| name.parse().ok());
+    // As in Kafka, the controllers' listener needs no entry as long as there is no map at all.
+    let is_plaintext =
+        BUILT_IN.contains(&name) || (map.0.is_empty() && name == controller_name(values));
+    let message = format!(
+        "{PROTOCOL_MAP} has no protocol for {name}; add {name}:SSL or {name}:PLAINTEXT, for example"
+    );
+    values.require(mapped.is_some() || is_plaintext, &[PROTOCOL_MAP], message);
+    mapped.unwrap_or_default()
+}
+
+/// Returns the name of the controllers' listener.
+pub(super) fn controller_name(values: &Values) -> String {
+    let first = items(values.text(CONTROLLER_NAMES)).next();
+    first.unwrap_or(CONTROLLER).to_ascii_uppercase()
+}
+
+/// Returns the name that the file gives the inter-broker listener.
+pub(super) fn inter_broker_name(values: &Values) -> String {
+    let chosen = [INTER_BROKER_NAME, INTER_BROKER_PROTOCOL].map(|key| values.text(key));
+    let has = |name: &str| {
+        let mut listeners = items(values.text(LISTENERS)).filter_map(|item| item.split_once("://"));
+        listeners.any(|(listener, _)| listener.eq_ignore_ascii_case(name))
+    };
+    match chosen.into_iter().find(|name| !name.is_empty()) {
+        Some(name) => name.to_ascii_uppercase(),
+        None if has(PLAINTEXT) && !has(INTERNAL) => PLAINTEXT.to_owned(),
+        None => INTERNAL.to_owned(),
+    }
+}
+
+/// Reads a listener whose address has a key of its own.
+pub(super) fn single(values: &mut Values, role: Role, address: &ListenAddress) -> ListenerConfig {
+    let (name, configured_name) = match role {
+        Role::Controller => (CONTROLLER, controller_name(values)),
+        Role::Admin => (ADMIN, ADMIN.to_owned()),
+        _ => (HTTP, HTTP.to_owned()),
+    };
+    let endpoint = Endpoint {
+        name: name.to_owned(),
+        configured_name,
+        address: address.clone(),
+        role,
+    };
+    configure(values, endpoint)
+}
+
+fn configure(values: &mut Values, endpoint: Endpoint) -> ListenerConfig {
+    let mut prefixed = Prefixed::new(values, &endpoint.configured_name);
+    let mut listener = ListenerConfig::read(&mut prefixed, endpoint);
+    listener.plaintext_allowed &= listener.security.protocol.uses_tls();
+    listener
+}
+
+/// Reads a broker's `listeners`.
+pub(super) fn bound(values: &mut Values) -> Vec<ListenerConfig> {
+    let inter_broker = inter_broker_name(values);
+    let mut endpoints = endpoints(values, LISTENERS);
+    let both = [INTER_BROKER_NAME, INTER_BROKER_PROTOCOL];
+    values.require(
+        both.iter().any(|key| values.text(key).is_empty()),
+        &both,
+        format!("set only one of {INTER_BROKER_NAME} and {INTER_BROKER_PROTOCOL}"),
+    );
+    let mut all = endpoints.iter_mut();
+    match all.find(|endpoint| endpoint.configured_name == inter_broker) {
+        Some(endpoint) => endpoint.role = Role::InterBroker,
+        None => values.require(
+            false,
+            &[LISTENERS, INTER_BROKER_NAME, INTER_BROKER_PROTOCOL],
+            format!(
+                "listeners has no inter-broker listener; add {inter_broker}://host:port, or name another in \
+                 {INTER_BROKER_NAME}"
+            ),
+        ),
+    }
+    let listeners = endpoints.into_iter().map(|it| configure(values, it));
+    let listeners: Vec<_> = listeners.collect();
+    let key = "sasl.mechanism.inter.broker.protocol";
+    let uses_sasl = |it: &ListenerConfig| it.inter_broker && it.security.protocol.uses_sasl();
+    values.require(
+        values.text(key).is_empty() || !listeners.iter().any(uses_sasl),
+        &[key],
+        format!(
+            "{key}: nodes authenticate to each other with certificates, not SASL; remove this line and list \
+             their certificates' principals in node.principals"
+        ),
+    );
     listeners
 }
 
-pub(super) fn advertised(values: &mut Values, bound: &[(String, ListenAddress)]) -> Vec<Listener> {
-    let key = "advertised.listeners";
-    let mut told = listeners(values, key);
-    let is_complete = values.is_valid(key);
-    for (name, address) in bound {
-        if !told.iter().any(|(known, _)| known == name) {
-            told.push((name.clone(), address.clone()));
-        }
+/// Returns the endpoints that a broker registers.
+pub(super) fn advertised(values: &mut Values, listeners: &[ListenerConfig]) -> Vec<Listener> {
+    let overrides = endpoints(values, ADVERTISED);
+    let keys = [ADVERTISED, LISTENERS];
+    for endpoint in &overrides {
+        let is_bound = listeners.iter().any(|it| it.name == endpoint.name);
+        let name = &endpoint.configured_name;
+        values.require(
+            is_bound,
+            &keys,
+            format!("{ADVERTISED}: {name} is not in listeners"),
+        );
     }
-    for (name, address) in &told {
-        if address.is_unspecified() && is_complete {
-            let why = "which nobody can connect to";
-            let message = format!("{name} would be advertised as {address}, {why}; set {key}");
+    let mut registered = Vec::new();
+    for listener in listeners {
+        let name = &listener.name;
+        let own = overrides.iter().find(|endpoint| endpoint.name == *name);
+        let address = own.map_or(&listener.address, |endpoint| &endpoint.address);
+        let message = format!(
+            "{name} would be advertised as {address}, which nobody can connect to; set {ADVERTISED}"
+        );
+        values.require(!address.is_unspecified(), &keys, message);
+        let alias = (listener.inter_broker && name != INTERNAL).then_some(INTERNAL);
+        registered.extend(
+            [name.as_str()]
+                .into_iter()
+                .chain(alias)
+                .map(|name| Listener {
+                    name: name.to_owned(),
+                    host: address.host.clone(),
+                    port: address.port,
+                    security_protocol: listener.security.protocol.name().to_owned(),
+                }),
+        );
+    }
+    registered
+}
+
+/// Parses a list of `NAME://host:port`, without the controllers' listeners.
+fn endpoints(values: &mut Values, key: &str) -> Vec<Endpoint> {
+    let mut endpoints: Vec<Endpoint> = Vec::new();
+    let controller_names = values.text(CONTROLLER_NAMES).to_ascii_uppercase();
+    let text = values.text(key).to_owned();
+    for item in items(&text) {
+        let Some((configured_name, address)) = parse_endpoint(item) else {
+            values.reject(key, format!("{key}: `{item}` is not NAME://host:port"));
+            continue;
+        };
+        let name = registered_name(values, &configured_name);
+        if name == HTTP {
+            let message =
+                format!("{key}: the name {HTTP} stands for http.listener; choose another");
             values.reject(key, message);
+        } else if endpoints.iter().any(|known| known.name == name) {
+            values.reject(key, format!("{key} lists {name} twice"));
+        } else if !items(&controller_names).any(|name| name == configured_name) {
+            endpoints.push(Endpoint {
+                name,
+                configured_name,
+                address,
+                role: Role::Client,
+            });
         }
     }
-    let told = told.into_iter().map(|(name, address)| Listener {
-        name,
-        host: address.host,
-        port: address.port,
-        security_protocol: PLAINTEXT.to_owned(),
-    });
-    told.collect()
+    endpoints
+}
+
+fn parse_endpoint(item: &str) -> Option<(String, ListenAddress)> {
+    let (name, address) = item.split_once("://")?;
+    let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+    let address = match address.strip_prefix(':').filter(|port| !port.contains(':')) {
+        Some(port) => ListenAddress::parse(&format!("0.0.0.0:{port}")),
+        None => ListenAddress::parse(address),
+    };
+    let address = address.filter(|_| !name.is_empty() && name.bytes().all(is_name))?;
+    Some((name.to_ascii_uppercase(), address))
+}
+
+/// Returns the name under which a listener is registered.
+fn registered_name(values: &Values, name: &str) -> String {
+    let listeners = values.text(LISTENERS).to_ascii_uppercase();
+    let has = |prefix| items(&listeners).any(|item| item.starts_with(prefix));
+    match name {
+        // Earlier releases register PLAINTEXT as CLIENT, and all brokers must agree on the name.
+        PLAINTEXT if !(has("CLIENT:") && has("PLAINTEXT:")) => CLIENT,
+        // Nodes look up the inter-broker listener as INTERNAL, so no other can have that name.
+        INTERNAL if inter_broker_name(values) != INTERNAL => "INTERNAL_CLIENT",
+        _ => name,
+    }
+    .to_owned()
 }

@@ -4,13 +4,21 @@
 //! keys.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
 
+use kuorum_security::Secret;
+
+use super::authentication::check_supported;
 use super::broker::BrokerConfig;
 use super::controller::ControllerConfig;
 use super::error::{ConfigError, ConfigErrors};
 use super::key::{ConfigKey, KeyDefault, Scope};
-use super::keys::{did_you_mean, file_key, file_keys, unknown_key};
+use super::keys::{did_you_mean, file_key, file_keys, split_listener_prefix, unknown_key};
+use super::listeners::{BUILT_IN, CONTROLLER_NAMES, LISTENERS, PROTOCOL_MAP, is_per_listener};
 use super::properties::RawConfig;
+use super::providers::{self, External, Providers, ReadExternal};
+use super::value::items;
 use super::values::Values;
 
 const BROKER: &[Scope] = &[
@@ -24,7 +32,12 @@ const CONTROLLER: &[Scope] = &[Scope::Cluster, Scope::Process, Scope::Controller
 impl BrokerConfig {
     /// Validates a raw config and converts it to typed values.
     pub fn load(raw: &RawConfig) -> Result<Self, ConfigErrors> {
-        let mut values = validate(raw, BROKER);
+        Self::load_with(raw, &no_externals)
+    }
+
+    /// Like [`Self::load`], for a config that may refer to files and environment variables.
+    pub fn load_with(raw: &RawConfig, read: ReadExternal<'_>) -> Result<Self, ConfigErrors> {
+        let mut values = validate(raw, BROKER, read);
         let config = Self::read(&mut values);
         config.check(&mut values);
         values.finish(config)
@@ -40,7 +53,12 @@ impl BrokerConfig {
 impl ControllerConfig {
     /// Validates a raw config and converts it to typed values.
     pub fn load(raw: &RawConfig) -> Result<Self, ConfigErrors> {
-        let mut values = validate(raw, CONTROLLER);
+        Self::load_with(raw, &no_externals)
+    }
+
+    /// Like [`Self::load`], for a config that may refer to files and environment variables.
+    pub fn load_with(raw: &RawConfig, read: ReadExternal<'_>) -> Result<Self, ConfigErrors> {
+        let mut values = validate(raw, CONTROLLER, read);
         let config = Self::read(&mut values);
         config.check(&mut values);
         values.finish(config)
@@ -58,32 +76,105 @@ fn cluster_values(given: &BTreeMap<String, String>) -> BTreeMap<String, String> 
     values
 }
 
+fn no_externals(_: External<'_>) -> io::Result<Vec<u8>> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Checks each key of a file by itself. Keys outside `scopes` are ignored.
-fn validate(raw: &RawConfig, scopes: &[Scope]) -> Values {
-    let mut values = Values {
-        problems: raw.malformed().to_vec(),
-        ..Values::default()
-    };
-    for (name, value) in raw.iter() {
-        match file_key(name) {
-            None => values.reject(name, unknown_key(name, did_you_mean(name))),
-            Some(key) if scopes.contains(&key.scope) => match file_value(key, value) {
-                Ok(value) => drop(values.given.insert(name.to_owned(), value)),
-                Err(error) => values.problems.push(error),
-            },
-            Some(_) => {}
-        }
+fn validate(raw: &RawConfig, scopes: &[Scope], read: ReadExternal<'_>) -> Values {
+    let mut values = Values::default();
+    values.problems.extend_from_slice(raw.malformed());
+    let providers = Providers::new(raw, read, &mut values.problems);
+    let settings = raw
+        .iter()
+        .filter(|(name, _)| !name.starts_with(providers::PREFIX));
+    for (name, value) in settings {
+        let result = find_key(raw, name).and_then(|(name, key)| {
+            if !scopes.contains(&key.scope) {
+                return Ok(());
+            }
+            let value = providers.substitute(&name, value)?;
+            let value = file_value(key, value.expose())?;
+            check_supported(&name, key, &value)?;
+            if key.name == "sasl.jaas.file" && !value.is_empty() {
+                let text = providers.text(External::File(Path::new(&value)));
+                let text = text.map_err(|why| ConfigError::new(&name, format!("{name}: {why}")))?;
+                values.jaas_files.insert(name.clone(), Secret::new(text));
+            }
+            values.set(&name, value, key.is_sensitive());
+            Ok(())
+        });
+        values.problems.extend(result.err());
     }
     for key in file_keys().filter(|key| scopes.contains(&key.scope)) {
-        let given = values.given.get(key.name).map(String::as_str);
-        if let Some(value) = given.or(key.default_value()) {
-            values.effective.insert(key.name.into(), value.to_owned());
-        } else if key.default == KeyDefault::Required {
+        if let Some(default) = key.default_value() {
+            values.defaults.insert(key.name, default);
+        } else if key.default == KeyDefault::Required && values.explicit(key.name).is_none() {
             let message = format!("missing key {}: {}", key.name, key.doc);
             values.require(false, &[key.name], message);
         }
     }
     values
+}
+
+/// Returns the canonical name and the definition of a key, which may have a listener's prefix.
+fn find_key(raw: &RawConfig, name: &str) -> Result<(String, &'static ConfigKey), ConfigError> {
+    let Some((listener, suffix)) = split_listener_prefix(name) else {
+        let key = file_key(name).ok_or_else(|| unknown(raw, name))?;
+        return Ok((name.to_owned(), key));
+    };
+    let prefix = &name[..name.len() - suffix.len()];
+    let has_mechanism = prefix.matches('.').count() > 3;
+    let is_per_mechanism = suffix.starts_with("sasl.") || suffix == "connections.max.reauth.ms";
+    let message = match file_key(suffix) {
+        None => {
+            let suggestion = did_you_mean(suffix).map(|key| format!("{prefix}{key}"));
+            unknown_key(name, suggestion.as_deref())
+        }
+        Some(_) if !is_per_listener(suffix) => {
+            format!("{name}: {suffix} cannot be set for one listener; remove the prefix")
+        }
+        Some(_) if has_mechanism && !is_per_mechanism => {
+            format!("{name}: {suffix} cannot be set for one mechanism; remove it from the prefix")
+        }
+        // Kafka ignores such a key, but a typo here would leave a listener without its protection.
+        Some(_) if !names_listener(raw, listener) => {
+            format!("{name}: {listener} is not in {LISTENERS} or {PROTOCOL_MAP}")
+        }
+        Some(key) => return Ok((name.to_ascii_lowercase(), key)),
+    };
+    Err(ConfigError::new(name, message))
+}
+
+/// Whether `listener` is a built-in name or one that the file uses.
+fn names_listener(raw: &RawConfig, listener: &str) -> bool {
+    let lists =
+        [LISTENERS, PROTOCOL_MAP, CONTROLLER_NAMES].map(|key| raw.get(key).unwrap_or_default());
+    let entries = lists.into_iter().flat_map(items);
+    let names = entries.filter_map(|entry| entry.split(':').next());
+    // A list that comes from a config provider may name any listener.
+    lists.iter().any(|list| list.contains("${"))
+        || names
+            .chain(BUILT_IN)
+            .any(|name| name.trim().eq_ignore_ascii_case(listener))
+}
+
+fn unknown(raw: &RawConfig, name: &str) -> ConfigError {
+    let suggestion = did_you_mean(name);
+    let has_secrets = raw.iter().any(|(name, _)| {
+        let name = split_listener_prefix(name).map_or(name, |(_, key)| key);
+        file_key(name).is_some_and(ConfigKey::is_sensitive)
+    });
+    match raw.line(name) {
+        // A multi-line key or JAAS entry without backslashes reads as keys, which must stay secret.
+        Some(line) if has_secrets && suggestion.is_none() && !name.contains('.') => ConfigError {
+            key: None,
+            message: format!(
+                "line {line} is not a setting; if it continues the line above, end that line with a backslash"
+            ),
+        },
+        _ => ConfigError::new(name, unknown_key(name, suggestion)),
+    }
 }
 
 /// The canonical form of a value in a file. Only optional strings and lists may be empty.

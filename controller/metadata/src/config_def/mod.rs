@@ -6,6 +6,7 @@
 //! Invariant: validated configs are typed, and keys missing from the tables are rejected.
 
 mod address;
+mod authentication;
 mod broker;
 mod cluster;
 mod controller;
@@ -17,23 +18,28 @@ mod listeners;
 mod load;
 mod node;
 mod properties;
+mod providers;
+mod security;
 mod table;
 mod topic;
 mod unused;
 mod value;
 mod values;
 
-pub use address::{ListenAddress, Voter};
+pub use address::{ConnectionOverrides, ListenAddress, Voter};
 pub use broker::BrokerConfig;
 pub use controller::ControllerConfig;
 pub use error::{ConfigError, ConfigErrors};
 pub use key::{ConfigKey, KeyDefault, Kind, Scope, Synonym};
+pub(crate) use keys::why_not_dynamic;
 pub use keys::{
     broker_keys, cluster_key, did_you_mean, did_you_mean_topic_key, file_key, file_keys, nearest,
     topic_key, topic_keys, unknown_key,
 };
-pub use listeners::{CLIENT, INTERNAL};
+pub use listeners::{CLIENT, INTERNAL, ListenerConfig};
 pub use node::LogFormat;
 pub use properties::{RawConfig, parse_properties, read_properties};
+pub use providers::{External, ReadExternal};
+pub use security::{AuditConfig, AuthorizerMode, NodeTls, SecurityConfig};
 pub use topic::{CleanupPolicy, CompressionType, Durability, TimestampType, TopicConfig};
 pub(crate) use value::items;

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use kuorum_protocol::text;
+use kuorum_security::Secret;
 
 use super::error::{ConfigError, ConfigErrors};
 
@@ -28,11 +29,20 @@ pub fn read_properties(file: &[u8]) -> Result<RawConfig, ConfigError> {
     RawConfig::read(file)
 }
 
-/// Unvalidated keys and values.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// Unvalidated keys and values. `Debug` shows neither, because a line that was meant to continue a
+/// secret reads as a key.
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct RawConfig {
-    values: BTreeMap<String, String>,
+    values: BTreeMap<String, Secret>,
+    /// The line on which each key was last set.
+    lines: BTreeMap<String, usize>,
     malformed: Vec<ConfigError>,
+}
+
+impl std::fmt::Debug for RawConfig {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "RawConfig({} keys)", self.values.len())
+    }
 }
 
 impl RawConfig {
@@ -65,7 +75,10 @@ impl RawConfig {
             }
             let (key, value) = split(&line);
             match unescape(key).and_then(|key| Ok((key, unescape(value)?))) {
-                Ok((key, value)) => raw.set(key, value),
+                Ok((key, value)) => {
+                    raw.lines.insert(key.clone(), number + 1);
+                    raw.set(key, value);
+                }
                 Err(why) => {
                     let message = format!("line {}, {key}: {why}", number + 1);
                     raw.malformed.push(ConfigError::new(key, message));
@@ -82,19 +95,24 @@ impl RawConfig {
 
     /// Sets a value, overriding the one from the file.
     pub fn set(&mut self, key: impl Into<String>, value: impl Into<String>) {
-        self.values.insert(key.into(), value.into());
+        self.values.insert(key.into(), Secret::new(value.into()));
     }
 
     /// Returns the raw value of a key.
     pub fn get(&self, key: &str) -> Option<&str> {
-        self.values.get(key).map(String::as_str)
+        self.values.get(key).map(|value| value.expose().as_str())
+    }
+
+    /// Returns the number of the line that sets a key.
+    pub(super) fn line(&self, key: &str) -> Option<usize> {
+        self.lines.get(key).copied()
     }
 
     /// Iterates over all entries in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values
             .iter()
-            .map(|(key, value)| (key.as_str(), value.as_str()))
+            .map(|(key, value)| (key.as_str(), value.expose().as_str()))
     }
 }
 

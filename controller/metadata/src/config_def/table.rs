@@ -9,7 +9,8 @@ use super::value::items;
 ///
 /// A row is `field: Type = "name", kind, default;`, optionally followed by calls of
 /// [`ConfigKey`](super::ConfigKey)'s builder methods. Its doc comment is the description that users
-/// see. The fields under `computed` have no key of their own, and may use the fields above them.
+/// see. The fields under `computed` have no key of their own, and may use the fields above them
+/// and the parameters of `read`.
 macro_rules! settings {
     (
         $(#[$attribute:meta])*
@@ -17,7 +18,7 @@ macro_rules! settings {
             $(#[doc = $doc:literal])+
             $field:ident: $type:ty = $key:literal, $kind:expr, $default:tt $(, $option:ident $arguments:tt)*;
         )*}
-        computed($values:ident: $source:ty) {$(
+        computed($values:ident: $source:ty $(, $parameter:ident: $parameter_type:ty)*) {$(
             $(#[$computed_attribute:meta])*
             $computed:ident: $computed_type:ty = $expression:expr;
         )*}
@@ -34,7 +35,7 @@ macro_rules! settings {
                     $($key, $kind, $default, concat!($($doc),+) $(, $option $arguments)*;)*
                 };
 
-            pub(in $crate::config_def) fn read($values: $source) -> Self {
+            pub(in $crate::config_def) fn read($values: $source $(, $parameter: $parameter_type)*) -> Self {
                 $(let $field: $type = $values.get($key);)*
                 $(let $computed: $computed_type = $expression;)*
                 Self { $($field,)* $($computed,)* }

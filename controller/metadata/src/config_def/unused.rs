@@ -2,7 +2,7 @@
 //! scripts and tools work.
 
 use super::key::Kind::{Boolean, Double, List, Text};
-use super::key::{ConfigKey, INT_MAX, LONG_MAX, int, long};
+use super::key::{ConfigKey, LONG_MAX, int, long};
 use super::table::keys;
 
 pub(super) const ASSIGNED_AT_ONCE: &str =
@@ -11,10 +11,14 @@ pub(super) const SHARE_GROUPS: &str = "No effect: share groups are not supported
 pub(super) const STREAMS_GROUPS: &str = "No effect: streams groups are not supported.";
 const THREADS: &str = "No effect: all work shares one thread per processor.";
 const TIERING: &str = "No effect: tiered storage is not supported.";
+const QUOTA_WINDOWS: &str = "No effect: quotas are measured over eleven windows of one second.";
 const CLEANER: &str = "No effect: logs are compacted one at a time, in steps of 1 MiB.";
-const PER_LISTENER: &str = "No effect: connections are limited per listener by `max.connections`.";
 
 pub(super) const KEYS: &[ConfigKey] = keys! { Broker;
+    "quota.window.num", int(1), "11", QUOTA_WINDOWS;
+    "quota.window.size.seconds", int(1), "1", QUOTA_WINDOWS;
+    "controller.quota.window.num", int(1), "11", QUOTA_WINDOWS;
+    "controller.quota.window.size.seconds", int(1), "1", QUOTA_WINDOWS;
     "replica.socket.timeout.ms", int(1), "30000",
         "No effect: a follower's fetch times out five seconds after `replica.fetch.wait.max.ms`.";
     "log.flush.scheduler.interval.ms", long(1), LONG_MAX, "No effect: `flush.ms` is checked ten times per second.";
@@ -32,11 +36,10 @@ pub(super) const DYNAMIC_KEYS: &[ConfigKey] = keys! { BrokerLive;
     "num.replica.fetchers", int(1), "1",
         "No effect: there is one fetcher per leader, and its partitions do not block each other.";
     "num.recovery.threads.per.data.dir", int(1), "2", "No effect: eight logs are recovered at a time.";
-    "max.connection.creation.rate", int(0), INT_MAX, PER_LISTENER;
-    "max.connections.per.ip", int(0), INT_MAX, PER_LISTENER;
-    "max.connections.per.ip.overrides", Text, "", PER_LISTENER;
     "metric.reporters", List, "", "No effect: metrics are served at `http.listener`.";
-    "config.providers", List, "", "No effect: values are used as written.";
+    "config.providers", List, "",
+        "No effect: `file`, `directory` and `env` are always available, and `config.providers.<name>.class` declares \
+         another name for one of them. They apply only to a node's own file.";
     "cordoned.log.dirs", List, "", "Only the default is accepted: cordoning a directory is not supported.",
         only_default("cordoning a directory is not supported");
     "log.cleaner.io.buffer.load.factor", Double { min: 0.0, max: f64::INFINITY }, "0.9", CLEANER;

@@ -44,7 +44,7 @@ fn normalize(kind: Kind, value: &str) -> Result<String, String> {
             Ok(_) => Err(format!("Value must be between {min} and {max}")),
             Err(_) => Err("Not a number of type DOUBLE".to_owned()),
         },
-        Kind::Text => Ok(value.to_owned()),
+        Kind::Text | Kind::Password => Ok(value.to_owned()),
         Kind::List => Ok(items(value).collect::<Vec<_>>().join(",")),
         Kind::Choice(words) => match words.contains(&value) {
             true => Ok(value.to_owned()),

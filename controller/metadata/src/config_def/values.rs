@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kuorum_security::Secret;
+
 use super::error::{ConfigError, ConfigErrors};
 use super::table::FromValue;
 
@@ -12,16 +14,40 @@ use super::table::FromValue;
 /// as a placeholder, which is never used because [`Self::finish`] fails.
 #[derive(Debug, Default)]
 pub(super) struct Values {
-    pub effective: BTreeMap<String, String>,
-    /// The values that the file sets explicitly.
+    /// The values that the file sets.
+    explicit: BTreeMap<String, Secret>,
+    /// The same values for DescribeConfigs, with secrets replaced by empty strings.
     pub given: BTreeMap<String, String>,
+    pub defaults: BTreeMap<&'static str, &'static str>,
+    /// The content of each `sasl.jaas.file`, by its key.
+    pub jaas_files: BTreeMap<String, Secret>,
     pub problems: Vec<ConfigError>,
 }
 
 impl Values {
+    pub fn set(&mut self, name: &str, value: String, is_sensitive: bool) {
+        let shown = if is_sensitive { "" } else { &value };
+        self.given.insert(name.to_owned(), shown.to_owned());
+        self.explicit.insert(name.to_owned(), Secret::new(value));
+    }
+
+    /// Returns the value of a key if the file sets it.
+    pub fn explicit(&self, name: &str) -> Option<&str> {
+        self.explicit.get(name).map(|value| value.expose().as_str())
+    }
+
     /// Returns the value of a key, which is empty if it is not set and has no default.
     pub fn text(&self, name: &str) -> &str {
-        self.effective.get(name).map_or("", String::as_str)
+        let default = || self.defaults.get(name).copied();
+        self.explicit(name).or_else(default).unwrap_or_default()
+    }
+
+    /// Returns parsed options, or a placeholder after rejecting the offending key.
+    pub fn or_reject<T: Default>(&mut self, options: Result<T, kuorum_security::ConfigError>) -> T {
+        options.unwrap_or_else(|error| {
+            self.require(false, &[&error.key], error.to_string());
+            T::default()
+        })
     }
 
     /// Converts the value of a key, and rejects the key if that fails.

@@ -14,7 +14,7 @@ use super::command::{
 use super::{Decision, Refusal, brokers};
 use crate::config_def::{
     ConfigKey, cluster_key, did_you_mean, did_you_mean_topic_key, file_key, group, items,
-    topic_key, unknown_key,
+    topic_key, unknown_key, why_not_dynamic,
 };
 use crate::image::{KUORUM_VERSION, MetadataImage, is_internal_topic};
 use crate::record::{ConfigResource, MetadataRecord};
@@ -267,6 +267,11 @@ fn check_resource(image: &MetadataImage, resource: &ConfigResource) -> Result<()
 /// Returns the definition of a key, or an error if it cannot be changed on this resource.
 fn key_of(resource: &ConfigResource, name: &str) -> Result<&'static ConfigKey, Refusal> {
     let refuse = |message: String| Err(Refusal::new(ErrorCode::InvalidConfig, message));
+    if let (ConfigResource::ClusterDefault | ConfigResource::Broker(_), Some(advice)) =
+        (resource, why_not_dynamic(name))
+    {
+        return refuse(format!("{name} cannot be changed at runtime: {advice}"));
+    }
     match resource {
         ConfigResource::Topic(_) => {
             topic_key(name).ok_or_else(|| unknown(name, did_you_mean_topic_key(name)))

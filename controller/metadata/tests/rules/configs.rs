@@ -429,11 +429,11 @@ fn what_is_wrong_with_a_file_is_one_sentence() {
         ),
         (
             broker("listeners=CLIENT://127.0.0.1:1").err(),
-            "listeners has no INTERNAL; write INTERNAL://host:port",
+            "listeners has no inter-broker listener; add INTERNAL://host:port, or name another in inter.broker.listener.name",
         ),
         (
-            broker("listeners=SSL://127.0.0.1:1").err(),
-            "listeners: there is not a listener SSL, only CLIENT and INTERNAL",
+            broker("listeners=OUTSIDE://h:1,INTERNAL://h:2").err(),
+            "listener.security.protocol.map has no protocol for OUTSIDE; add OUTSIDE:SSL or OUTSIDE:PLAINTEXT, for example",
         ),
         (
             broker("listeners=127.0.0.1:1").err(),
@@ -481,7 +481,7 @@ fn what_is_wrong_with_a_file_is_one_sentence() {
         ),
         (
             controller("admin.listener=0.0.0.0:1").err(),
-            "admin.listener 0.0.0.0:1 is reachable from other machines without authentication; use a loopback address, or set admin.allow.unauthenticated=true",
+            "admin.listener 0.0.0.0:1 is reachable from other machines without authentication; map ADMIN to SASL_SSL in listener.security.protocol.map, use a loopback address, or set admin.allow.unauthenticated=true",
         ),
         (
             controller("controller.quorum.voters=2@a:1,2@b:1").err(),
@@ -524,7 +524,7 @@ fn all_problems_of_a_file_are_reported_at_once() {
         ),
         (
             BROKER,
-            "controller.quorum.voters=a,1@h:1,b\nlisteners=x,SSL://h:1",
+            "controller.quorum.voters=a,1@h:1,b\nlisteners=x,HTTP://h:1",
             "controller.quorum.voters listeners listeners",
         ),
         (
@@ -1119,13 +1119,14 @@ fn a_broker_has_the_live_settings_of_kafka() {
         ("max.connections", "can only be changed in the file"),
         (
             "listener.security.protocol.map",
-            "every listener is PLAINTEXT here",
+            "can only be changed in the file",
         ),
-        ("principal.builder.class", "nobody authenticates here"),
-        ("sasl.enabled.mechanisms", "nobody authenticates here"),
+        ("principal.builder.class", "can only be changed in the file"),
+        ("sasl.enabled.mechanisms", "can only be changed in the file"),
+        ("ssl.keystore.location", "reloaded when their files change"),
         (
-            "ssl.keystore.location",
-            "connections are not encrypted here",
+            "listener.name.client.ssl.keystore.location",
+            "reloaded when their files change",
         ),
     ];
     for (name, why) in refused {

@@ -53,6 +53,7 @@
 mod acls;
 mod brokers;
 mod committed;
+mod config_security;
 mod configs;
 mod election;
 mod events;

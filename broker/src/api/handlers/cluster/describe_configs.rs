@@ -175,6 +175,7 @@ fn values(
 }
 
 fn entry(value: EffectiveValue, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
+    let is_sensitive = value.key.is_sensitive();
     // Kafka names a topic key's default only if its first broker key has one.
     let first = value.key.synonyms.first().map(|synonym| synonym.name);
     let synonyms = value.synonyms.iter().filter(|synonym| {
@@ -184,14 +185,14 @@ fn entry(value: EffectiveValue, request: &DescribeConfigsRequest) -> DescribeCon
     });
     let synonyms = synonyms.map(|synonym| DescribeConfigsSynonym {
         name: synonym.name.to_owned(),
-        value: Some(synonym.value.clone()),
+        value: (!is_sensitive).then(|| synonym.value.clone()),
         source: synonym.source as i8,
     });
     DescribeConfigsResourceResult {
         name: value.key.name.to_owned(),
         read_only: value.read_only,
         config_source: value.source as i8,
-        is_sensitive: false,
+        is_sensitive,
         synonyms: if request.include_synonyms {
             synonyms.collect()
         } else {
@@ -201,7 +202,7 @@ fn entry(value: EffectiveValue, request: &DescribeConfigsRequest) -> DescribeCon
         documentation: request
             .include_documentation
             .then(|| value.key.doc.to_owned()),
-        value: value.value,
+        value: value.value.filter(|_| !is_sensitive),
     }
 }
 

@@ -1,0 +1,105 @@
+//! The keys for TLS and SASL. `kuorum_security::settings` interprets their values, per listener.
+
+use kuorum_security::settings;
+
+use super::error::ConfigError;
+use super::key::Kind::{Boolean, Double, List, Password, Short, Text};
+use super::key::{ConfigKey, int, long};
+use super::table::keys;
+
+const JAVA_ONLY: &str = "No effect: it configures Java's TLS library.";
+const BUILT_IN_CLASS: &str =
+    "Only Kafka's own classes are accepted, and their behaviour is built in.";
+const FILES_RELOAD: &str = "No effect: a key store is reloaded whenever its file changes.";
+const NO_LOGIN: &str = "No effect: nodes authenticate to each other with certificates, not SASL.";
+const JWKS_RETRY: &str = "No effect: a failed download of the key set is retried automatically.";
+
+pub(super) const KEYS: &[ConfigKey] = keys! { Process;
+    "ssl.keystore.location", Text, Null,
+        "The PEM, PKCS12 or JKS file with this node's private key and certificate chain. It is reloaded when it \
+         changes.";
+    "ssl.keystore.password", Password, Null, "The password of the key store.";
+    "ssl.keystore.type", Text, "JKS", "`PEM`, `PKCS12` or `JKS`. The format is detected from the file's content.";
+    "ssl.keystore.key", Password, Null, "The private key as PEM text, instead of a key store file.";
+    "ssl.keystore.certificate.chain", Password, Null, "The certificate chain of `ssl.keystore.key`, as PEM text.";
+    "ssl.key.password", Password, Null, "The password of the private key. Defaults to the key store's password.";
+    "ssl.truststore.location", Text, Null,
+        "The PEM, PKCS12 or JKS file with the trusted certificate authorities. Required to accept client \
+         certificates. It is reloaded when it changes.";
+    "ssl.truststore.password", Password, Null, "The password of the trust store.";
+    "ssl.truststore.type", Text, "JKS", "`PEM`, `PKCS12` or `JKS`. The format is detected from the file's content.";
+    "ssl.truststore.certificates", Password, Null, "The trusted certificates as PEM text, instead of a file.";
+    "ssl.crl.location", Text, Null, "A file of certificate revocation lists for client certificates. Kuorum only.";
+    "ssl.client.auth", Text, "none",
+        "Whether a client certificate is `required`, `requested` or not used (`none`). A SASL_SSL listener only uses \
+         the value with its own prefix. Listeners that nodes connect to always ask for a certificate.";
+    "ssl.principal.mapping.rules", Text, "DEFAULT",
+        "Rules that map a certificate's subject to a user name: `RULE:pattern/replacement/[LU]` or `DEFAULT`. The \
+         first match applies.";
+    "ssl.enabled.protocols", List, "TLSv1.2,TLSv1.3", "The enabled TLS versions. Older ones are never used.";
+    "ssl.cipher.suites", List, "", "The enabled cipher suites. Empty enables all that are supported.";
+    "ssl.endpoint.identification.algorithm", Text, "https",
+        "If empty, a node does not check the host name in the certificate of a node that it connects to.";
+    "ssl.protocol", Text, "TLSv1.3", JAVA_ONLY;
+    "ssl.provider", Text, Null, JAVA_ONLY;
+    "ssl.engine.factory.class", Text, Null, BUILT_IN_CLASS;
+    "security.providers", Text, Null, "Must be empty: Java classes cannot be loaded.";
+    "ssl.keymanager.algorithm", Text, "SunX509", JAVA_ONLY;
+    "ssl.trustmanager.algorithm", Text, "PKIX", JAVA_ONLY;
+    "ssl.secure.random.implementation", Text, Null, JAVA_ONLY;
+    "ssl.allow.dn.changes", Boolean, "false", FILES_RELOAD;
+    "ssl.allow.san.changes", Boolean, "false", FILES_RELOAD;
+    "principal.builder.class", Text, Null,
+        "Only Kafka's `DefaultKafkaPrincipalBuilder` is accepted. Use `ssl.principal.mapping.rules` to map names.";
+
+    "sasl.enabled.mechanisms", List, "SCRAM-SHA-256,SCRAM-SHA-512",
+        "The enabled SASL mechanisms, out of `SCRAM-SHA-256`, `SCRAM-SHA-512`, `PLAIN` and `OAUTHBEARER`.";
+    "sasl.jaas.config", Password, Null,
+        "The JAAS login module of a mechanism. For PLAIN, its `user_NAME=\"password\"` options define users.";
+    "sasl.jaas.file", Text, Null,
+        "A JAAS file whose `KafkaServer` section is used if `sasl.jaas.config` is unset. Kuorum only.";
+    "sasl.server.callback.handler.class", Text, Null, BUILT_IN_CLASS;
+    "sasl.oauthbearer.jwt.validator.class", Text, Null, BUILT_IN_CLASS;
+    "connections.max.reauth.ms", long(0), "0",
+        "How often a SASL client must re-authenticate; 0 for never. A token's expiry always applies.";
+    "sasl.oauthbearer.jwks.endpoint.url", Text, Null,
+        "The token issuer's public keys: an `https:` or `file:` URL, or `http:` on loopback. Required for OAUTHBEARER.";
+    "sasl.oauthbearer.jwks.endpoint.refresh.ms", long(1), "3600000", "How often the issuer's keys are reloaded.";
+    "sasl.oauthbearer.expected.issuer", Text, Null, "The `iss` claim that tokens must have. Required for OAUTHBEARER.";
+    "sasl.oauthbearer.expected.audience", List, Null,
+        "A token's `aud` claim must contain one of these. Required for OAUTHBEARER.";
+    "sasl.oauthbearer.sub.claim.name", Text, "sub", "The claim that holds the user name.";
+    "sasl.oauthbearer.clock.skew.seconds", int(0), "30", "The tolerance when a token's validity period is checked.";
+    "sasl.oauthbearer.scope.claim.name", Text, "scope", "No effect: permissions come from ACLs, not from scopes.";
+    "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", long(0), "100", JWKS_RETRY;
+    "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", long(0), "10000", JWKS_RETRY;
+
+    "sasl.mechanism.inter.broker.protocol", Text, Null,
+        "Rejected if the inter-broker listener uses SASL: nodes authenticate to each other with certificates.";
+    "sasl.mechanism.controller.protocol", Text, Null, NO_LOGIN;
+    "sasl.kerberos.service.name", Text, Null, "No effect: Kerberos is not supported.";
+    "sasl.oauthbearer.token.endpoint.url", Text, Null, NO_LOGIN;
+    "sasl.client.callback.handler.class", Text, Null, BUILT_IN_CLASS;
+    "sasl.login.class", Text, Null, BUILT_IN_CLASS;
+    "sasl.login.callback.handler.class", Text, Null, BUILT_IN_CLASS;
+    "sasl.login.connect.timeout.ms", int(0), Null, NO_LOGIN;
+    "sasl.login.read.timeout.ms", int(0), Null, NO_LOGIN;
+    "sasl.login.retry.backoff.ms", long(0), "100", NO_LOGIN;
+    "sasl.login.retry.backoff.max.ms", long(0), "10000", NO_LOGIN;
+    "sasl.login.refresh.window.factor", Double { min: 0.0, max: 1.0 }, "0.8", NO_LOGIN;
+    "sasl.login.refresh.window.jitter", Double { min: 0.0, max: 1.0 }, "0.05", NO_LOGIN;
+    "sasl.login.refresh.min.period.seconds", Short { min: 0 }, "60", NO_LOGIN;
+    "sasl.login.refresh.buffer.seconds", Short { min: 0 }, "300", NO_LOGIN;
+};
+
+/// Rejects Java classes and store types that are not supported, even if no listener uses them.
+pub(super) fn check_supported(name: &str, key: &ConfigKey, value: &str) -> Result<(), ConfigError> {
+    let names_implementation = [".class", ".type", ".providers"]
+        .iter()
+        .any(|end| key.name.ends_with(end));
+    if !names_implementation || !settings::is_security_key(key.name) {
+        return Ok(());
+    }
+    settings::check_key(key.name, value)
+        .map_err(|error| ConfigError::new(name, format!("{name}: {}", error.reason)))
+}

@@ -1,0 +1,119 @@
+//! Config providers (KIP-297): `${file:PATH:KEY}`, `${directory:PATH:FILE}` and `${env:NAME}`.
+//!
+//! Invariant: only values of a node's own file are substituted. Otherwise a request could read the
+//! node's files.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+use kuorum_protocol::text;
+use kuorum_security::{Secret, SecretBytes, settings};
+
+use super::error::ConfigError;
+use super::properties::RawConfig;
+
+/// Something outside the config file that the file refers to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum External<'a> {
+    File(&'a Path),
+    /// An environment variable.
+    Env(&'a str),
+}
+
+/// Reads an [`External`]. This crate does no IO, so the program supplies it.
+pub type ReadExternal<'a> = &'a dyn Fn(External<'_>) -> io::Result<Vec<u8>>;
+
+/// The prefix of the keys that declare providers.
+pub(super) const PREFIX: &str = "config.providers.";
+
+#[derive(Clone, Copy, Debug)]
+enum Provider {
+    File,
+    Directory,
+    Env,
+}
+
+/// The providers by name.
+pub(super) struct Providers<'a> {
+    names: BTreeMap<&'a str, Provider>,
+    read: ReadExternal<'a>,
+}
+
+impl<'a> Providers<'a> {
+    /// Returns the built-in providers under their usual names and under those that `raw` declares.
+    pub fn new(
+        raw: &'a RawConfig,
+        read: ReadExternal<'a>,
+        problems: &mut Vec<ConfigError>,
+    ) -> Self {
+        let mut names = BTreeMap::from([
+            ("file", Provider::File),
+            ("directory", Provider::Directory),
+            ("env", Provider::Env),
+        ]);
+        for (key, class) in raw.iter() {
+            let name = key.strip_prefix(PREFIX);
+            let Some(name) = name.and_then(|name| name.strip_suffix(".class")) else {
+                continue;
+            };
+            let provider = match class
+                .trim()
+                .strip_prefix("org.apache.kafka.common.config.provider.")
+            {
+                Some("FileConfigProvider") => Provider::File,
+                Some("DirectoryConfigProvider") => Provider::Directory,
+                Some("EnvVarConfigProvider") => Provider::Env,
+                _ => {
+                    let message = format!(
+                        "{key}: Java classes cannot be loaded; use Kafka's FileConfigProvider, \
+                         DirectoryConfigProvider or EnvVarConfigProvider"
+                    );
+                    problems.push(ConfigError::new(key, message));
+                    continue;
+                }
+            };
+            names.insert(name, provider);
+        }
+        Self { names, read }
+    }
+
+    /// Replaces the references in the value of `key`.
+    pub fn substitute(&self, key: &str, value: &str) -> Result<Secret, ConfigError> {
+        let lookup = |name: &str, path: Option<&str>, item: &str| self.lookup(name, path, item);
+        settings::substitute(value, &lookup)
+            .map(Secret::new)
+            .map_err(|why| ConfigError::new(key, format!("{key}: {why}")))
+    }
+
+    fn lookup(&self, name: &str, path: Option<&str>, item: &str) -> Result<Option<String>, String> {
+        let value = match (self.names.get(name), path) {
+            (None, _) => return Ok(None),
+            (Some(Provider::Env), _) => self.text(External::Env(item)),
+            (Some(Provider::Directory), Some(path)) => {
+                self.text(External::File(&Path::new(path).join(item)))
+            }
+            (Some(Provider::File), Some(path)) => {
+                let file = Secret::new(self.text(External::File(Path::new(path)))?);
+                let properties = RawConfig::parse(file.expose());
+                let value = properties.get(item).map(str::to_owned);
+                value.ok_or_else(|| format!("{path} has no readable key {item}"))
+            }
+            (Some(_), None) => Err(format!("write ${{{name}:PATH:KEY}}")),
+        };
+        value.map(Some)
+    }
+
+    /// Reads an external text, without its final line break.
+    pub fn text(&self, external: External<'_>) -> Result<String, String> {
+        let name = match external {
+            External::File(path) => path.display().to_string(),
+            External::Env(name) => format!("the environment variable {name}"),
+        };
+        let cannot_read = |error: &dyn std::fmt::Display| format!("cannot read {name}: {error}");
+        let bytes = SecretBytes::new((self.read)(external).map_err(|error| cannot_read(&error))?);
+        let bytes = text::strip_bom(bytes.expose()).map_err(|error| cannot_read(&error))?;
+        let text = String::from_utf8_lossy(bytes);
+        Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    }
+}

@@ -1,0 +1,206 @@
+//! Security settings of a whole node: authorization, node identity and the audit log.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use kuorum_security::{Principal, SecurityProtocol, TlsOptions};
+
+use super::key::Kind::{Boolean, Text};
+use super::key::{int, long};
+use super::listeners::{self, HTTP, ListenerConfig, PROTOCOL_MAP, Prefixed};
+use super::table::{FromValue, choice, settings};
+use super::values::Values;
+
+/// The names of Kafka's built-in authorizers. Each turns ACLs on.
+const AUTHORIZERS: [&str; 3] = [
+    "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "kafka.security.authorizer.AclAuthorizer",
+    "kafka.security.auth.SimpleAclAuthorizer",
+];
+
+/// What happens to a request that the ACLs do not allow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AuthorizerMode {
+    /// It is denied.
+    #[default]
+    Enforce,
+    /// It is allowed, and recorded in the audit log.
+    Audit,
+}
+
+choice!(AuthorizerMode { "enforce" => Enforce, "audit" => Audit });
+
+/// The TLS options for connecting to other nodes. `None` means plaintext.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeTls {
+    /// For `controller.listener`.
+    pub controllers: Option<TlsOptions>,
+    /// For the inter-broker listener.
+    pub brokers: Option<TlsOptions>,
+    /// For a broker's `http.listener`.
+    pub broker_http: Option<TlsOptions>,
+}
+
+settings! {
+    /// The security settings that brokers and controllers share.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct SecurityConfig: Process {
+        /// Set it to `org.apache.kafka.metadata.authorizer.StandardAuthorizer` to turn ACLs on.
+        authorizer_class: Option<String> = "authorizer.class.name", Text, Null;
+        /// `enforce` denies what the ACLs do not allow. `audit` allows it and records it in the audit
+        /// log. Kuorum only.
+        authorizer_mode: AuthorizerMode = "authorizer.mode", AuthorizerMode::KIND, "enforce";
+        /// The principals that bypass ACLs, separated by semicolons: `User:admin;User:CN=ops`.
+        super_users: BTreeSet<Principal> = "super.users", Text, Null;
+        /// Whether a resource that no ACL names is accessible to everyone.
+        allow_everyone_if_no_acl_found: bool = "allow.everyone.if.no.acl.found", Boolean, "false";
+        /// The principals of the brokers' and controllers' certificates, separated by semicolons. Only
+        /// these may replicate or join the quorum. Defaults to `super.users`. Kuorum only.
+        listed_node_principals: Option<BTreeSet<Principal>> = "node.principals", Text, Null;
+        /// Whether this node uses TLS to connect to other nodes' TLS listeners. Set it to `false`, with
+        /// `plaintext.allowed=true`, until every node accepts TLS. Kuorum only.
+        node_tls_dial: bool = "node.tls.dial", Boolean, "true";
+        /// Whether reading `/metrics` requires the permission Describe on the cluster. Kuorum only.
+        metrics_authentication: bool = "metrics.authentication", Boolean, "false";
+        /// How long an HTTP client may take to send a request's headers. Kuorum only.
+        http_header_timeout: Duration = "http.header.timeout.ms", int(1), "10000";
+    }
+    computed(values: &mut Values, data_dir: &Path, own_listener: &str) {
+        /// `None` if ACLs are off.
+        authorizer: Option<AuthorizerMode> = authorizer_class.as_ref().map(|_| authorizer_mode);
+        /// The principals whose certificates identify nodes.
+        node_principals: BTreeSet<Principal> = listed_node_principals.as_ref().unwrap_or(&super_users).clone();
+        node_tls: NodeTls = if node_tls_dial { NodeTls::read(values, own_listener) } else { NodeTls::default() };
+        /// `None` if the audit log is off.
+        audit: Option<AuditConfig> = Some(AuditConfig::read(values, data_dir)).filter(|audit| audit.enable);
+    }
+}
+
+settings! {
+    /// The file that records authentications and denied requests.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct AuditConfig: Process {
+        /// Whether authentications and denied requests are written to the audit log. Kuorum only.
+        enable: bool = "audit.log.enable", Boolean, "true";
+        /// The audit log, with one JSON object per line. Defaults to `audit.jsonl` in the first of
+        /// `log.dirs`, or in `metadata.log.dir`. Each process needs its own file. Kuorum only.
+        configured_file: Option<PathBuf> = "audit.log.file", Text, Null;
+        /// The size at which the audit log is rotated. Kuorum only.
+        max_bytes: u64 = "audit.log.max.bytes", long(4096), "67108864";
+        /// The number of audit log files to keep, including the current one. Kuorum only.
+        max_files: usize = "audit.log.max.files", int(1), "8";
+        /// Identical audit records within this time are written once, with a count. Kuorum only.
+        fold_window: Duration = "audit.log.repeat.window.ms", int(1), "60000";
+    }
+    computed(values: &mut Values, data_dir: &Path) {
+        file: PathBuf = configured_file.clone().unwrap_or_else(|| data_dir.join("audit.jsonl"));
+    }
+}
+
+impl FromValue for BTreeSet<Principal> {
+    fn from_value(name: &str, text: &str) -> Result<Self, String> {
+        // A subject contains commas, so a comma-separated list would pass for one long principal.
+        if text.replace(' ', "").contains(",User:") {
+            return Err(format!("{name}: separate principals with `;`, not `,`"));
+        }
+        let items = text.split(';').map(str::trim).filter(|it| !it.is_empty());
+        let parse = |item: &str| {
+            let invalid = |_| format!("{name}: `{item}` is not a principal; write User:NAME");
+            item.parse().map_err(invalid)
+        };
+        items.map(parse).collect()
+    }
+}
+
+impl NodeTls {
+    /// Each target uses the TLS settings of its listener. If those have no key store, it uses the
+    /// settings of `own_listener`, this node's listener for other nodes.
+    fn read(values: &mut Values, own_listener: &str) -> Self {
+        let names = [
+            listeners::controller_name(values),
+            listeners::inter_broker_name(values),
+            HTTP.to_owned(),
+        ];
+        let [controllers, brokers, broker_http] = names.map(|name| {
+            if !listeners::protocol(values, &name).uses_tls() {
+                return None;
+            }
+            let candidates = [name.as_str(), own_listener].into_iter();
+            let found = candidates
+                .map(|listener| Prefixed::new(values, listener).dial_options())
+                .find(|options| options.key_store.is_some());
+            // An earlier problem may be the reason why the key store is missing.
+            if found.is_none() && values.problems.is_empty() {
+                let key = "ssl.keystore.location";
+                let message =
+                    format!("{key} is missing: this node needs a certificate to connect to {name}");
+                values.reject(key, message);
+            }
+            found
+        });
+        Self {
+            controllers,
+            brokers,
+            broker_http,
+        }
+    }
+}
+
+impl SecurityConfig {
+    /// Checks the rules that involve several keys. `node_listeners` are the listeners that other
+    /// nodes connect to, and `metrics` is the one that serves `/metrics`.
+    pub(super) fn check<'a>(
+        &self,
+        values: &mut Values,
+        node_listeners: impl Iterator<Item = &'a ListenerConfig>,
+        metrics: &ListenerConfig,
+    ) {
+        let key = "authorizer.class.name";
+        let class = self.authorizer_class.as_deref();
+        values.require(
+            class.is_none_or(|class| AUTHORIZERS.contains(&class)),
+            &[key],
+            format!(
+                "{key}: Java classes cannot be loaded; use {}",
+                AUTHORIZERS[0]
+            ),
+        );
+        values.require(
+            class.is_some() || values.explicit("authorizer.mode").is_none(),
+            &["authorizer.mode", key],
+            format!(
+                "authorizer.mode has no effect unless ACLs are on; set {key}={}",
+                AUTHORIZERS[0]
+            ),
+        );
+        values.require(
+            !self.metrics_authentication || metrics.security.protocol != SecurityProtocol::Plaintext,
+            &["metrics.authentication", PROTOCOL_MAP],
+            format!(
+                "metrics.authentication needs a listener that authenticates; map {} to SSL or SASL_SSL in \
+                 {PROTOCOL_MAP}",
+                metrics.name
+            ),
+        );
+        for listener in node_listeners.filter(|it| it.security.protocol.uses_tls()) {
+            let name = &listener.name;
+            values.require(
+                !self.node_principals.is_empty(),
+                &["node.principals", "super.users"],
+                format!(
+                    "node.principals is missing: {name} uses TLS, so list the principals of all nodes' \
+                     certificates, as in User:CN=node-1;User:CN=node-2"
+                ),
+            );
+            values.require(
+                self.node_tls_dial || listener.plaintext_allowed,
+                &["node.tls.dial", "plaintext.allowed"],
+                format!(
+                    "node.tls.dial=false makes nodes connect in plaintext, which {name} rejects; set \
+                     plaintext.allowed=true, or remove node.tls.dial"
+                ),
+            );
+        }
+    }
+}
