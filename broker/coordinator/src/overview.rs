@@ -194,11 +194,11 @@ mod tests {
         let rows: [(usize, Ages, Option<Stuck>); 11] = [
             (2, [Some(9), Some(9), Some(9), None], reads_nothing(9)),
             (2, [Some(7), Some(60), Some(9), None], reads_nothing(7)),
-            // Somebody has committed of late, the members are new, the record is.
+            // A recent commit, a recent state change, and a recent record.
             (2, [Some(1), Some(9), Some(9), None], None),
             (2, [Some(9), Some(1), Some(9), None], None),
             (2, [Some(9), Some(9), Some(1), None], None),
-            // All is read; nothing was ever committed; nobody is there.
+            // No lag, no commit so far, and no members.
             (2, [Some(9), Some(9), None, None], None),
             (2, [None, Some(9), Some(9), None], None),
             (0, [Some(9), Some(9), Some(9), None], None),

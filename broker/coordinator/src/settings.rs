@@ -189,7 +189,8 @@ mod tests {
         let seconds = Duration::from_secs;
         let mut settings = Settings::default();
         settings.consumer.session_timeouts = seconds(4)..=seconds(60);
-        // Session timeout and heartbeat interval as set, the refusal, and both as applied.
+        // The configured session timeout and heartbeat interval, the expected error, and the two
+        // effective values.
         for (session, heartbeat, refusal, applied) in [
             (None, None, None, (45, 5)),
             (Some(60), Some(15), None, (60, 15)),

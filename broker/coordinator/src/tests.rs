@@ -1,4 +1,4 @@
-//! Groups as stories: members speak, time passes, records are committed or not.
+//! Scenario tests of groups: members send requests, time passes, and writes commit or fail.
 
 mod classic;
 mod clients;

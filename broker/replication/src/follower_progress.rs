@@ -151,8 +151,8 @@ mod tests {
         Monotonic(Duration::from_secs(seconds))
     }
 
-    /// Rows: fetches as (second, from, leader end before the read), then the second asked about
-    /// with the leader's end.
+    /// Each row has fetches as (second, fetch offset, leader end before the read), then the second
+    /// and leader end of the check.
     #[test]
     fn caught_up_rows() {
         type Row = (&'static str, &'static [(u64, i64, i64)], (u64, i64), bool);

@@ -1,4 +1,4 @@
-//! What a batch costs at the log: appended into the page cache, appended and flushed, read back.
+//! Measures the cost per batch of appending to the page cache, appending with a flush, and reading.
 
 use std::hint::black_box;
 use std::time::Duration;

@@ -252,8 +252,8 @@ mod tests {
 
     #[test]
     fn a_consumer_that_is_started_and_closed_again_is_no_trouble() {
-        // How many others are in the group, how often one comes and goes, and whether that looks
-        // like trouble.
+        // (the number of other members, how often one member joins and leaves, whether that is
+        // suspicious)
         for (others, times, is_trouble) in [(0, 4, false), (3, 9, false), (0, 10, true)] {
             let mut rebalances = Rebalances::default();
             for _ in 0..times {

@@ -135,7 +135,7 @@ fn a_leave_that_removes_nobody_begins_no_rebalance() {
     }
 }
 
-/// The fencing table: who asks for what in a stable group of generation g.
+/// Checks which requests are fenced in a stable group of generation g.
 #[test]
 fn who_is_not_of_the_generation_is_refused() {
     let mut world = World::new();
@@ -307,7 +307,7 @@ fn who_waits_when_leadership_ends_is_sent_to_the_next_coordinator() {
     assert_eq!(world.committed(), None, "its record was not in the log");
 }
 
-/// Over which connection a member has committed is in no log.
+/// The connection on which a member committed is not persisted.
 #[test]
 fn a_member_tells_a_new_coordinator_twice_that_it_goes_back() {
     let refused = Err(ErrorCode::RequestTimedOut);
@@ -327,7 +327,8 @@ fn a_member_tells_a_new_coordinator_twice_that_it_goes_back() {
     }
 }
 
-/// A coordinator that stood still finds the commits of connections that their clients gave up.
+/// After a pause, the coordinator receives commits from connections that their clients have
+/// abandoned.
 #[test]
 fn a_connection_that_a_member_gave_up_cannot_take_the_group_back() {
     let mut world = World::new();
@@ -354,7 +355,7 @@ fn a_connection_that_a_member_gave_up_cannot_take_the_group_back() {
         assert_eq!(outcome, expected, "{who:?} commits {offset}");
     }
 
-    // Until the next generation begins, the partitions are still its own.
+    // The member owns its partitions until the next generation begins.
     let rejoins = Join {
         member_id: ids[0].clone(),
         ..member("m0")

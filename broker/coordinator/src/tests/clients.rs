@@ -1,4 +1,4 @@
-//! Consumers of topic `t` in both protocols, which react to answers as the Java client does.
+//! Consumers of topic `t` in both protocols, which handle responses as the Java client does.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -41,13 +41,13 @@ pub struct Client {
     pub member_id: String,
     /// Its member epoch or generation.
     pub epoch: i32,
-    /// What it reads.
+    /// The partitions that it consumes.
     pub owned: BTreeSet<i32>,
     /// How often it was fenced, and so lost its partitions without a chance to commit.
     pub fenced: usize,
-    /// What it was told to read.
+    /// Its latest assignment.
     told: BTreeSet<i32>,
-    /// The last answer did not come: it says everything again.
+    /// The last response was lost, so the next heartbeat includes every field.
     unsure: bool,
     next: Next,
     protocol: Option<String>,
@@ -84,7 +84,8 @@ impl Client {
         }
     }
 
-    /// Sends its next request, or takes the answer that it waits for. `unique` is for a new id.
+    /// Sends its next request, or handles the pending response. `unique` is used for a new member
+    /// id.
     pub fn step(&mut self, world: &mut World, unique: String, is_heard: bool) {
         match self.style {
             Style::Consumer => self.consumer_step(world, unique, is_heard),
@@ -92,14 +93,14 @@ impl Client {
         }
     }
 
-    /// Stops reading what it has to revoke, and begins to read what it was given.
+    /// Releases its revoked partitions and starts consuming the newly assigned ones.
     pub fn settle(&mut self) {
         if self.style == Style::Consumer {
             self.owned = self.told.clone();
         }
     }
 
-    /// Closes in good order.
+    /// Closes the consumer cleanly.
     pub fn close(&self, world: &mut World) {
         let epoch = match (self.style, &self.instance_id) {
             _ if self.member_id.is_empty() => return,
@@ -196,7 +197,7 @@ impl Client {
         })
     }
 
-    /// A leader assigns in turn, and holds back what another member still owns.
+    /// A leader assigns round-robin, and withholds partitions that another member still owns.
     fn sync(&mut self, world: &mut World, joined: Joined) -> u32 {
         let members = joined.members.iter().filter(|_| !joined.skip_assignment);
         let claims: Vec<_> = members

@@ -1,4 +1,4 @@
-//! Who may commit and fetch offsets. The expected values are the answers of Kafka 4.4.
+//! Tests who may commit and fetch offsets. The expected values are the responses of Kafka 4.4.
 
 use kuorum_protocol::error_code::ErrorCode::{
     self, FencedInstanceId as Fenced, GroupIdNotFound as NotFound, IllegalGeneration as Illegal,
@@ -11,7 +11,7 @@ use super::world::{GROUP, World, member, sync, who};
 use crate::group::consumer::{LEAVES, LEAVES_FOR_A_MOMENT};
 use crate::{Committer, Effects, Heartbeat, Join};
 
-/// The member id, instance id and generation of a request, and the answers to OffsetCommit v8,
+/// The member id, instance id and generation of a request, and the responses to OffsetCommit v8,
 /// OffsetCommit v9, TxnOffsetCommit and OffsetFetch v9.
 type Row<'a> = (&'a str, Option<&'a str>, i32, [ErrorCode; 4]);
 

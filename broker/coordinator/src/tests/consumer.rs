@@ -102,7 +102,7 @@ fn a_partition_moves_only_when_it_was_given_back() {
     assert_eq!(world.shard.describe(GROUP).unwrap().state, State::Stable);
 }
 
-/// The fencing table: who says what in a group in which `a` stands in epoch e.
+/// Checks which heartbeats are fenced in a group where member `a` has epoch e.
 #[test]
 fn who_may_not_speak_is_told_why() {
     let (mut world, topic) = world();
@@ -254,7 +254,7 @@ fn a_member_that_did_not_hear_of_its_epoch_is_told_again() {
     let too_much = has(&a, of(topic, 0..4));
     assert_eq!(world.stand(too_much), Err(ErrorCode::FencedMemberEpoch));
     assert!(world.stand(stays(&b)).is_ok());
-    // It gives everything up and joins again; its id stays the same.
+    // The member releases all partitions and rejoins with the same id.
     let back = world.stand(joins("a")).unwrap();
     assert_eq!(back.epoch, lost.epoch);
     assert_eq!(back.assignment.unwrap()[&topic].len(), 2);
@@ -272,7 +272,7 @@ fn who_is_silent_or_keeps_what_it_should_give_back_is_replaced() {
     let all = world.shard.describe_consumer(GROUP).unwrap().members;
     assert_eq!((all.len(), &all[0].assigned), (1, &of(topic, 0..4)));
 
-    // It beats on but never gives back what it is asked for.
+    // The member keeps sending heartbeats but never revokes its partitions.
     let mut c = world.stand(joins("c")).unwrap();
     b = world.stand(stays(&b)).unwrap();
     for _ in 0..59 {
@@ -524,7 +524,7 @@ fn an_empty_group_and_its_offsets_expire_after_the_retention() {
     assert!(world.shard.is_empty());
 }
 
-/// Who reads which topics, and how many partitions each is given.
+/// The members' subscriptions, and how many partitions each is assigned.
 #[test]
 fn assignors_share_everything_out_and_evenly() {
     let topic = |n: u128| TopicId(uuid::Uuid::from_u128(n));

@@ -1,6 +1,6 @@
-//! Members of KIP-848, alone and with classic members, in every short order of events and in long
-//! orders from seeds: answers are lost, members die, give back late or never, change their
-//! protocol, topics grow, the coordinator moves. The real shard is driven.
+//! Runs the real shard with KIP-848 members, alone and with classic members, through every short
+//! sequence of events and through long seeded ones. Responses are lost, members crash, revoke late
+//! or never, or change protocol, topics grow, and the coordinator fails over.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use crate::{Commit, Kind, State};
 /// What can happen next.
 #[derive(Clone, Copy, Debug)]
 pub enum Event {
-    /// A member is heard of, and hears the answer.
+    /// A member sends a request and receives the response.
     Beat(usize),
-    /// A member is heard of, and its answer is lost.
+    /// A member sends a request, and the response is lost.
     Unheard(usize),
-    /// A member stops reading what it has to give back, and begins to read what it was given.
+    /// A member releases its revoked partitions and starts consuming the newly assigned ones.
     Settle(usize),
-    /// A member dies without a word.
+    /// A member crashes without leaving the group.
     Die(usize),
     /// A member leaves.
     Leave(usize),
@@ -26,7 +26,7 @@ pub enum Event {
     Restart(usize, Style),
     /// Another broker takes over.
     FailOver,
-    /// Longer than a session passes.
+    /// More than a session timeout passes.
     Wait,
     /// A topic has one more partition.
     Grow,
@@ -100,7 +100,7 @@ impl Run {
         })
     }
 
-    /// Each partition by the number of those who read it and whose commits are taken.
+    /// For each partition, the number of members that consume it and whose commits are accepted.
     fn owners(&self) -> BTreeMap<i32, usize> {
         let mut owners = BTreeMap::new();
         for client in &self.clients {
@@ -118,7 +118,7 @@ impl Run {
         assert_eq!(shared, None, "read by two after {events:?}");
     }
 
-    /// Everybody takes a step without a fault.
+    /// Every client takes one step without a fault.
     pub fn round(&mut self, events: &[Event]) {
         for n in 0..self.clients.len() {
             self.step(Event::Beat(n));
@@ -127,7 +127,8 @@ impl Run {
         }
     }
 
-    /// Whether the group has these clients only, is of the right protocol, and reads everything.
+    /// Whether the group has exactly these clients, uses the right protocol, and consumes every
+    /// partition.
     pub fn has_converged(&self) -> bool {
         let is_classic = |client: &Client| client.style != Style::Consumer;
         let kind = match self.clients.iter().all(is_classic) {
@@ -144,7 +145,7 @@ impl Run {
         })
     }
 
-    /// Everybody goes on without a fault: in the end each partition is read once.
+    /// Runs all clients without faults, until each partition has exactly one consumer.
     pub fn finish(&mut self, events: &[Event]) {
         for _ in 0..60 {
             self.round(events);

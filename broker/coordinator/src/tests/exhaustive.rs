@@ -1,5 +1,5 @@
-//! Every order of events of a small group: two members, commits that are held back, a failover.
-//! The real shard is driven, and after each step what must always hold is looked at.
+//! Runs the real shard through every order of events in a small group: two members, delayed writes
+//! and a failover. The invariants are checked after each step.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use crate::{Answer, Join};
 enum Event {
     /// The member does what a client would do now: joins, asks for its assignment, or commits.
     Act(usize),
-    /// The member dies without a word.
+    /// The member crashes without leaving the group.
     Leave(usize),
     /// The broker dies, and another replays the log.
     FailOver,
-    /// A session passes.
+    /// A session timeout passes.
     Wait,
 }
 
@@ -37,14 +37,14 @@ struct Client {
     /// Members of its generation, if it leads; the leader first.
     all: Vec<String>,
     waits: Option<u32>,
-    /// What it reads: told by the coordinator.
+    /// The assignment that it received from the coordinator.
     assigned: Option<Vec<u8>>,
 }
 
 struct Run {
     world: World,
     clients: [Client; 2],
-    /// Each assignment that was told: generation and its text.
+    /// Every assignment that was delivered, with its generation.
     told: Vec<(i32, Vec<u8>)>,
     next_offset: i64,
     committed: i64,
@@ -134,7 +134,7 @@ impl Run {
     }
 
     fn check(&self, events: &[Event]) {
-        // Each member's assignment is its own id, so that nobody else may ever hear it in the same
+        // Each member's assignment is its own id, so no other member may receive it in the same
         // generation.
         let distinct: BTreeSet<_> = self.told.iter().collect();
         for (generation, assignment) in &distinct {

@@ -25,7 +25,7 @@ fn group(styles: &[Style], are_static: bool) -> Run {
         clients.map(|(n, style)| Client::new(*style, are_static.then(|| format!("i{n}"))));
     let mut run = Run::new(clients.collect(), 6);
     run.finish(&[]);
-    // Everybody has synced, even those that got nothing new.
+    // Every member has synced, including those whose assignment is unchanged.
     (0..4).for_each(|_| run.round(&[]));
     run
 }
@@ -84,7 +84,8 @@ fn a_rolling_restart_moves_a_group_both_ways_and_fails_no_commit() {
                         assert_eq!(client.fenced, 0, "{case:?} {event:?}");
                         let mut owned = client.owned.iter();
                         let commits = owned.all(|partition| run.may_commit(client, *partition));
-                        // In a classic group a new generation begins before its members hear of it.
+                        // In a classic group, a new generation begins before its members learn of
+                        // it.
                         let is_classic = kind(&run.world) == Kind::Classic;
                         assert!(commits || is_classic, "{case:?} {event:?} {client:?}");
                     }
@@ -177,8 +178,8 @@ fn an_upgrade_tells_waiting_members_to_join_again() {
 fn the_policy_and_the_feature_level_decide_which_conversions_happen() {
     use MigrationPolicy::{Bidirectional, Disabled, Downgrade, Upgrade};
     use Obstacle::{FeatureLevel, Policy};
-    // What keeps KIP-848 members out of a classic group, what keeps classic members out of a
-    // KIP-848 group, and what that group is once its KIP-848 member has left.
+    // The error for a KIP-848 member that joins a classic group, the error for a classic member
+    // that joins a KIP-848 group, and that group's type after its KIP-848 member has left.
     for (policy, level_allows, upgrade, entry, after) in [
         (Bidirectional, true, None, None, Kind::Classic),
         (Upgrade, true, None, None, Kind::Consumer),
@@ -288,7 +289,7 @@ fn mixed() -> World {
 #[test]
 fn classic_requests_to_a_mixed_group_are_validated() {
     use ErrorCode::{FencedInstanceId, IllegalGeneration, RebalanceInProgress, UnknownMemberId};
-    // The answer to Heartbeat and SyncGroup, and to OffsetCommit v8.
+    // The response to Heartbeat and SyncGroup, and to OffsetCommit v8.
     for (id, instance, generation, expected, commit) in [
         ("one-c", None, 1, RebalanceInProgress, Ok(())),
         ("one-c", Some("one"), 1, RebalanceInProgress, Ok(())),

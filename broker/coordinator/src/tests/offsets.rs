@@ -30,7 +30,7 @@ fn what_is_committed_is_seen_when_it_is_in_the_log_and_survives_a_failover() {
     assert_eq!(world.shard.offset(GROUP, "t", 0).cloned(), before);
 }
 
-/// A broker that was replaced and does not know it may know less than its successor.
+/// A replaced coordinator that is unaware of it may have older offsets than its successor.
 #[test]
 fn who_begins_at_an_offset_hears_it_from_who_still_coordinates() {
     use ErrorCode::{CoordinatorNotAvailable, NotCoordinator, UnstableOffsetCommit};
@@ -39,9 +39,9 @@ fn who_begins_at_an_offset_hears_it_from_who_still_coordinates() {
     type Row = (bool, bool, Heard, Fate, Heard);
     const REPLACED: Fate = Err(NotCoordinator);
     const REFUSED: Fate = Err(CoordinatorNotAvailable);
-    // 5 is committed when somebody asks, and 7 is on its way. Whether a transaction has an offset,
-    // whether the answer is to be final, what is heard at once, what becomes of the writes, and
-    // what is heard then.
+    // Offset 5 is committed and 7 is being written when the fetch arrives. Columns: whether a
+    // transaction has an offset, whether stable offsets are required, the immediate response, the
+    // outcome of the writes, and the later response.
     let rows: [Row; 7] = [
         (false, false, Some(Ok(5)), Ok(()), None),
         (false, true, None, Ok(()), Some(Ok(7))),
@@ -244,11 +244,11 @@ fn offsets_are_deleted_of_topics_that_nobody_in_the_group_reads() {
     assert_eq!(world.committed(), None);
 }
 
-/// What the cluster does with the topic that was read, and what is left of the offset.
+/// Checks whether an offset survives the deletion or recreation of its topic.
 #[test]
 fn a_deleted_topic_leaves_no_offsets_whoever_looked_after_the_group() {
-    // Whether the offset says which topic it is of, whether the group's coordinator saw the
-    // deletion, the topic of that name now.
+    // Columns: whether the offset has a topic id, whether the coordinator saw the deletion, and the
+    // current topic of that name.
     for (says_topic, saw_it, now, expected) in [
         (true, true, None, None),
         (true, false, None, None),

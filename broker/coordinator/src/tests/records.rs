@@ -1,4 +1,4 @@
-//! The bytes of `__consumer_offsets`, held against those that Kafka 4.4 writes.
+//! Compares the records of `__consumer_offsets` with the bytes that Kafka 4.4 writes.
 
 use bytes::Bytes;
 use kuorum_protocol::{LeaderEpoch, Offset, Timestamp, TopicId};
@@ -9,7 +9,7 @@ use crate::records::consumer::{ClassicMetadata, ConsumerRecord, Current, MemberV
 use crate::{CommittedOffset, Protocol};
 
 const KEY: &[u8] = b"\0\x01\0\x01g\0\x01t\0\0\0\0";
-/// 42 in epoch 3, with a note, at 1234.
+/// Offset 42 in epoch 3, with metadata, committed at 1234.
 const NEW: &[u8] = b"\0\x04\0\0\0\0\0\0\0\x2a\0\0\0\x03\x05note\0\0\0\0\0\0\x04\xd2";
 const OLD: &[u8] = b"\0\x03\0\0\0\0\0\0\0\x2a\0\0\0\x03\0\x04note\0\0\0\0\0\0\x04\xd2";
 
@@ -110,7 +110,7 @@ fn a_classic_member_of_a_consumer_group_is_written_as_kafka_does() {
 
 #[test]
 fn an_offset_with_its_own_retention_is_written_in_version_1() {
-    // 42 with a note, committed at 1234, expiring at 1280.
+    // Offset 42 with metadata, committed at 1234 and expiring at 1280.
     let kafka = b"\0\x01\0\0\0\0\0\0\0\x2a\0\x04note\0\0\0\0\0\0\x04\xd2\0\0\0\0\0\0\x05\0";
     let with_id = [&kafka[..], &7_u128.to_be_bytes()].concat();
     for (value, topic_id) in [(&kafka[..], None), (&with_id, Some(7))] {

@@ -45,7 +45,7 @@ fn happen(world: &mut World, event: Event, offset: i64) {
     }
 }
 
-/// The place in the log of each record that counts or may come to count, and whether it counts.
+/// The log position of each committed or pending record, and whether it is committed.
 fn candidates(log: &[Logged]) -> Vec<(usize, bool)> {
     let ended = |producer: &ProducerId, from: usize| {
         log[from..].iter().find_map(|logged| match logged {
@@ -67,8 +67,8 @@ fn candidates(log: &[Logged]) -> Vec<(usize, bool)> {
     found.collect()
 }
 
-/// What the log says by itself: the last record that counts, and whether a later one may come to
-/// count.
+/// Derives the expected state from the log: the last committed record, and whether a later one is
+/// pending.
 fn said_by(log: &[Logged]) -> (Option<i64>, bool) {
     let candidates = candidates(log);
     let last = candidates.iter().rposition(|(_, counts)| *counts);
@@ -83,7 +83,7 @@ fn said_by(log: &[Logged]) -> (Option<i64>, bool) {
     (value, is_unstable)
 }
 
-/// The log after a compaction: of the records that count, the last is enough.
+/// Returns the log after compaction, which keeps only the last committed record.
 fn compact(log: &mut Vec<Logged>) {
     let candidates = candidates(log);
     let last = candidates.iter().rfind(|(_, counts)| *counts);
@@ -140,7 +140,7 @@ fn a_member_that_its_group_has_given_up_commits_in_no_transaction() {
         (of(&ids[0], -1), Some(ErrorCode::IllegalGeneration)),
         (of("gone", generation), Some(ErrorCode::UnknownMemberId)),
         (named("unknown"), Some(ErrorCode::UnknownMemberId)),
-        // A producer of an older client, which says nothing of the group.
+        // An older producer, which sends no group metadata.
         (of("", -1), None),
     ];
     for (who, refused) in rows {
@@ -148,8 +148,8 @@ fn a_member_that_its_group_has_given_up_commits_in_no_transaction() {
         let expected = refused.map_or(Ok(Answer::Done), Err);
         assert_eq!(world.outcome(asked), Some(expected), "{who:?}");
     }
-    // The next generation does not begin before everybody has joined: until then the partitions are
-    // theirs.
+    // The next generation begins only when every member has rejoined. Until then they own their
+    // partitions.
     world.join(member("late"));
     let during = world.stage(1, &of(&ids[0], generation), 6);
     assert_eq!(world.outcome(during), Some(Ok(Answer::Done)));
@@ -188,7 +188,7 @@ fn what_an_open_transaction_may_change_does_not_expire() {
     assert!(world.shard.groups.is_empty());
 }
 
-/// The topic of a name is deleted and made again while a transaction has an offset of the new one.
+/// A topic is deleted and recreated, while a transaction has an offset of the new topic.
 #[test]
 fn a_deleted_topic_takes_no_offset_of_its_successor_along() {
     let mut world = World::new();

@@ -1,4 +1,4 @@
-//! A shard with a log that commits at once unless it is told to hold back.
+//! A shard whose writes commit at once, unless the test holds them back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ impl Topics for Cluster {
 /// What is in the log.
 #[derive(Clone, Debug)]
 pub enum Logged {
-    /// A record, and whose transaction it is part of.
+    /// A record, and the producer whose transaction contains it.
     Record(Option<ProducerId>, Bytes, Option<Bytes>),
     /// The marker that ends a transaction.
     End(ProducerId, bool),
@@ -87,7 +87,7 @@ impl World {
         }
     }
 
-    /// Carries out what the shard asks for.
+    /// Executes the shard's effects.
     pub fn take(&mut self, fx: Effects<u32>) {
         let mut todo = vec![fx];
         while let Some(fx) = todo.pop() {
@@ -111,7 +111,7 @@ impl World {
         }
     }
 
-    /// Commits what was held back, or refuses it.
+    /// Commits or fails the writes that were held back.
     pub fn settle(&mut self, result: Result<(), ErrorCode>) {
         for write in self.held.take().unwrap_or_default() {
             let mut fx = Effects::default();
@@ -131,12 +131,12 @@ impl World {
         }
     }
 
-    /// Another broker takes over with what is in the log.
+    /// Fails over to a new shard, which replays the log.
     pub fn fail_over(&mut self) {
         self.fail_over_slowly(Duration::ZERO);
     }
 
-    /// The same, by one that reads the log for so long.
+    /// The same, with a replay that takes this long.
     pub fn fail_over_slowly(&mut self, long: Duration) {
         let mut shard = Shard::new(self.settings.clone(), self.now);
         for logged in &self.log {
@@ -182,7 +182,7 @@ impl World {
         token
     }
 
-    /// A member of KIP-848 says something; the token of its request.
+    /// Sends a KIP-848 heartbeat, and returns the request's token.
     pub fn beat(&mut self, beat: Heartbeat) -> u32 {
         let token = self.token();
         let mut fx = Effects::default();
@@ -193,7 +193,7 @@ impl World {
         token
     }
 
-    /// The same, if it is answered at once.
+    /// The same, for a heartbeat whose response is immediate.
     pub fn stand(&mut self, beat: Heartbeat) -> Result<Standing, ErrorCode> {
         let token = self.beat(beat);
         match self.outcome(token) {
@@ -203,12 +203,12 @@ impl World {
         }
     }
 
-    /// The shard hears of the topics as they are now.
+    /// Gives the shard the current topic metadata.
     pub fn learn(&mut self) {
         self.shard.learn(Arc::new(self.topics.clone()));
     }
 
-    /// A topic is made, or changed.
+    /// Creates or changes a topic.
     pub fn topic(&mut self, name: &str, id: u128, partitions: i32) -> TopicId {
         let id = TopicId(uuid::Uuid::from_u128(id));
         self.topics.0.insert(name.to_owned(), (id, partitions));
@@ -235,7 +235,7 @@ impl World {
         self.commit_all(who, vec![commit(offset)])
     }
 
-    /// Commits these partitions of topic `t`, and returns the answer.
+    /// Commits offsets for these partitions of topic `t`, and returns the response.
     pub fn commit_to(&mut self, who: &Committer, partitions: &[i32]) -> Result<(), ErrorCode> {
         let commits = partitions.iter().map(|partition| Commit {
             partition: *partition,
@@ -269,7 +269,7 @@ impl World {
         token
     }
 
-    /// Somebody wants to know how far the group has read.
+    /// Fetches the group's committed offsets.
     pub fn ask_offset(&mut self, stable: bool) -> u32 {
         let token = self.token();
         let mut fx = Effects::default();
@@ -284,7 +284,7 @@ impl World {
         token
     }
 
-    /// The marker of its transaction is committed.
+    /// Commits the marker of the producer's transaction.
     pub fn end(&mut self, producer: i64, committed: bool) {
         let producer = ProducerId(producer);
         self.log.push(Logged::End(producer, committed));
@@ -296,7 +296,7 @@ impl World {
         offset.map(|offset| offset.offset.0)
     }
 
-    /// What a request has heard, if it is over.
+    /// Returns a request's response, if it has completed.
     pub fn outcome(&mut self, token: u32) -> Option<Outcome> {
         let place = self.answers.iter().position(|(known, _)| *known == token)?;
         Some(self.answers.remove(place).1)
@@ -323,14 +323,15 @@ impl World {
         }
     }
 
-    /// A group of so many members, assigned: their ids, the leader first.
+    /// Creates a stable group of this many members. Returns their ids, with the leader first.
     pub fn stable(&mut self, count: usize) -> (i32, Vec<String>) {
         let tokens: Vec<_> = (0..count)
             .map(|n| self.join(member(&format!("m{n}"))))
             .collect();
         let mut joined = Vec::new();
         let mut waiting = tokens;
-        // The first completes alone when the delay is 0; it joins again as a client does.
+        // With a delay of 0, the first member completes a rebalance alone and then rejoins, as a
+        // client does.
         for _ in 0..=count {
             for token in std::mem::take(&mut waiting) {
                 match self.outcome(token) {
@@ -386,7 +387,7 @@ pub fn who(member: &str, generation: i32) -> Committer {
     }
 }
 
-/// What a consumer says that subscribes to topic `t`.
+/// Returns the metadata of a consumer that subscribes to topic `t`.
 pub fn subscription() -> Bytes {
     Bytes::from_static(b"\0\x01\0\0\0\x01\0\x01t\xff\xff\xff\xff")
 }
@@ -408,7 +409,7 @@ pub fn member(unique: &str) -> Join {
     }
 }
 
-/// What the leader or a follower asks: each member's assignment is its own id.
+/// Builds the SyncGroup request of a leader or a follower. Each member's assignment is its own id.
 pub fn sync(member: &str, generation: i32, all: &[String]) -> Sync {
     let leads = all.first().is_some_and(|leader| leader == member);
     let assignments = all.iter().filter(|_| leads);

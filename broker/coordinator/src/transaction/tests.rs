@@ -1,4 +1,5 @@
-//! Transactional ids as stories: producers ask, time passes, records are committed or not.
+//! Scenario tests of transactional ids: producers send requests, time passes, and writes commit or
+//! fail.
 
 mod records;
 mod rules;
@@ -57,7 +58,7 @@ fn end(producer: Producer, is_commit: bool, version: i16) -> Ask {
     })
 }
 
-/// A shard with a log that commits at once unless it is told to hold back.
+/// A shard whose writes commit at once, unless the test holds them back.
 struct World {
     shard: Shard<u32>,
     now: Now,
@@ -85,7 +86,7 @@ impl World {
         }
     }
 
-    /// With an id that is in this state.
+    /// Starts with a transactional id in this state.
     fn with(known: &Transaction) -> Self {
         let mut world = Self::new();
         world.log = vec![super::records::encode(ID, Some(known)).unwrap()];
@@ -116,7 +117,7 @@ impl World {
         fx
     }
 
-    /// Commits what was held back, or refuses it. What follows is held back too.
+    /// Commits or fails the writes that were held back. Later writes are held back too.
     fn settle(&mut self, result: Result<(), ErrorCode>) {
         for write in self.held.replace(Vec::new()).unwrap_or_default() {
             let fx = self.written(write, result);
@@ -124,7 +125,7 @@ impl World {
         }
     }
 
-    /// Returns the answer, if it is there already.
+    /// Returns the response, if there is one yet.
     fn ask(&mut self, ask: Ask) -> Option<Result<Answer, ErrorCode>> {
         let token = self.ask_later(ask);
         self.answer(token)
@@ -143,7 +144,7 @@ impl World {
         found.map(|(_, answer)| *answer)
     }
 
-    /// The shard that was there before is asked nothing more.
+    /// The previous shard receives no further requests.
     fn fail_over(&mut self) {
         let mut shard = Shard::new(Settings::default(), self.now);
         for (key, value) in &self.log {
@@ -168,7 +169,7 @@ impl World {
         self.shard.get(ID).expect("the id is known")
     }
 
-    /// The outcomes that partitions were to hear since this was last asked.
+    /// Returns the markers that were requested since the last call.
     fn markers(&mut self) -> Vec<Markers> {
         let events = std::mem::take(&mut self.events).into_iter();
         let markers = events.filter_map(|event| match event {
@@ -178,7 +179,7 @@ impl World {
         markers.collect()
     }
 
-    /// The producers that were cut off.
+    /// The producers that were fenced.
     fn fenced(&self) -> Vec<(Producer, Why)> {
         let events = self.events.iter();
         let fenced = events.filter_map(|event| match event {
@@ -188,7 +189,7 @@ impl World {
         fenced.collect()
     }
 
-    /// The partition takes the outcome.
+    /// The partition writes the marker.
     fn mark(&mut self, producer: Producer, topic: &str, partition: i32) {
         let mut fx = Effects::default();
         let which = (topic, partition);

@@ -1,4 +1,5 @@
-//! Where a follower cuts, as rows over two histories; and which answers it does not listen to.
+//! Tests where a follower truncates, given its own and its leader's epochs, and which responses it
+//! ignores.
 
 use super::*;
 
@@ -54,7 +55,8 @@ fn step(follower: &Follower, log: &History) -> FollowerStep {
     follower.next_step(&log.view(), Durability::Flushed, Monotonic::default())
 }
 
-/// Runs the questions and answers until the follower fetches; returns how many questions that took.
+/// Exchanges OffsetsForLeaderEpoch requests until the follower fetches. Returns the number of
+/// requests.
 fn reconcile(follower: &mut Follower, own: &mut History, leader: &History) -> usize {
     for questions in 0..20 {
         match step(follower, own) {
@@ -246,10 +248,10 @@ fn a_divergence_in_a_fetch_sends_back_to_truncating() {
     assert_eq!(own.end, 10);
 }
 
-/// What was deleted here may be of the same history as the leader's, or of another.
+/// The records that the follower has deleted may or may not match the leader's history.
 #[test]
 fn a_log_of_which_nothing_is_left_begins_anew_after_an_unclean_election() {
-    // (own epochs, end), where it begins, last unclean election, the leader's answer => cut
+    // (own epochs, end), log start, last unclean election, the leader's response => truncation
     let rows = [
         (
             &[(5, 50)][..],
@@ -323,15 +325,15 @@ fn a_log_that_begins_beyond_its_leaders_end_begins_anew() {
 #[test]
 fn an_empty_log_that_was_begun_for_another_leader_begins_at_the_beginning() {
     /// The log's epochs, end and start; the last unclean epoch; whether the replica is counted on;
-    /// what is to be done.
+    /// the expected truncation.
     type Row = (&'static [(i32, i64)], i64, i64, Option<i32>, bool, Cut);
     let rows: [Row; 6] = [
         (&[], 50, 50, Some(2), false, Cut::Restart(Offset(0))),
         // It was complete under this history.
         (&[], 50, 50, Some(2), true, Cut::None),
-        // Where a log begins is no question as long as no leader may lack what another had.
+        // Without an unclean election, the log start offset can be trusted.
         (&[], 50, 50, None, false, Cut::None),
-        // It can be compared.
+        // The log has epochs to compare with the leader's.
         (&[(1, 50)], 50, 50, Some(2), false, Cut::None),
         (&[(1, 50)], 60, 50, Some(2), false, Cut::None),
         (&[], 0, 0, Some(2), false, Cut::None),

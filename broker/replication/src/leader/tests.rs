@@ -1,5 +1,5 @@
-//! The leader's rules as rows, its dealings with the controllers as stories, and two properties
-//! under random events.
+//! Table tests of the leader's rules, scenarios of its ISR proposals, and two properties under
+//! random events.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -294,7 +294,7 @@ fn refused_fetches() {
     );
 }
 
-/// The reaction to each reply (KIP-497), told by a leader that proposed to let 3 in.
+/// Checks how a leader that proposed adding replica 3 handles each reply (KIP-497).
 #[test]
 fn reply_rows() {
     type Check = fn(&mut Leader, u64) -> bool;
@@ -392,7 +392,7 @@ fn metadata_settles_what_a_lost_reply_left_open() {
     );
 }
 
-/// Without new traffic, the high watermark moves when the silent follower is out.
+/// Without new traffic, the high watermark advances once the unresponsive follower leaves the ISR.
 #[test]
 fn a_shrink_lets_the_high_watermark_go_on() {
     let mut leader = leader(&[1, 2, 3], 2);
@@ -426,7 +426,7 @@ fn a_shrink_lets_the_high_watermark_go_on() {
     assert_eq!(leader.high_watermark(), Offset(20));
 }
 
-/// Nothing is written, followers come by now and then, nobody leaves.
+/// In an idle partition, followers that fetch occasionally stay in the ISR.
 #[test]
 fn idle_followers_stay() {
     let mut leader = leader(&[1, 2, 3], 2);
@@ -569,8 +569,8 @@ fn the_lag_is_the_configured_one() {
     assert_eq!(Terms::default().replica_lag_time_max, LAG);
 }
 
-/// Replicas that come are followed from their first fetch on, and those that leave count until they
-/// have left; what must be in sync is held against what there will be.
+/// Added replicas are tracked from their first fetch, and removed ones count until they have left.
+/// The minimum ISR is capped by the target replication factor.
 #[test]
 fn the_replica_set_changes_under_a_leader_that_stays() {
     const F4: BrokerId = BrokerId(4);
@@ -585,7 +585,7 @@ fn the_replica_set_changes_under_a_leader_that_stays() {
     assert_eq!(refused, Err(FetchRefused::NotAReplica));
     assert_eq!(leader.min_isr(), 3);
 
-    // From three to two: 4 comes, 2 and 3 leave.
+    // From three replicas to two: 4 is added, and 2 and 3 are removed.
     let mut moving = assignment(&[1, 2, 3], 8);
     moving.replicas = vec![ME, F4, F2, F3];
     moving.removing = brokers(&[2, 3]);
@@ -610,8 +610,8 @@ fn the_replica_set_changes_under_a_leader_that_stays() {
     assert_eq!(proposal.partition_epoch, PartitionEpoch(8));
     assert_eq!(proposal.new_isr.len(), 4);
 
-    // The end of the move raises the leader epoch, which the answer tells: the metadata will say
-    // the rest.
+    // Completing the reassignment bumps the leader epoch. The reply reports that, and the metadata
+    // brings the details.
     let completed = IsrReply::Accepted {
         leader_epoch: LeaderEpoch(6),
         partition_epoch: PartitionEpoch(9),
@@ -623,8 +623,8 @@ fn the_replica_set_changes_under_a_leader_that_stays() {
     assert_eq!(leader.isr().maximal(), brokers(&[1, 2, 3, 4]));
 }
 
-/// The answer to a proposal tells of a partition epoch before the metadata does; what else the
-/// metadata says of that epoch counts all the same.
+/// The reply to a proposal delivers a partition epoch before the metadata does. The other changes
+/// in that epoch's metadata must still be applied.
 #[test]
 fn an_answer_that_is_faster_than_the_metadata_hides_no_replica() {
     let mut leader = leader(&[1, 2], 1);
@@ -639,8 +639,8 @@ fn an_answer_that_is_faster_than_the_metadata_hides_no_replica() {
     assert!(leader.followers().any(|(broker, _)| broker == BrokerId(4)));
 }
 
-/// The controllers know of a higher minimum before this leader does, and let its ISR shrink under
-/// it: who left may be elected, so nothing may become visible that it does not have.
+/// The controller learns of a higher minimum ISR before this leader, and lets the ISR shrink below
+/// it. The removed replica may be elected, so records that it lacks must not become visible.
 #[test]
 fn the_high_watermark_waits_while_somebody_else_may_lead() {
     let mut leader = leader(&[1, 2], 1);
@@ -663,7 +663,7 @@ fn the_high_watermark_waits_while_somebody_else_may_lead() {
         "2 may be elected and lacks this"
     );
     assert_eq!(leader.completion(Offset(20)), None);
-    // The new minimum arrives, and is taken back: only the second says that 2 is out.
+    // The new minimum arrives and is reverted. Only the second update makes replica 2 ineligible.
     let _ = leader.set_terms(terms(2), at(42));
     let _ = leader.set_terms(terms(1), at(43));
     assert_eq!(leader.high_watermark(), Offset(10));
@@ -672,8 +672,8 @@ fn the_high_watermark_waits_while_somebody_else_may_lead() {
     assert_eq!(leader.high_watermark(), Offset(20));
 }
 
-/// KIP-704: after an unclean election the leader says that its log is in order before anybody
-/// joins.
+/// KIP-704: after an unclean election, the leader reports that it has recovered before any replica
+/// joins the ISR.
 #[test]
 fn recovered_is_said_before_anybody_joins() {
     let recovering = Assignment {
@@ -685,7 +685,7 @@ fn recovered_is_said_before_anybody_joins() {
         proposal.new_isr == [(ME, BrokerEpoch(101))]
             && proposal.leader_recovery_state == LeaderRecoveryState::Recovered
     };
-    // By itself, at the next tick.
+    // The leader proposes it unprompted, at the next tick.
     let mut leader = fresh();
     let proposal = leader.tick(at(1)).proposal.unwrap();
     assert!(is_declaration(&proposal));
@@ -693,7 +693,7 @@ fn recovered_is_said_before_anybody_joins() {
     let _ = leader.isr_decided(proposal.number, accepted(2, &[1]), at(1));
     assert_eq!(leader.tick(at(2)).proposal, None);
 
-    // A follower that is level comes second.
+    // A follower that has caught up joins only afterwards.
     let mut leader = fresh();
     let first = fetch(&mut leader, F2, 10, 1).proposal.unwrap();
     assert!(is_declaration(&first));
@@ -702,7 +702,7 @@ fn recovered_is_said_before_anybody_joins() {
     let second = fetch(&mut leader, F2, 10, 1).proposal.unwrap();
     assert_eq!(second.new_isr.len(), 2);
 
-    // Refused, it is said again after a while.
+    // A rejected proposal is retried after a backoff.
     let mut leader = fresh();
     let first = leader.tick(at(1)).proposal.unwrap();
     let _ = leader.isr_decided(first.number, IsrReply::NotApplied, at(1));

@@ -1,4 +1,4 @@
-//! What a power cut may take, what it may not, and that failures come as ordered.
+//! Tests which data a power cut may lose, and that injected faults occur as configured.
 
 use super::*;
 use crate::checkpoint::write_atomically;
@@ -23,7 +23,7 @@ impl Place {
         self.folder.path().join("chaos")
     }
 
-    /// The disk, as a process sees it that starts now.
+    /// Opens the directory as a newly started process would.
     fn dir(&self) -> ChaosDir {
         ChaosDir::watched(self.folder.path().join("data"), &self.home()).unwrap()
     }

@@ -16,12 +16,12 @@ use crate::log::{Known, Log};
 use crate::recovery::Recovery;
 use crate::sim_dir::SimDir;
 
-/// So long tombstones stay.
+/// How long tombstones are retained.
 const DELETE_RETENTION: i64 = 100;
-/// Room for more keys than there are.
+/// Enough memory for all keys.
 const PLENTY: usize = 1_000_000;
 
-/// What somebody makes of a log who keeps the last value of each key; `None` is a tombstone.
+/// The last value of each key, as a consumer would build it. `None` is a tombstone.
 type Table = BTreeMap<u8, Option<u8>>;
 /// A key and a value.
 type Record = (Option<u8>, Option<u8>);
@@ -74,7 +74,7 @@ fn append(log: &mut Log<SimDir>, batch: &[Record], producer: Option<(i64, i32)>,
     appended.expect("it is appended");
 }
 
-/// One record in a batch of its own, so many times.
+/// Appends the record repeatedly, each time in its own batch.
 fn fill(log: &mut Log<SimDir>, key: u8, times: u8) {
     for value in 0..times {
         append(log, &[(Some(key), Some(value))], None, 1);
@@ -82,8 +82,8 @@ fn fill(log: &mut Log<SimDir>, key: u8, times: u8) {
     flush(log);
 }
 
-/// The records that a consumer gets who goes on at `from`, with their offsets. It is never sent
-/// back, and no offset is without a batch.
+/// Returns the records and offsets that a consumer reads from `from` on. Checks that its position
+/// never moves back and that a batch covers every offset.
 fn read(log: &Log<SimDir>, from: Offset, until: Offset) -> Vec<(i64, Record)> {
     let (mut next, mut records) = (from, Vec::<(i64, Record)>::new());
     while next < until {
@@ -118,7 +118,7 @@ fn fold(records: impl IntoIterator<Item = Record>) -> Table {
         .collect()
 }
 
-/// What all of the log says now.
+/// Returns the last value of each key in the whole log.
 fn table(log: &Log<SimDir>) -> Table {
     let records = read(log, log.start_offset(), log.end_offset());
     fold(records.into_iter().map(|(_, record)| record))
@@ -129,13 +129,13 @@ fn without_tombstones(mut table: Table) -> Table {
     table
 }
 
-/// One round of all that is flushed; `false` if there was nothing to do.
+/// Compacts all flushed data once. Returns `false` if there was nothing to do.
 fn compact(log: &mut Log<SimDir>, now: i64) -> bool {
     let round = log.plan_compaction(log.end_offset(), Timestamp(now));
     round.is_some_and(|round| finish(log, round, PLENTY))
 }
 
-/// `false` if the disk had enough, or somebody has cut the log.
+/// Returns `false` if the disk failed or the log was truncated meanwhile.
 fn finish(log: &mut Log<SimDir>, round: Compaction<SimDir>, memory: usize) -> bool {
     let learned = round.learn_keys(memory, |_| Ok(()));
     learned.is_ok_and(|rewriting| rewrite(log, rewriting))
@@ -174,7 +174,7 @@ fn the_last_record_of_each_key_stays_where_it_was() {
     assert!(log.segments().len() < segments, "small ones become one");
     assert!(!compact(&mut log, 10), "nothing is new");
 
-    // They go when their time has come, with the next round in which no replica is away.
+    // Expired tombstones are removed by the next round in which no replica is offline.
     let horizon = 10 + DELETE_RETENTION;
     for (now, all_are_here, are_gone) in [
         (horizon - 1, true, false),
@@ -208,7 +208,7 @@ fn a_read_that_was_planned_before_is_planned_again() {
     let plan = plan.expect("there is something to read");
     assert!(compact(&mut log, 10));
     assert!(matches!(log.finish_read(&plan, plan.read()), Ok(None)));
-    // Somebody who has read up to here gets what is left of the offsets that are gone.
+    // A consumer at this offset gets an empty batch that covers the rest of the removed offsets.
     let bytes = log.read(Offset(3), end, 1, true).expect("a batch");
     let batch = BatchView::parse(&bytes).expect("a whole one");
     assert_eq!((batch.base_offset(), batch.record_count()), (Offset(3), 0));
@@ -271,7 +271,7 @@ fn what_comes_after_an_unclean_cut_is_new_again_also_after_a_restart() {
             cleaned: log.cleaned(),
             ..Known::default()
         };
-        // The leader of an unclean election had only so much, and then this.
+        // An uncleanly elected leader had only this prefix, and then appended other records.
         assert!(log.cleaned() > Offset(40));
         assert_eq!(log.truncate_to(Offset(1)).expect("it is cut"), Offset(1));
         append(&mut log, &[(Some(7), None)], None, 1);

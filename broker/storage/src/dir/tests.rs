@@ -1,5 +1,5 @@
-//! What both the disk and its twin must do: one suite, run by each; and what only the twin can
-//! show.
+//! Runs one suite against both `RealDir` and `SimDir`, and tests the failures that only `SimDir`
+//! can simulate.
 
 use super::*;
 use crate::any_dir::AnyDir;

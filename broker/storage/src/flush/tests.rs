@@ -4,7 +4,7 @@ use std::task::Context;
 
 use super::*;
 
-/// Counts what was added before a flush began and is covered once it ended.
+/// Counts writes. A flush covers those made before it began.
 #[derive(Default)]
 struct Target {
     added: AtomicUsize,
@@ -55,7 +55,7 @@ fn everything_submitted_is_covered_by_a_flush_that_began_later() {
     }
 }
 
-/// Holds its thread until as many others run at the same time.
+/// Blocks its thread until the given number of flushes run concurrently.
 struct Together(Arc<Barrier>);
 
 impl Flushable for Together {
@@ -74,7 +74,7 @@ fn different_handles_are_flushed_at_the_same_time() {
     flusher.shutdown();
 }
 
-/// A disk that hangs keeps only its own threads.
+/// A hung disk blocks only its own threads.
 #[test]
 fn directories_have_threads_of_their_own() {
     let mut flusher = Flusher::new(2, 1, || ()).unwrap();
@@ -89,7 +89,7 @@ fn directories_have_threads_of_their_own() {
     flusher.shutdown();
 }
 
-/// Says, when it is dropped, whether that is for a panic.
+/// Reports whether it was dropped during a panic.
 struct Watch(std::sync::mpsc::Sender<bool>);
 
 impl Drop for Watch {
@@ -116,7 +116,7 @@ fn a_thread_that_panics_is_noticed_at_once() {
     assert_eq!(ended.recv(), Ok(false), "the other one ends in order");
 }
 
-/// The flush that is taken now, if one is due.
+/// Returns the next flush, if one is due.
 fn taken(flushes: &mut Flushes) -> Option<DueFlush> {
     let next = std::pin::pin!(flushes.next());
     match next.poll(&mut Context::from_waker(Waker::noop())) {
@@ -125,8 +125,7 @@ fn taken(flushes: &mut Flushes) -> Option<DueFlush> {
     }
 }
 
-/// Without threads a flush happens when it is taken and run, and covers what was submitted until
-/// then.
+/// Without threads, the caller runs each flush, which covers everything submitted until then.
 #[test]
 fn borrowed_hands_flush_when_they_are_lent() {
     let (mut flusher, mut flushes) = Flusher::borrowed();

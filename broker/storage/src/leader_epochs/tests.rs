@@ -37,7 +37,7 @@ fn an_epoch_assigned_takes_back_what_contradicts_it() {
     }
 }
 
-/// Every case of where an epoch ends.
+/// Covers every case of looking up an epoch's end offset.
 #[test]
 fn where_an_epoch_ends() {
     let known = epochs(&[(2, 10), (4, 20), (7, 30)]);

@@ -1,4 +1,4 @@
-//! Stories and properties of the log, told on the lossy twin of the disk.
+//! Scenario and property tests of the log, on a simulated disk that loses unsynced data.
 
 use std::time::Duration;
 
@@ -155,7 +155,7 @@ fn what_is_appended_is_read_in_whole_batches() {
     ));
 }
 
-/// A read without the lock is overtaken by whatever changes the log meanwhile.
+/// A read outside the lock is invalidated if the log changes meanwhile.
 #[test]
 fn what_changes_while_it_is_read_is_not_handed_out() {
     type Change = fn(&mut Log<SimDir>);
@@ -452,7 +452,8 @@ fn duplicates_are_answered_and_gaps_refused_across_roll_restart_and_retention() 
     for at in 0..6 {
         append(&mut log, produced(9, 0, at * 2, 2));
     }
-    // One of the last five is a duplicate, the sixth is too old, and a gap is refused.
+    // Retrying one of the last five batches is a duplicate, the sixth is too old, and a sequence
+    // gap is rejected.
     let retry = append(&mut log, produced(9, 0, 4, 2));
     assert!(retry.duplicate && retry.first_offset == Offset(4) && retry.last_offset == Offset(5));
     for sequence in [0, 14] {
@@ -466,7 +467,7 @@ fn duplicates_are_answered_and_gaps_refused_across_roll_restart_and_retention() 
         ));
     }
     assert_eq!(log.end_offset(), Offset(12));
-    // Other data rolls the log, then everything but the last segment goes.
+    // Other data rolls the log, and then all segments but the last are deleted.
     for _ in 0..40 {
         append(&mut log, plain(1, 200, 1));
     }
@@ -489,8 +490,8 @@ fn duplicates_are_answered_and_gaps_refused_across_roll_restart_and_retention() 
     assert!(!append(&mut log, produced(9, 0, 12, 2)).duplicate);
 }
 
-/// Old events, or a replay of what was set aside long ago: the records' time says nothing about
-/// when they were written.
+/// The records may be old events or replayed data, so their timestamps do not show when they were
+/// written.
 #[test]
 fn a_retry_of_old_records_is_recognised_for_as_long_as_any_other() {
     const HOUR: u64 = 3_600_000;
@@ -516,11 +517,11 @@ fn a_retry_of_old_records_is_recognised_for_as_long_as_any_other() {
             assert_eq!(log.producers().get(ProducerId(9)).is_some(), known, "{at}");
         };
         expect(&mut log, written + 23 * HOUR, true);
-        // Cut back: what is left is learnt again.
+        // After a truncation, the state is rebuilt from the remaining batches.
         log.truncate_to(Offset(4)).unwrap();
         expect(&mut log, written + 24 * HOUR, true);
         flush(&mut log);
-        // Killed, with no snapshot of it: counted from the start of the process.
+        // After a kill without a snapshot, the time counts from the process start.
         dir.kill();
         let opened = written + 30 * HOUR;
         let (mut log, _) = Log::open(
@@ -693,11 +694,12 @@ fn append_when(log: &mut Log<impl Dir>, wall: u64, mut batch: Vec<u8>) {
     log.append_as_leader(&mut batch, EPOCH, now(wall)).unwrap();
 }
 
-/// When retention takes what was written, seen by the first offset that is left.
+/// Checks when retention deletes records, by observing the log start offset.
 #[test]
 fn records_without_a_time_live_from_when_they_were_written() {
     const DAY: u64 = 24 * 3_600 * 1_000;
-    // Days since 1970 of the writing, and the time of the record; then when it is still there.
+    // The write time in days since 1970, the record's timestamp, and then the times at which it is
+    // retained.
     let seconds = builder(1, 10, 1, 20_000 * 24 * 3_600).build().to_vec();
     let recent = |day: u64| builder(1, 10, 1, (day * DAY) as i64).build().to_vec();
     let rows = [
@@ -741,7 +743,7 @@ fn records_without_a_time_live_from_when_they_were_written() {
     }
 }
 
-/// The file's own time tells a restart when it was written, as it does in Kafka.
+/// After a restart, the file's modification time gives the write time, as in Kafka.
 #[test]
 fn records_without_a_time_outlive_restarts_by_what_is_left_of_their_retention() {
     let folder = tempfile::tempdir().unwrap();
@@ -904,7 +906,7 @@ fn a_restart_reads_only_what_was_not_known_flushed() {
     );
 }
 
-/// Whatever happens to the last batch, the log ends before it, and nothing else is lost.
+/// However the last batch is damaged, the log ends before it and nothing else is lost.
 #[test]
 fn a_torn_tail_is_cut() {
     for damage in 1..120 {
@@ -1011,8 +1013,8 @@ fn a_log_that_ends_before_its_start_is_not_what_it_was() {
     );
 }
 
-/// What is left of a log must not be taken for all of it: it would be trusted, lead, and have
-/// everybody delete the rest.
+/// A log with missing segments must not pass as complete. Its replica could become leader, and the
+/// others would truncate to match it.
 #[test]
 fn a_log_without_its_oldest_segment_is_not_what_it_was() {
     let restarts = [("clean", true), ("killed", false)];
@@ -1054,8 +1056,8 @@ fn a_log_without_its_oldest_segment_is_not_what_it_was() {
     }
 }
 
-/// A mark that is damaged leaves the checkpoint to say where the log begins, and no room for a
-/// segment to be missing.
+/// If the start mark is damaged, the checkpoint gives the log start, and a missing segment is still
+/// detected.
 #[test]
 fn a_damaged_mark_is_not_one_that_never_was() {
     for (lost, corrupt) in [(false, false), (true, true)] {
@@ -1089,7 +1091,8 @@ fn a_damaged_mark_is_not_one_that_never_was() {
     }
 }
 
-/// An older version did not note where a log begins. What is there is believed once, and noted.
+/// Older versions wrote no start mark. The existing segments are trusted once, and the mark is
+/// written.
 #[test]
 fn a_log_of_an_older_version_begins_where_its_first_segment_does() {
     let dir = SimDir::new(1);
@@ -1119,15 +1122,15 @@ fn a_log_of_an_older_version_begins_where_its_first_segment_does() {
     assert_eq!(recovery.corruption.unwrap().at, segments[1].base_offset);
 }
 
-/// Neither what an epochs file says too little, nor what it says wrongly, moves the start: it is
-/// learnt anew.
+/// An incomplete or wrong epochs file does not move the log start. The epochs are rebuilt from the
+/// batches.
 #[test]
 fn epochs_that_do_not_cover_the_log_are_learnt_again() {
     for text in [
         "0\n2\n0 8\n1 30\n",
         "0\n1\n1 30\n",
         "0\n0\n",
-        // Nothing that is sound is cut for what only this file says.
+        // Valid batches are never truncated because of this file alone.
         "0\n2\n0 0\n7 30\n",
         "0\n1\n7 0\n",
         "0\n1\n0 0\n",
@@ -1162,8 +1165,8 @@ fn epochs_that_do_not_cover_the_log_are_learnt_again() {
     }
 }
 
-/// No checksum covers a batch's epoch either. One flipped bit is no reason to believe nothing else,
-/// and costs no other batch; where a restart reads it, it is put right.
+/// No checksum covers a batch's leader epoch. A flipped bit there must not lose any batch, and
+/// recovery repairs it if it scans the batch.
 #[test]
 fn a_flipped_bit_in_one_epoch_costs_nothing() {
     let size = plain(1, 100, 1).len() as u64;
@@ -1196,8 +1199,8 @@ fn a_flipped_bit_in_one_epoch_costs_nothing() {
     }
 }
 
-/// Where no checkpoint reaches, or the file of epochs is lost, the batches on both sides tell what
-/// epoch one was written in.
+/// Beyond the checkpoint, or without the epochs file, a batch's epoch is inferred from its
+/// neighbours.
 #[test]
 fn neighbours_give_a_batch_its_epoch_back() {
     for file in [None, Some("0\n1\n3 500\n")] {
@@ -1243,12 +1246,12 @@ fn flip_in_epoch(dir: &SimDir, segment: Offset, position: u64, bit: u32) {
     file.write_at(&flipped.to_be_bytes(), at).unwrap();
 }
 
-/// Above the recovery point a restart learns epochs from the batches. What a flipped bit of the
-/// last one says no leader knows.
+/// Above the recovery point, epochs are read from the batches. A flipped bit in the last batch
+/// yields an epoch that never had a leader.
 #[test]
 fn an_epoch_that_nobody_has_led_in_is_disowned() {
     let size = plain(1, 100, 1).len() as u64;
-    // (batches, of which so many in epoch 0 and the others in 3, epochs afterwards)
+    // (the number of batches, how many are in epoch 0 rather than 3, the expected epochs)
     for (count, first, epochs) in [
         (4, 4, vec![(0, 0)]),
         (4, 2, vec![(0, 0), (3, 2)]),
@@ -1281,7 +1284,7 @@ fn an_epoch_that_nobody_has_led_in_is_disowned() {
                 .collect::<Vec<_>>()
         };
         assert_eq!(told(&log), epochs);
-        // It is on the disk, too, and the log goes on.
+        // The repair is durable, and the log accepts further appends.
         log.append_as_leader(&mut plain(1, 100, 1), LeaderEpoch(4), now(1))
             .unwrap();
         flush(&mut log);
@@ -1293,7 +1296,7 @@ fn an_epoch_that_nobody_has_led_in_is_disowned() {
     }
 }
 
-/// Where no flipped bit explains them, or more than one could, nothing is written over.
+/// Nothing is overwritten unless exactly one flipped bit explains the epochs.
 #[test]
 fn records_of_epochs_that_the_controllers_have_forgotten_stay_what_they_are() {
     for written in [[1, 130, 130], [1, 1, 7], [0, 0, 3]] {
@@ -1310,7 +1313,7 @@ fn records_of_epochs_that_the_controllers_have_forgotten_stay_what_they_are() {
     }
 }
 
-/// The epochs begin where the log does, which may be inside of a batch.
+/// The epochs begin at the log start, which may be inside a batch.
 #[test]
 fn a_batch_that_the_log_begins_in_gets_its_epoch_back_too() {
     let dir = SimDir::new(1);
@@ -1332,8 +1335,8 @@ fn a_batch_that_the_log_begins_in_gets_its_epoch_back_too() {
     assert_eq!(everything(&log), bytes);
 }
 
-/// What lies below the start needs no epochs: a restart reads no more of a log without records than
-/// of any other.
+/// Offsets below the log start need no epochs, so recovery scans no more of an empty log than of
+/// any other.
 #[test]
 fn a_log_that_was_deleted_up_to_its_end_is_not_read_whole_at_each_restart() {
     let dir = SimDir::new(1);
@@ -1363,8 +1366,8 @@ fn a_log_that_was_deleted_up_to_its_end_is_not_read_whole_at_each_restart() {
     }
 }
 
-/// One flipped bit must not look like a program that is newer than this one, whose log nobody may
-/// touch.
+/// A flipped bit must not be mistaken for a newer file version, which would prevent opening the
+/// log.
 #[test]
 fn a_mark_with_a_flipped_bit_is_damaged_and_not_newer() {
     let dir = SimDir::new(1).subdirectory("t-0");
@@ -1386,9 +1389,9 @@ fn a_mark_with_a_flipped_bit_is_damaged_and_not_newer() {
     assert_eq!(START.read(&dir).unwrap(), Marked::Newer { version, known });
 }
 
-/// The power goes, or the process is killed, at every single step of a life in which the start
-/// moves in every way, while the log-start checkpoint was never written: what is missing was
-/// deleted, and nothing that was deleted comes back.
+/// Cuts the power or kills the process at every step of a workload that moves the log start in
+/// every way, without a log start checkpoint. Only deleted records may be missing, and no deleted
+/// record may reappear.
 #[test]
 fn whatever_moves_the_start_may_be_cut_short() {
     for killed in [true, false] {
@@ -1422,8 +1425,8 @@ fn whatever_moves_the_start_may_be_cut_short() {
     }
 }
 
-/// A retry must be recognised also when the batch that it repeats is deleted, and the power goes at
-/// any step of that.
+/// A retry must be recognised even if the original batch was deleted and the power failed at any
+/// step of the deletion.
 #[test]
 fn a_producer_is_known_whenever_the_power_goes_while_its_batches_are_deleted() {
     type Move = fn(&mut Log<SimDir>, Offset) -> Result<Offset, LogError>;
@@ -1468,7 +1471,7 @@ fn a_producer_is_known_whenever_the_power_goes_while_its_batches_are_deleted() {
     }
 }
 
-/// Its leader may be gone by the time it is opened again, and deleted records would be back.
+/// The leader may be gone when the log is reopened, and the deleted records would then reappear.
 #[test]
 fn a_start_that_was_only_raised_is_settled_by_closing_the_log() {
     let dir = SimDir::new(1);
@@ -1486,7 +1489,7 @@ fn a_start_that_was_only_raised_is_settled_by_closing_the_log() {
     );
 }
 
-/// An unclean election and back: the new leader's records are of an epoch below those that were
+/// After an unclean election, the new leader's records have a lower epoch than those that were
 /// here.
 #[test]
 fn a_log_that_begins_anew_in_an_older_epoch_survives_a_kill() {
@@ -1515,8 +1518,8 @@ fn a_log_that_begins_anew_in_an_older_epoch_survives_a_kill() {
     assert_eq!(log.leader_epochs().epoch_at(Offset(200)), Some(EPOCH));
 }
 
-/// The recovery point of before the damage lies above all that is copied anew, until the next
-/// checkpoint is written.
+/// Until the next checkpoint, the recovery point from before the damage lies above the records that
+/// are fetched again.
 #[test]
 fn epochs_that_a_damaged_log_gets_anew_do_not_wait_for_a_checkpoint() {
     let dir = SimDir::new(1);
@@ -1545,7 +1548,7 @@ fn epochs_that_a_damaged_log_gets_anew_do_not_wait_for_a_checkpoint() {
     assert_eq!(*log.leader_epochs(), epochs);
 }
 
-/// Checkpoint files take a while to write, and the log goes on.
+/// The log keeps changing while a checkpoint file is being written.
 #[test]
 fn a_log_that_begins_anew_below_while_its_checkpoints_are_written_is_not_measured_by_them() {
     let dir = SimDir::new(1);
@@ -1573,9 +1576,9 @@ fn a_log_that_begins_anew_below_while_its_checkpoints_are_written_is_not_measure
     assert_eq!(everything(&log), bytes);
 }
 
-/// The same for a log that begins anew, above and below what it has, while the checkpoints tell of
-/// all it had and are written again on the way: what a reset leaves when it is cut short is less
-/// than they tell of, and is not damage.
+/// The same for a log that is reset above or below its records, while checkpoints cover the old
+/// records and are rewritten. An interrupted reset leaves less than the checkpoints claim, which
+/// must not count as damage.
 #[test]
 fn a_reset_may_be_cut_short_whatever_the_checkpoints_say() {
     for to in [2, 20, 500] {
@@ -1593,7 +1596,7 @@ fn a_reset_may_be_cut_short_whatever_the_checkpoints_say() {
     }
 }
 
-/// Answers whether so many steps were enough for all of it.
+/// Returns whether the workload finished within this many steps.
 fn reset_cut_short(to: i64, killed: bool, raised: bool, told_early: bool, steps: u64) -> bool {
     let dir = SimDir::new(steps + 1);
     let mut log = fresh(&dir);
@@ -1640,7 +1643,7 @@ fn reset_cut_short(to: i64, killed: bool, raised: bool, told_early: bool, steps:
     whole
 }
 
-/// A follower begins anew at `to`, and gets the batch whole that holds it.
+/// A follower resets its log to `to`, and receives the whole batch that contains that offset.
 fn begin_anew(
     mut log: Log<SimDir>,
     to: Offset,
@@ -1677,7 +1680,7 @@ fn tell(log: &mut Log<SimDir>, told: &mut Known) -> Result<(), LogError> {
     log.checkpointed(point)
 }
 
-/// What a log that was made or emptied says of its start is as durable as the log itself.
+/// The start offset of a new or emptied log is as durable as the log itself.
 #[test]
 fn a_mark_that_says_the_same_is_made_durable_too() {
     for seed in 0..20 {
@@ -1753,12 +1756,12 @@ fn life_of_deletions(dir: &SimDir, least: &mut Offset) -> Result<(), LogError> {
     let end = log.end_offset();
     log.delete_expired(now(2_000), end)?;
     *least = log.start_offset();
-    // A follower hears of its leader's start: that alone need not last.
+    // A follower learns its leader's log start, which by itself need not be durable.
     log.raise_start(Offset(30))?;
     log.delete_expired(now(2_000), end)?;
     *least = Offset(30);
     log.raise_start(Offset(36))?;
-    // A follower begins anew above, then gets the batch whole that holds its start.
+    // A follower resets to a higher offset, then receives the whole batch that contains it.
     log.reset_to(Offset(5_000))?;
     *least = Offset(5_000);
     let mut batch = plain(4, 100, 1);
@@ -1772,7 +1775,7 @@ fn life_of_deletions(dir: &SimDir, least: &mut Offset) -> Result<(), LogError> {
     let end = log.end_offset();
     log.delete_expired(now(2_000), end)?;
     *least = log.start_offset();
-    // And below, where its leader's log begins.
+    // It then resets to a lower offset, the leader's log start.
     *least = Offset(0);
     log.reset_to(Offset(100))?;
     *least = Offset(100);
@@ -1819,7 +1822,7 @@ fn damage_in_a_flushed_segment_is_not_served() {
     assert!(log.read(Offset(20), end, 1, true).is_ok());
 }
 
-/// Everything beside the log itself can be lost or zeroed.
+/// Every file other than the log files can be lost or zeroed.
 #[test]
 fn indexes_epochs_and_snapshots_are_rebuilt() {
     for clean in [true, false] {
@@ -1883,7 +1886,7 @@ fn indexes_epochs_and_snapshots_are_rebuilt() {
     }
 }
 
-/// A marker that says "clean" over files that are older than it.
+/// The clean shutdown marker is present, but the files are in an earlier state.
 #[test]
 fn a_clean_marker_over_an_older_file_is_tolerated_and_told() {
     let dir = SimDir::new(1);
@@ -1939,8 +1942,8 @@ fn a_recovery_point_from_before_a_truncation_is_not_believed() {
     }
 }
 
-/// The power goes at every single step of a life with rolls and a truncation, and again during
-/// recovery, up to twice.
+/// Cuts the power at every step of a workload with rolls and a truncation, and up to twice more
+/// during recovery.
 #[test]
 fn the_power_may_go_at_any_step() {
     for steps in 0..220 {
@@ -1984,7 +1987,7 @@ fn life(dir: &SimDir, flushed: &mut Vec<u8>) -> Result<(), LogError> {
     let mut written = Vec::new();
     for fill in 0..30 {
         if fill == 17 {
-            // The caller knows that what it cuts is promised to nobody.
+            // The caller knows that the truncated records were never acknowledged.
             let end = Offset(11);
             let keep: usize = batches(&written)
                 .map(|batch| batch.unwrap())
@@ -2064,20 +2067,20 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..80)
 }
 
-/// What the log must be: batches with their offsets, and how many of them are durable for certain.
+/// The expected log: its batches with their offsets, and how many are certainly durable.
 struct Model {
     dir: SimDir,
     log: Option<Log<SimDir>>,
     job: Option<(FlushJob<SimDir>, Offset)>,
     batches: Vec<Vec<u8>>,
     start: Offset,
-    /// What outlasts a power cut of it.
+    /// The part of it that survives a power cut.
     noted_start: Offset,
     durable: Offset,
     epoch: LeaderEpoch,
     sequences: std::collections::BTreeMap<i64, i32>,
     checkpoint: Offset,
-    /// What the log-start checkpoint says: never more than the log knows itself.
+    /// The checkpointed log start, which never exceeds the log's own.
     start_checkpoint: Offset,
     config: LogConfig,
 }
@@ -2177,7 +2180,7 @@ impl Model {
                 assert!(new_end <= at.max(self.start));
                 self.durable = self.durable.min(new_end);
                 if new_end <= self.start && at < Offset(end) {
-                    // The log is empty; what lay below its start is gone too.
+                    // The log is empty, and the records below its start are gone too.
                     self.batches.clear();
                     self.noted_start = self.start;
                     self.durable = self.start;
@@ -2259,8 +2262,8 @@ impl Model {
         self.check();
     }
 
-    /// What is lost below a start that is settled is for nobody to miss; here it would have to be
-    /// known which producers it told of.
+    /// Losing records below a durable log start is harmless, but the model would have to know which
+    /// producers they belonged to.
     fn flush_up_to_start(&mut self) {
         if self.durable < self.start {
             self.run(&Step::FinishFlush);
@@ -2298,7 +2301,7 @@ impl Model {
         self.log = Some(log);
         self.durable = end;
         self.cut_model(end);
-        // A restarted leader never goes on in its epoch.
+        // A restarted leader always gets a new epoch.
         self.epoch = self.epoch.next();
     }
 
@@ -2315,7 +2318,7 @@ impl Model {
         assert_eq!(everything(log), expected);
     }
 
-    /// Producers and epochs are what a replay of the batches makes of them.
+    /// The producer state and the epochs must equal the result of replaying the batches.
     fn check_replay(&mut self) {
         let mut states = ProducerStates::new();
         let log = self.log.as_ref().unwrap();
@@ -2335,8 +2338,8 @@ impl Model {
     }
 }
 
-/// A start that was only raised deleted, at a restart, the batches below it and with them what was
-/// known of their producers.
+/// If the start was raised only in memory, a restart deleted the batches below it, along with their
+/// producer state.
 #[test]
 #[rustfmt::skip] // one row, one history
 fn producers_of_deleted_batches_are_remembered_after_these_histories() {
@@ -2400,7 +2403,7 @@ fn a_log_that_is_reset_downwards_forgets_its_recovery_point() {
         ] {
             model.run(&step);
         }
-        // The same while a flush is under way that never ends.
+        // The same, during a flush that never completes.
         let mut model = Model::new(seed);
         for step in [
             Step::Append {
@@ -2419,7 +2422,8 @@ fn a_log_that_is_reset_downwards_forgets_its_recovery_point() {
     }
 }
 
-/// The files that Kafka's tools would find, to the byte where the bytes are Kafka's.
+/// Checks the files byte for byte wherever they use Kafka's formats, so that Kafka's tools can read
+/// them.
 #[test]
 fn the_layout_on_disk() {
     let dir = SimDir::new(1);
@@ -2486,7 +2490,8 @@ fn the_layout_on_disk() {
     assert_eq!(read("00000000000000000032.snapshot")[..6], *b"KUPS\0\x05");
 }
 
-/// After a handover many partitions begin an epoch at once, under writes that wait for their flush.
+/// After a leadership change, many partitions begin an epoch at once while writes wait for their
+/// flush.
 #[test]
 fn a_new_epoch_makes_no_flush_longer_and_is_written_before_a_recovery_point_passes_it() {
     let dir = SimDir::new(1);
@@ -2505,8 +2510,7 @@ fn a_new_epoch_makes_no_flush_longer_and_is_written_before_a_recovery_point_pass
     assert_eq!(text, format!("0\n2\n{EPOCH} 0\n{next} 1\n"));
 }
 
-/// Neither field is checked anew at a start that trusts what was flushed, and the first is not even
-/// in the checksum.
+/// Recovery checks neither field in flushed data, and the checksum does not cover the first.
 #[test]
 fn a_batch_whose_place_was_changed_is_refused_and_not_passed_over() {
     const BASE_OFFSET: u64 = 0;

@@ -1,4 +1,4 @@
-//! Stories of a broker's directories.
+//! Tests of a broker's log directories.
 
 use kuorum_protocol::LeaderEpoch;
 use kuorum_protocol::Timestamp;
@@ -25,7 +25,7 @@ fn open(dirs: &[SimDir]) -> LogDirs<SimDir> {
     LogDirs::open(dirs.to_vec(), "cluster", 1).unwrap()
 }
 
-/// As [`open`], and the controllers know what was found.
+/// Like [`open`], and marks the state of the logs as reported to the controller.
 fn open_and_settle(dirs: &[SimDir]) -> LogDirs<SimDir> {
     let opened = open(dirs);
     opened.settle();
@@ -107,7 +107,7 @@ fn a_directory_must_be_formatted_ours_and_free() {
     LogDirs::open(vec![dir.clone()], "cluster", 1).unwrap();
 }
 
-/// A directory that was replaced, and is named again with what it had then.
+/// A directory that was replaced is configured again, with its old contents.
 #[test]
 fn of_two_logs_of_a_partition_neither_is_believed() {
     for written in [
@@ -181,13 +181,12 @@ fn everything(log: &Log<SimDir>) -> Vec<u8> {
     bytes
 }
 
-/// A directory's checkpoint that is lost or garbage says nothing: more of the log is read at the
-/// start, and where it begins its own mark knows. No flushed record goes, none that was deleted
-/// comes back, and nothing is called damaged. The high watermark of a follower that knows none is
-/// the leader's to tell; a leader counts it anew.
+/// A lost or corrupt checkpoint is ignored: recovery scans more of the log, and the start mark
+/// gives the log start. No flushed record is lost, no deleted record reappears, and no damage is
+/// reported. A follower gets its high watermark from the leader, and a leader recomputes it.
 #[test]
 fn a_checkpoint_that_is_gone_or_garbage_takes_no_record() {
-    // What is left of the file; `None` if it is not there any more.
+    // The file's new contents, or `None` to delete it.
     type Harm = fn(Vec<u8>) -> Option<Vec<u8>>;
     let harms: [(&str, Harm); 6] = [
         ("removed", |_| None),
@@ -265,7 +264,7 @@ fn a_checkpoint_that_is_gone_or_garbage_takes_no_record() {
                 assert_eq!(place, (Offset(2), Offset(6)), "{story}");
                 assert_eq!(everything(&log), written, "{story}");
 
-                // What the next checkpoint says counts again.
+                // The next checkpoint is used again.
                 append(&mut log).unwrap();
                 flush(&mut log).unwrap();
                 open_dirs.checkpoint_recovery_points(id, &line(7)).unwrap();
@@ -297,7 +296,7 @@ fn the_mark_of_an_orderly_shutdown_is_read_once() {
     disk.kill();
     let open_dirs = open_and_settle(&dirs);
     assert!(!open_dirs.was_clean(), "it was not closed this time");
-    // KAFKA-15375: a log that nobody opened was not made clean by a shutdown.
+    // KAFKA-15375: a clean shutdown must not mark a log as clean if it was never opened.
     open_dirs.close().unwrap();
     let open_dirs = open_and_settle(&dirs);
     assert!(!open_dirs.was_clean());
@@ -347,7 +346,7 @@ fn what_was_closed_in_an_orderly_way_outlasts_a_boot() {
     disk.crash();
     let unheard = open(&dirs);
     assert!(unheard.was_clean() && unheard.same_boot());
-    // Nothing was written: what was closed is closed.
+    // Nothing was written, so the earlier clean shutdown still holds.
     unheard.close().unwrap();
     let killed = open(&dirs);
     assert!(killed.was_clean());
@@ -398,7 +397,8 @@ fn a_log_is_made_where_it_was_said_to_be_if_that_works() {
         assert!(dirs.prefer(topic, 0, first) && dirs.prefer(topic, 0, wanted));
         assert_eq!(create(&dirs, topic, 0).0, wanted, "{topic}");
     }
-    // Said once, it is done once; and there were fewer in the first.
+    // The preference applies only once. After that the first directory wins, because it has fewer
+    // logs.
     let (made_in, mut log) = create(&dirs, "t", 1);
     assert_eq!(made_in, first);
     append(&mut log).unwrap();
@@ -426,7 +426,7 @@ fn a_directory_is_known_by_its_path_whichever_others_could_be_read() {
     assert_eq!(at(&[two, one], "one"), id(1), "in another order");
     assert_eq!(at(&[two], "two"), id(2));
     assert_eq!(at(&[two], "one"), None, "no longer named");
-    // A disk that is not there any more.
+    // The disk has disappeared.
     std::fs::remove_dir_all(path("one")).unwrap();
     std::fs::write(path("one"), "no directory").unwrap();
     assert_eq!(at(&[one, two], "two"), id(2));
@@ -459,7 +459,7 @@ fn what_is_left_of_an_older_topic_gives_way() {
     let newer = TopicId(Uuid::from_u128(6));
     let made = open_dirs.create_log("t", 0, newer, LogConfig::default(), Now::default());
     assert_eq!(made.unwrap().1.end_offset(), Offset(0));
-    // The removal of the older one comes late, and must not take the newer one's log for it.
+    // The delayed removal of the old log must not delete the new one.
     open_dirs.remove_log("t", 0, TOPIC, id).unwrap();
     assert_eq!(
         topic_id_of(&dirs[0].subdirectory("t-0")).unwrap(),
@@ -542,12 +542,12 @@ fn new_partitions_cost_a_bounded_number_of_flushes() {
     let first = disk.sync_count() - before;
     append(&mut logs[0]).unwrap();
     flush(&mut logs[0]).unwrap();
-    // The mark of the log's start among them.
+    // The files include the start mark.
     assert_eq!((first, disk.sync_count() - before - first), (5, 1));
 }
 
-/// Whoever was told of a log takes its absence for a loss, so it must be there after a power cut
-/// although nothing was written.
+/// Once a log is reported, its absence counts as data loss. So even an empty log must survive a
+/// power cut.
 #[test]
 fn an_empty_log_that_is_named_outlasts_a_power_cut() {
     type Way = fn(&SimDir, &[SimDir], LogDirs<SimDir>, Log<SimDir>) -> Log<SimDir>;
@@ -588,8 +588,8 @@ fn an_empty_log_that_is_named_outlasts_a_power_cut() {
     }
 }
 
-/// A power cut may leave a directory without the file that says whose it is; the log that was made
-/// in its place counts.
+/// A power cut may leave a directory without `partition.metadata`. The log that replaced it takes
+/// precedence.
 #[test]
 fn a_log_without_a_topic_stands_in_the_way_of_none() {
     let disk = SimDir::new(1);
@@ -606,8 +606,8 @@ fn a_log_without_a_topic_stands_in_the_way_of_none() {
     assert_eq!(with_topic, ["/b/t-0"]);
 }
 
-/// Checkpoints name a topic and a partition, and outlive a topic if they cannot be written when it
-/// is deleted.
+/// Checkpoints identify a log by topic name and partition. Their entries outlive a topic if they
+/// cannot be rewritten when it is deleted.
 #[test]
 fn what_checkpoints_say_of_a_deleted_topic_is_not_said_of_the_next_one_of_its_name() {
     for seed in 0..20 {

@@ -1,4 +1,4 @@
-//! Files that are open only while they are used, and what must not go unseen for that.
+//! Tests that idle files are closed and reopened without hiding errors.
 
 use std::os::unix::fs::FileExt;
 
@@ -81,7 +81,7 @@ fn nothing_loses_its_descriptor_before_it_is_synced() {
 #[test]
 fn a_sync_that_failed_is_told_again_and_the_file_stays_open() {
     let world = World::new(1);
-    // It takes every byte and can sync none.
+    // This file accepts every write and fails every sync.
     let file = world.open(PathBuf::from("/dev/null"));
     write(&file, "x").unwrap();
     let other = world.create("other");

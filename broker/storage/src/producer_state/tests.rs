@@ -32,7 +32,7 @@ impl Story {
         builder.build().to_vec()
     }
 
-    /// What a produce answers: a base offset, `dup <base offset>`, or the error.
+    /// Returns the result of a produce: a base offset, `dup <base offset>`, or the error.
     fn produce(&mut self, epoch: i16, sequence: i32, records: i32, transactional: bool) -> String {
         let mut bytes = Self::batch(epoch, sequence, records, transactional);
         let mut batch = BatchMut::parse(&mut bytes).unwrap();
@@ -67,7 +67,8 @@ impl Story {
     }
 }
 
-/// Duplicates, gaps and epochs, as stories: (epoch, first sequence, records) and the answer.
+/// Duplicates, gaps and epochs. Each step is (epoch, first sequence, records) and the expected
+/// result.
 #[test]
 fn retries_are_recognised_gaps_refused_and_old_epochs_fenced() {
     const MAX: i32 = i32::MAX;
@@ -194,8 +195,8 @@ fn a_silent_producer_is_forgotten_and_may_go_on() {
     assert_eq!(story.produce(0, 57, 1, false), "1", "any sequence fits now");
 }
 
-/// The records say 1 000, whatever the clock says: an old event is no reason to forget who wrote it
-/// a moment ago.
+/// The records' timestamp is always 1,000. A producer of old events must not expire right after it
+/// wrote them.
 #[test]
 fn it_is_forgotten_by_when_it_was_appended() {
     let mut story = Story::new();
@@ -210,7 +211,7 @@ fn it_is_forgotten_by_when_it_was_appended() {
     let producer = read(&bytes);
     assert_eq!(producer.last_timestamp, Timestamp(1_000));
     assert_eq!(producer.last_append, Timestamp(5_000_000));
-    // The first version of the file said nothing of it.
+    // Version 1 of the snapshot lacks this field.
     for (version, appended) in [(1, 7_000_000), (2, 5_000_000), (4, 5_000_000)] {
         let mut body = bytes[10..bytes.len() - 4].to_vec();
         if version == 1 {

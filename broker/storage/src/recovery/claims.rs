@@ -67,8 +67,8 @@ mod tests {
     #[test]
     #[rustfmt::skip] // a table
     fn what_is_said_and_what_is_left() {
-        // (log start, recovery point, high watermark), (mark of the start, floor), the end -> where
-        // it begins, where it is damaged
+        // (log start, recovery point, high watermark), (start mark, floor), log end -> expected
+        // start, offset of the damage
         let rows = [
             ("a new log",                              (0, 0, 0),   (-1, -1), -1,  0,  -1),
             ("all of it is there",                     (5, 30, 40), (5, -1),  40,  5,  -1),

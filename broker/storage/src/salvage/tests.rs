@@ -1,4 +1,5 @@
-//! Stories of cuts and of what is kept of them, told on the lossy twin of the disk.
+//! Tests which records are salvaged before a truncation, on a simulated disk that loses unsynced
+//! data.
 
 use std::ops::ControlFlow;
 
@@ -159,7 +160,8 @@ fn an_id_is_a_name_and_back() {
 
 #[test]
 fn what_is_cut_is_kept_whole() {
-    // (cut at, first offset kept): in the middle of a batch the whole batch goes.
+    // (truncation offset, first salvaged offset). A truncation inside a batch salvages the whole
+    // batch.
     for (cut, first) in [(60, 60), (50, 48), (45, 45), (89, 87), (1, 0), (0, 0)] {
         let disk = SimDir::new(1);
         let dir = disk.subdirectory("salvage");
@@ -186,7 +188,7 @@ fn what_is_cut_is_kept_whole() {
             .collect();
         assert_eq!(epochs, expected, "cut at {cut}");
         assert_eq!(items(&dir).unwrap(), std::slice::from_ref(&item));
-        // What the log does afterwards does not touch it.
+        // Later changes to the log do not affect the item.
         for batch in 0..20 {
             append(&mut log, &plain(9_000 + batch * 3), 5);
         }
@@ -245,10 +247,10 @@ fn bounds_are_kept_and_told() {
     let size = plain(0).len() as u64;
     /// Where the item ends, and whether it is complete; none if nothing fits.
     type Kept = Option<(i64, bool)>;
-    // (bytes of the item, copying is in time) → what is kept
+    // (the item's size limit, whether there is time to copy) → what is salvaged
     let rows: [(u64, bool, Kept); 5] = [
         (u64::MAX, true, Some((90, true))),
-        // The first chunk is always copied, and the rest gets names.
+        // The first chunk is always copied, and the rest is hard-linked.
         (u64::MAX, false, Some((90, true))),
         (size * 4 + 1, true, Some((73, false))),
         (size, true, Some((64, false))),
@@ -280,7 +282,8 @@ fn bounds_are_kept_and_told() {
     }
 }
 
-/// Copying takes longer than it may; what needs none is kept all the same, and no item has a gap.
+/// Copying runs out of time. Segments that can be hard-linked are still salvaged, and no item has a
+/// gap.
 #[test]
 fn what_lies_behind_a_gap_is_an_item_of_its_own() {
     let disk = SimDir::new(1);
@@ -333,8 +336,8 @@ fn a_full_disk_does_not_stop_the_cut() {
     assert!(dir.list().unwrap().is_empty());
 }
 
-/// A replica was moved away, came back empty, and was moved away again: the store has one name for
-/// both.
+/// A replica was reassigned away, came back empty, and was reassigned away again. Both items have
+/// the same name.
 #[test]
 fn an_item_never_takes_the_place_of_other_records() {
     let disk = SimDir::new(1);
@@ -353,15 +356,16 @@ fn an_item_never_takes_the_place_of_other_records() {
     assert_eq!(dir.list().unwrap().len(), 1, "nothing unfinished is left");
 }
 
-/// The whole replica was set aside because it was moved away, twice: what it had the first time is
-/// not kept a second time, as far as it is the same.
+/// A whole replica is salvaged twice. The records that the first item already has are not saved
+/// again.
 #[test]
 fn a_later_item_begins_where_an_earlier_one_ends_or_parts_from_it() {
-    // (what was cut after the first time, epochs of what came then) => where the second item begins
+    // (the truncation after the first salvage, the epochs of later appends) => the second item's
+    // first offset
     for (cut, epochs, first) in [
         (90, 6, 90),
         (75, 6, 75),
-        // By the leader of the last records of the first.
+        // The later records are in the same epoch as the end of the first item.
         (90, 3, 90),
     ] {
         let disk = SimDir::new(1);
@@ -390,13 +394,13 @@ fn a_later_item_begins_where_an_earlier_one_ends_or_parts_from_it() {
         let summary = contents.summarise().unwrap();
         assert_eq!(summary.records, 120 - first as u64);
 
-        // Between them they have all of it.
+        // Together, the items contain every record.
         let again = only(log.set_aside(Offset(0), &later, &dir, ALWAYS));
         assert!(matches!(again, Aside::KeptBefore(_)), "{again:?}");
     }
 }
 
-/// What a bound cut short is made whole by a later try.
+/// A later attempt completes an item that a limit cut short.
 #[test]
 fn a_longer_item_takes_the_place_of_its_beginning() {
     let disk = SimDir::new(1);
@@ -414,8 +418,7 @@ fn a_longer_item_takes_the_place_of_its_beginning() {
     assert_eq!(items(&dir).unwrap(), [whole]);
 }
 
-/// A replica sets aside and cuts; the power goes at every single step of it, and again at the
-/// second try.
+/// A replica salvages and truncates. The power fails at every step, and again during the retry.
 #[test]
 fn a_power_cut_at_any_step_leaves_one_item() {
     let cut = Offset(50);
@@ -468,7 +471,7 @@ fn what_was_set_aside_and_not_cut_is_forgotten_and_what_was_cut_is_not() {
     let item = kept(log.set_aside(Offset(60), &cause(), &dir, ALWAYS));
     let again = only(log.set_aside(Offset(60), &cause(), &dir, ALWAYS));
     assert!(matches!(again, Aside::KeptBefore(same) if same == item));
-    // Another unclean election before the cut: still one item.
+    // Another unclean election before the truncation still results in one item.
     let later = Cause {
         unclean_epoch: LeaderEpoch(8),
         ..cause()
@@ -482,7 +485,7 @@ fn what_was_set_aside_and_not_cut_is_forgotten_and_what_was_cut_is_not() {
     kept(log.set_aside(Offset(60), &cause(), &dir, ALWAYS));
     log.truncate_to(Offset(60)).unwrap();
     assert!(forget_uncut(&dir, topic_id(), 0, &log).unwrap().is_empty());
-    // The same offsets again, in another epoch: other records.
+    // The same offsets in another epoch are different records.
     for batch in 20..30 {
         append(&mut log, &plain(batch * 3), 5);
     }
@@ -522,7 +525,7 @@ fn only_committed_records_count() {
         one(9, 0, "without an end"),
         marker(7, ControlType::Commit),
     ];
-    // As a follower got them: whole, with their offsets.
+    // The batches are complete and keep their offsets, as a follower received them.
     for batch in batches {
         let mut bytes = batch.to_vec();
         let mut patched = BatchMut::parse(&mut bytes).unwrap();
@@ -610,7 +613,7 @@ fn a_description_is_read_as_it_was_written_or_not_at_all() {
     }
 }
 
-/// Somebody may yet repair it, or read it with the program that wrote it.
+/// The item is kept, because it may be repaired, or read by the version that wrote it.
 #[test]
 fn an_item_that_cannot_be_read_keeps_its_records_when_its_name_is_needed() {
     for text in ["kuorum salvage 9\n{}\n00000000\n", "something else"] {

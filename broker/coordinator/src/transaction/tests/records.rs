@@ -1,4 +1,4 @@
-//! The bytes of `__transaction_state`, held against those that Kafka's schemas give.
+//! Compares the records of `__transaction_state` with the bytes that Kafka's schemas define.
 
 use bytes::Bytes;
 use kuorum_protocol::{ProducerEpoch, ProducerId, Timestamp};

@@ -1,4 +1,4 @@
-//! What each request leads to in each state, row by row.
+//! Table tests of every request in every state.
 
 use kuorum_protocol::error_code::ErrorCode::{
     self, InvalidProducerIdMapping, InvalidRequest, InvalidTransactionTimeout, InvalidTxnState,
@@ -34,7 +34,7 @@ fn in_state(state: State) -> Transaction {
     }
 }
 
-/// What is heard at once, if anything is, and the state after that.
+/// Returns the immediate response, if any, and the resulting state.
 type Outcome = (Option<Result<Answer, ErrorCode>>, State);
 
 fn outcome(known: &Transaction, ask: Ask) -> Outcome {
@@ -55,11 +55,11 @@ fn a_producer_that_takes_over_an_id_gets_the_next_epoch_and_fences_the_one_befor
         (Empty, None, (goes_on(7, 6), Empty)),
         (CompleteCommit, None, (goes_on(7, 6), Empty)),
         (CompleteAbort, me, (goes_on(7, 6), Empty)),
-        // It did not hear the answer and asks again.
+        // The producer missed the response and retries.
         (Empty, old, (goes_on(7, 5), Empty)),
         (Empty, Some(producer(7, 3)), (refused, Empty)),
         (Empty, Some(producer(6, 5)), (refused, Empty)),
-        // What has begun is aborted first, which takes until the partitions know.
+        // The open transaction is aborted first, which lasts until its markers are written.
         (Ongoing, None, (None, PrepareAbort)),
         (Ongoing, me, (None, PrepareAbort)),
         (Ongoing, old, (refused, Ongoing)),
@@ -144,7 +144,7 @@ fn an_end_is_answered_by_the_state_and_by_the_epoch() {
         ),
         (1, CompleteAbort, before, ABORT, (fenced, CompleteAbort)),
         (1, Empty, current, ABORT, (invalid, Empty)),
-        // Each end raises the epoch: one that comes twice is known by the epoch before.
+        // Each EndTxn bumps the epoch, so a retry is recognised by the previous epoch.
         (2, Ongoing, current, COMMIT, (goes_on(7, 6), PrepareCommit)),
         (2, Ongoing, current, ABORT, (goes_on(7, 6), PrepareAbort)),
         (2, Ongoing, before, COMMIT, (fenced, Ongoing)),
@@ -242,7 +242,7 @@ fn when_its_epochs_are_used_up_a_producer_gets_another_id_and_may_ask_twice() {
             assert_eq!(world.ask(ask), goes_on(99, 0), "its answer was lost");
         }
     }
-    // Epoch 32767 fences and is nobody's.
+    // Epoch 32767 is reserved for fencing, and is never given to a producer.
     let mut world = World::with(&used_up(Ongoing));
     let waits = world.ask_later(init(Some(last)));
     let fenced = world.known().producer;

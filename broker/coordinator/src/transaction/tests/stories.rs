@@ -1,4 +1,4 @@
-//! What the log, time and partitions do to transactions.
+//! Scenario tests of transactions with failovers, timeouts and slow markers.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ fn an_outcome_is_answered_when_it_is_committed_and_told_until_every_partition_kn
     assert_eq!(world.markers(), std::slice::from_ref(&told));
     world.held = None;
     world.mark(next, "a", 0);
-    // The next coordinator cannot know which partitions have heard of it.
+    // The next coordinator cannot know which partitions have written the marker.
     world.fail_over();
     assert_eq!(world.markers(), [told]);
     world.mark(next, "a", 0);
@@ -205,7 +205,7 @@ fn a_transaction_that_nobody_ends_is_aborted() {
     world.mark(aborted, "a", 0);
     world.mark(aborted, "b", 1);
     assert_eq!(world.known().state, State::CompleteAbort);
-    // Partitions may take as long as they need.
+    // Writing the markers has no deadline.
     let mut world = ongoing();
     world.ask(end(producer(99, 0), true, 2));
     world.pass(10 * MINUTE);
@@ -317,7 +317,7 @@ fn the_cluster_hears_who_is_cut_off_and_why() {
     let mut world = ongoing();
     world.ask(Ask::Abort);
     assert_eq!(world.fenced(), [(old, Why::Aborted)]);
-    // One that asks for its own next epoch is not cut off.
+    // A producer that bumps its own epoch is not fenced.
     let mut world = ongoing();
     world.ask(init(Some(old)));
     assert_eq!(world.fenced(), []);

@@ -106,7 +106,7 @@ fn a_batch_that_only_looks_empty_is_not_skipped() {
 
 #[test]
 fn only_ranges_without_gaps_are_sent_unread() {
-    // Not every file system can tell what is in memory.
+    // Not every file system supports non-blocking reads.
     let home = tempfile::tempdir_in("/dev/shm").expect("a directory");
     let dir = crate::dir::RealDir::new(home.path());
     let opened = Log::open(dir, LogConfig::default(), Known::default(), at(1));

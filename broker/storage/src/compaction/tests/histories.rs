@@ -1,4 +1,5 @@
-//! Whatever happens to a log that is compacted, it says what all that was written to it says.
+//! Checks that after any sequence of operations, a compacted log has the same last value for each
+//! key as the records written to it.
 
 use proptest::collection::vec;
 use proptest::option::weighted;
@@ -7,31 +8,30 @@ use proptest::sample::Index;
 
 use super::*;
 
-/// What happens to a log. An [`Index`] chooses among the places where batches begin above the high
-/// watermark.
+/// An operation on a log. An [`Index`] selects a batch boundary above the high watermark.
 #[derive(Clone, Debug)]
 enum Step {
     Write(Vec<Vec<Record>>),
-    /// It is flushed, and all replicas have what lies below a place.
+    /// Flushes the log and advances the high watermark to a batch boundary.
     Replicate(Index),
-    /// A new leader has no more than what lies below a place.
+    /// Truncates the log to a batch boundary, as for a new leader.
     Cut(Index),
-    /// A round with so much memory for keys.
+    /// A compaction round with this much memory for keys.
     Compact(usize),
-    /// A round during which a new leader cuts the log.
+    /// A compaction round during which the log is truncated.
     CompactAndCut(Index),
-    /// A round during which the power fails after so many changes to the disk.
+    /// A compaction round during which the power fails after this many disk operations.
     CompactAndCrash(u64),
     Checkpoint,
     Crash,
-    /// A consumer reads so many offsets on.
+    /// The consumer advances by this many offsets.
     Read(i64),
     Pass(i64),
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    // Some keys come often, and others not again for long. Records without one are from before the
-    // topic was compacted.
+    // Some keys are frequent and others rare. Records without a key predate the topic's switch to
+    // compaction.
     let key = prop_oneof![0..3_u8, 0..40_u8];
     let record = (weighted(0.95, key), weighted(0.6, any::<u8>()));
     let batches = vec(vec(record, 1..4), 10..30);
@@ -50,7 +50,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     vec(step, 20..80)
 }
 
-/// A consumer that reads the topic from its beginning, and again and again, each time in less than
+/// A consumer that repeatedly reads the topic from its start, each time within
 /// `delete.retention.ms`.
 #[derive(Default)]
 struct Consumer {
@@ -62,12 +62,12 @@ struct Consumer {
 struct World {
     dir: SimDir,
     log: Log<SimDir>,
-    /// What was written and not cut away, by offset.
+    /// The records that were written and not truncated, by offset.
     history: Vec<Record>,
-    /// Where batches begin that compaction has not seen, and the end.
+    /// The base offsets of the batches that are not compacted yet, and the log end.
     places: Vec<Offset>,
     high_watermark: Offset,
-    /// What the checkpoints on the disk say.
+    /// The checkpointed state.
     known: Known,
     consumer: Consumer,
     now: i64,
@@ -196,7 +196,7 @@ impl World {
         *next = Offset(until);
     }
 
-    /// All that is left was written, and says the same as everything that was.
+    /// Checks that every remaining record was written, and that each key has its last value.
     fn check(&self, from: Index) {
         let everything = fold(self.history.iter().copied());
         assert_eq!(
@@ -215,7 +215,7 @@ impl World {
     }
 }
 
-/// A history takes as long as several of other tests' cases.
+/// Each case takes several times as long as a case of the other tests.
 fn config() -> ProptestConfig {
     let usual = ProptestConfig::default();
     ProptestConfig {
@@ -233,7 +233,7 @@ proptest! {
         let mut world = World::new(seed);
         for step in &steps {
             world.take(step);
-            // What is only added or looked at is checked with the next change.
+            // Appends and reads are checked together with the next other operation.
             if !matches!(step, Step::Write(_) | Step::Replicate(_) | Step::Checkpoint | Step::Read(_) | Step::Pass(_)) {
                 world.check(from);
             }

@@ -30,7 +30,7 @@ fn restart(dir: &SimDir, log: Log<SimDir>) -> Log<SimDir> {
     log
 }
 
-/// What the cleaner does with a log at `now`. Returns whether it ran a round.
+/// Runs the cleaner on the log at `now`. Returns whether it ran a round.
 fn clean(log: &mut Log<SimDir>, now: i64) -> bool {
     while let Some(scan) = log.plan_horizon_scan() {
         let horizon = scan.run(|_| Ok(())).expect("a scan");

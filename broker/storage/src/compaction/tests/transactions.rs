@@ -1,5 +1,5 @@
-//! Compaction changes nothing for one who reads what was committed, and leaves no transaction open
-//! that had its end.
+//! Checks that compaction does not change what a `read_committed` consumer sees, and never reopens
+//! a completed transaction.
 
 use kuorum_protocol::record::TransactionEnd;
 use proptest::prelude::*;
@@ -47,7 +47,7 @@ fn act(log: &mut Log<SimDir>, act: &Act, time: i64) {
     }
 }
 
-/// The table of one who reads what was committed, without what was deleted.
+/// Returns the keys and values that a `read_committed` consumer sees, without deleted keys.
 fn table(log: &Log<SimDir>) -> Table {
     let mut table = Table::new();
     for batch in committed(log, log.end_offset(), 700) {
@@ -79,7 +79,7 @@ fn markers_go_when_nothing_of_their_transactions_is_left() {
         act(&mut log, &Act::Write(1, 1, Some(round)), 1);
         act(&mut log, &Act::End(1, round % 3 > 0), 1);
     }
-    // Of this one a record stays.
+    // One record of this transaction is retained.
     act(&mut log, &Act::Write(2, 2, Some(1)), 1);
     act(&mut log, &Act::End(2, true), 1);
     fill(&mut log, 9, 30);
@@ -88,7 +88,7 @@ fn markers_go_when_nothing_of_their_transactions_is_left() {
     assert_eq!((markers(&log), table(&log)), (21, before.clone()));
     fill(&mut log, 9, 30);
     assert!(compact(&mut log, 10 + DELETE_RETENTION));
-    // The last one of each producer tells its epoch.
+    // Each producer's last batch is kept, because it carries the producer's epoch.
     assert_eq!((markers(&log), table(&log)), (2, before));
 }
 

@@ -1,4 +1,5 @@
-//! Whatever happens to a log, a read_committed consumer sees what was committed, and all of it.
+//! Checks that after any sequence of operations, a `read_committed` consumer sees exactly the
+//! committed records.
 
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ fn flush(log: &mut Log<SimDir>) {
     }
 }
 
-/// The next batch of a producer, one record; `None` is somebody without an id.
+/// Builds a producer's next batch, with one record. `None` is a non-idempotent producer.
 fn write(log: &mut Log<SimDir>, producer: Option<i64>) -> Result<AppendInfo, AppendError> {
     let mut builder = BatchBuilder::new(Codec::None);
     builder.append(Timestamp(1), None, Some(&[7; 30]), &[]);
@@ -58,7 +59,7 @@ fn write(log: &mut Log<SimDir>, producer: Option<i64>) -> Result<AppendInfo, App
     log.append_as_leader(&mut builder.build().to_vec(), EPOCH, now())
 }
 
-/// As its coordinator says it: in version 2 every end has an epoch of its own.
+/// Mimics the coordinator: in transaction version 2, every marker bumps the epoch.
 fn end(log: &Log<SimDir>, producer: i64, committed: bool, version: i8) -> TransactionEnd {
     let known = log.producers().get(ProducerId(producer));
     let epoch = known.map_or(0, |known| known.epoch.0);
@@ -77,7 +78,8 @@ fn offsets(log: &Log<SimDir>, high_watermark: i64) -> Vec<i64> {
     batches.iter().map(base).collect()
 }
 
-/// A transaction holds readers back until its marker is everywhere (Kafka: "unreplicated").
+/// A transaction holds back consumers until its marker is replicated (Kafka's "unreplicated"
+/// transactions).
 #[test]
 fn nothing_is_stable_before_the_marker_is_on_every_replica() {
     let dir = SimDir::new(1);
@@ -93,7 +95,7 @@ fn nothing_is_stable_before_the_marker_is_on_every_replica() {
     write(&mut log, Some(2)).unwrap();
     let abort = end(&log, 2, false, 1);
     log.end_transaction(&abort, EPOCH, now()).unwrap();
-    // How far all replicas are, how far one may read, and what is read.
+    // (high watermark, last stable offset, the records read)
     let rows: [(i64, i64, &[i64]); 8] = [
         (0, 0, &[]),
         (1, 1, &[0]),
@@ -114,15 +116,15 @@ fn nothing_is_stable_before_the_marker_is_on_every_replica() {
     }
 }
 
-/// What a coordinator may say, and say again.
+/// Checks which markers are accepted, including repeated ones.
 #[test]
 fn a_marker_counts_once() {
     const ID: ProducerId = ProducerId(1);
     /// Epoch of the producer, epoch of the coordinator, version.
     type End = (i16, i32, i8);
     type Row = (&'static str, Option<End>, bool, End, &'static str);
-    // What ended the transaction before, if one did; whether one is open now, in the producer's
-    // epoch; what is asked, and what comes of it.
+    // The previous transaction's marker, if any; whether a transaction is open in the producer's
+    // epoch; the new marker; the expected result.
     let rows: [Row; 13] = [
         ("nothing is open", None, false, (0, 3, 1), "marker"),
         ("it is open", None, true, (0, 3, 1), "marker"),
@@ -201,8 +203,8 @@ fn a_marker_counts_once() {
     }
 }
 
-/// The file is Kafka's; whoever damages or deletes it costs a restart a longer look, and no
-/// consumer sees what was given up.
+/// The index has Kafka's format. If it is damaged or deleted, recovery scans more of the log, and
+/// consumers still see no aborted records.
 #[test]
 fn a_damaged_or_missing_index_of_aborted_transactions_is_made_again() {
     let dir = SimDir::new(1);
@@ -248,14 +250,14 @@ enum Step {
         committed: bool,
     },
     Flush,
-    /// All replicas have so much of what is flushed.
+    /// Advances the high watermark over this share of the flushed records.
     Replicate(u8),
     Checkpoint,
     Truncate(u8),
     DeleteRecords(u8),
     Reset,
     Crash,
-    /// Somebody may delete one of the indexes before the next start.
+    /// One of the indexes may be deleted before the restart.
     Close(Option<u8>),
 }
 
@@ -276,7 +278,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..150)
 }
 
-/// A log, and every batch that was ever written to it and not cut off.
+/// A log, and every batch that was written to it and not truncated.
 struct Model {
     dir: SimDir,
     log: Log<SimDir>,
@@ -285,7 +287,7 @@ struct Model {
     checkpoint: Offset,
 }
 
-/// A part of the way from one offset to another.
+/// Interpolates between two offsets.
 fn between(from: Offset, to: Offset, part: u8) -> Offset {
     from.plus((to.0 - from.0) * i64::from(part) / 255)
 }
@@ -416,7 +418,7 @@ impl Model {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 96, ..ProptestConfig::default() })]
 
-    /// What is known of transactions holds over many segments, cuts, deletions, power cuts and
+    /// Transaction state stays correct across rolls, truncations, deletions, power cuts and
     /// restarts.
     #[test]
     fn consumers_see_what_was_committed(seed in any::<u64>(), steps in steps()) {
