@@ -2,12 +2,19 @@
 //!
 //! Invariant: after a power loss a file has either its old or its new contents, never a mixture.
 
+pub(crate) mod epochs_file;
+pub(crate) mod flushed;
+pub(crate) mod leader_epochs;
+pub(crate) mod mark;
+
 use std::io;
 
 use kuorum_protocol::{Offset, PartitionIndex};
 
-use crate::dir::{Dir, DirFile};
+use crate::disk::dir::{Dir, DirFile};
 
+/// The file in a partition's directory that holds the topic id.
+pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
 /// The checkpoint of recovery points, below which each log is flushed.
 pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 /// The checkpoint of log start offsets.

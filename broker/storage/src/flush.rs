@@ -3,6 +3,8 @@
 //! Invariant: a job's scope is fixed under the log's lock, and its syncs run without the lock. Each
 //! log has at most one flush in progress, and a failed sync is never retried.
 
+pub(crate) mod unsynced;
+
 use std::collections::VecDeque;
 use std::fmt;
 use std::future::poll_fn;
@@ -14,8 +16,8 @@ use std::thread::{Builder, JoinHandle};
 use kuorum_protocol::Offset;
 use parking_lot::{Condvar, Mutex};
 
-use crate::dir::Dir;
-use crate::unsynced::Dirty;
+use crate::disk::dir::Dir;
+use crate::flush::unsynced::Dirty;
 
 /// A snapshot of a log's dirty state. Running the job makes that state durable.
 #[derive(Debug)]

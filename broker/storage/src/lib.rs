@@ -10,67 +10,48 @@
 #[macro_use(without)]
 extern crate kuorum_mutations;
 
-mod aborted_index;
-pub mod any_dir;
-#[cfg(feature = "chaos")]
-pub mod chaos_dir;
 pub mod checkpoint;
 pub mod compaction;
 pub mod config;
-pub mod dir;
-mod entry_file;
-mod epochs_file;
+mod disk;
 pub mod error;
-mod file_range;
 pub mod flush;
-mod flushed;
-pub mod leader_epochs;
 pub mod log;
 pub mod log_dirs;
-mod mark;
-pub mod meta_properties;
-mod offset_index;
-pub mod open_files;
 pub mod producer_state;
-pub mod pulse;
-pub mod read_plan;
-mod reclaim;
 pub mod recovery;
 mod retention;
 pub mod salvage;
-mod scan;
 mod segment;
-mod segments;
-pub mod sim_dir;
 #[cfg(test)]
 mod testing;
-mod time_index;
-mod transactions;
-mod unsynced;
 
-pub use any_dir::{AnyDir, AnyFile, AnyLock};
-#[cfg(feature = "chaos")]
-pub use chaos_dir::ChaosDir as RealDir;
+pub use checkpoint::leader_epochs::{EpochEntry, LeaderEpochs};
 pub use checkpoint::write_atomically;
-pub use compaction::{
-    Compacted, Compaction, CompactionError, Dirt, Horizon, HorizonScan, Rewriting,
-};
+pub use compaction::{Compacted, Compaction, CompactionError, Dirt, HorizonScan, Rewriting};
 pub use config::{LogConfig, TimestampType};
+pub use disk::activity::Pulse;
+pub use disk::any_dir::{AnyDir, AnyFile, AnyLock};
+#[cfg(feature = "chaos")]
+pub use disk::chaos_dir;
+#[cfg(feature = "chaos")]
+pub use disk::chaos_dir::ChaosDir as RealDir;
 #[cfg(not(feature = "chaos"))]
-pub use dir::RealDir;
-pub use dir::{Dir, DirFile, Entry};
+pub use disk::dir::RealDir;
+pub use disk::dir::{Dir, DirFile, Entry};
+pub use disk::file_range::FileRange;
+pub use disk::health::DirHealth;
+pub use disk::open_files::OpenFiles;
+pub use disk::sim_dir::SimDir;
 pub use error::{AppendError, LogError, ReadError, StorageFailure};
-pub use file_range::FileRange;
 pub use flush::{DueFlush, FlushHandle, FlushJob, Flushable, Flusher, Flushes};
-pub use leader_epochs::{EpochEntry, LeaderEpochs};
+pub use log::read_plan::{ReadPlan, Unconfirmed};
 pub use log::{AppendInfo, Backlog, BacklogScan, Known, Log, RecoveryPoint, SegmentInfo};
-pub use log_dirs::{DirHealth, FoundLog, LogDirs, LogDirsError, PutAside, Stray};
-pub use meta_properties::MetaProperties;
-pub use open_files::OpenFiles;
+pub use log_dirs::meta_properties::{META_PROPERTIES, MetaProperties, id_to_text};
+pub use log_dirs::{FoundLog, LogDirs, LogDirsError, PutAside, Stray};
 pub use producer_state::ProducerStates;
-pub use pulse::Pulse;
-pub use read_plan::{FoundRecords, ReadPlan, Unconfirmed};
+pub use producer_state::transactions::EndedTransaction;
 pub use recovery::{Damage, Recovery};
 pub use retention::{Deletion, DeletionReason};
-pub use sim_dir::SimDir;
-pub use transactions::EndedTransaction;
+pub use segment::extent::FoundRecords;
+pub use segment::horizon::Horizon;

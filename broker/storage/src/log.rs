@@ -10,31 +10,32 @@ use std::sync::{Arc, Mutex};
 
 use kuorum_protocol::{Now, Offset, Timestamp};
 
-use crate::aborted_index::AbortedIndex;
+use crate::checkpoint::epochs_file::EpochsFile;
+use crate::checkpoint::flushed::Flushed;
+use crate::checkpoint::leader_epochs::LeaderEpochs;
+use crate::checkpoint::mark::Start;
 use crate::config::LogConfig;
-use crate::dir::Dir;
-use crate::epochs_file::EpochsFile;
+use crate::disk::dir::Dir;
+use crate::disk::health::DirHealth;
 use crate::error::{LogError, StorageFailure, is_passing};
-use crate::flushed::Flushed;
-use crate::leader_epochs::LeaderEpochs;
-use crate::log_dirs::DirHealth;
-use crate::mark::Start;
+use crate::flush::unsynced::Unsynced;
 use crate::producer_state::ProducerStates;
 use crate::recovery::{self, Recovery};
+use crate::segment::aborted_index::AbortedIndex;
+use crate::segment::list::Segments;
 use crate::segment::{Segment, SegmentError};
-use crate::segments::Segments;
-use crate::unsynced::Unsynced;
 
 mod append;
 mod backlog;
 mod compaction;
-mod cut;
 mod epochs;
 mod flush;
 pub(crate) mod producers;
 mod read;
+pub(crate) mod read_plan;
 mod retention;
 mod transactions;
+mod truncate;
 
 pub use append::AppendInfo;
 pub use backlog::{Backlog, BacklogScan};

@@ -7,6 +7,8 @@
 //! Invariant: damage found at startup is found again by every later startup, until the controller
 //! has been informed.
 
+pub(crate) mod meta_properties;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -16,16 +18,17 @@ use kuorum_protocol::{DirectoryId, Now, Offset, PartitionIndex, QuorumId, TopicI
 use parking_lot::Mutex;
 use thiserror::Error;
 
+use crate::checkpoint::mark::{FLOOR, START};
 use crate::checkpoint::{
-    CLEANED, HIGH_WATERMARKS, LOG_STARTS, OffsetLine, RECOVERY_POINTS, offsets_from_text,
-    offsets_to_text, write_atomically,
+    CLEANED, HIGH_WATERMARKS, LOG_STARTS, OffsetLine, PARTITION_METADATA, RECOVERY_POINTS,
+    offsets_from_text, offsets_to_text, write_atomically,
 };
 use crate::config::LogConfig;
-use crate::dir::{Dir, DirFile, Entry};
+use crate::disk::dir::{Dir, DirFile, Entry};
+use crate::disk::health::DirHealth;
 use crate::error::{LogError, StorageFailure};
 use crate::log::{Known, Log};
-use crate::mark::{FLOOR, START};
-use crate::meta_properties::{META_PROPERTIES, MetaProperties, id_from_text, id_to_text};
+use crate::log_dirs::meta_properties::{META_PROPERTIES, MetaProperties, id_from_text, id_to_text};
 use crate::recovery::Recovery;
 use crate::salvage::SALVAGE;
 
@@ -38,55 +41,12 @@ const BOOT_ID: &str = ".boot-id";
 const BOOT_ID_HEAD: &str = "kuorum boot-id 1";
 /// The id of the quorum that the directory's logs belong to. Older releases ignore the file.
 const QUORUM_ID: &str = "quorum-id";
-/// The file in a partition's directory that holds the topic id.
-pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
 /// The suffix of a partition directory that is being deleted.
 const DELETED: &str = "-delete";
 /// The suffix of a partition directory that is kept until an operator removes it.
 const STRAY: &str = "-stray";
 /// The maximum file name length.
 const LONGEST_NAME: usize = 255;
-
-/// Whether a log directory is online. Shared by every log in it.
-#[derive(Debug, Default)]
-pub struct DirHealth {
-    failure: Mutex<Option<StorageFailure>>,
-    failed: AtomicBool,
-}
-
-impl DirHealth {
-    /// Creates an already failed health, for a log that fails while its directory may stay online.
-    pub(crate) fn failed(failure: StorageFailure) -> Self {
-        Self {
-            failure: Mutex::new(Some(failure)),
-            failed: AtomicBool::new(true),
-        }
-    }
-
-    /// # Errors
-    /// The failure that took the directory offline.
-    pub fn check(&self) -> Result<(), StorageFailure> {
-        if !self.failed.load(Ordering::Acquire) {
-            return Ok(());
-        }
-        self.failure.lock().clone().map_or(Ok(()), Err)
-    }
-
-    /// Takes the directory offline permanently, unless the failure is transient. Only the first
-    /// failure is kept and logged as an error.
-    pub fn fail(&self, failure: &StorageFailure) {
-        if failure.is_passing() {
-            tracing::warn!(%failure, "something failed that a disk has no part in");
-            return;
-        }
-        let mut known = self.failure.lock();
-        if known.is_none() {
-            tracing::error!(%failure, "a log directory is offline");
-            *known = Some(failure.clone());
-            self.failed.store(true, Ordering::Release);
-        }
-    }
-}
 
 /// A partition found in a directory.
 #[derive(Clone, Debug)]

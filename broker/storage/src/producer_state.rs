@@ -6,6 +6,8 @@
 //! truncation reloads the state rather than patching it. Producers expire by local append time,
 //! never by record timestamps.
 
+pub(crate) mod transactions;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use kuorum_protocol::crc::{crc32c, crc32c_concat};
@@ -13,7 +15,7 @@ use kuorum_protocol::record::{BatchView, EndMarker, TransactionEnd};
 use kuorum_protocol::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use crate::error::AppendError;
-use crate::transactions::{EndedTransaction, Transactions};
+use crate::producer_state::transactions::{EndedTransaction, Transactions};
 
 /// The number of batches kept per producer, which matches how many it may have in flight.
 pub const REMEMBERED_BATCHES: usize = 5;

@@ -12,22 +12,23 @@ use std::io;
 
 use kuorum_protocol::{Offset, Timestamp};
 
-use crate::aborted_index::AbortedIndex;
+use crate::checkpoint::epochs_file::{EPOCHS, EpochsFile};
+use crate::checkpoint::flushed::Flushed;
+use crate::checkpoint::leader_epochs::LeaderEpochs;
+use crate::checkpoint::mark::{FLOOR, Mark, Marked, START, Start};
 use crate::checkpoint::{TEMPORARY, write_atomically};
-use crate::compaction::{CLEANED, SWAP};
 use crate::config::LogConfig;
-use crate::dir::{Dir, DirFile, Entry};
-use crate::epochs_file::{EPOCHS, EpochsFile};
+use crate::disk::dir::{Dir, DirFile, Entry};
 use crate::error::{LogError, StorageFailure};
-use crate::flushed::Flushed;
-use crate::leader_epochs::LeaderEpochs;
+use crate::flush::unsynced::{Names, Unsynced};
 use crate::log::Known;
 use crate::log::producers::{Producers, remove_snapshots};
-use crate::mark::{FLOOR, Mark, Marked, START, Start};
-use crate::scan::{Scan, Step};
-use crate::segment::{INDEX, LOG, SNAPSHOT, Segment, TIME_INDEX, file_name, parse_name};
-use crate::segments::{Segments, remove_files};
-use crate::unsynced::{Names, Unsynced};
+use crate::segment::aborted_index::AbortedIndex;
+use crate::segment::list::{Segments, remove_files};
+use crate::segment::scan::{Scan, Step};
+use crate::segment::{
+    CLEANED, INDEX, LOG, SNAPSHOT, SWAP, Segment, TIME_INDEX, file_name, parse_name,
+};
 
 mod aborted;
 mod claims;

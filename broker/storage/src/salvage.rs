@@ -24,11 +24,10 @@ use kuorum_protocol::{LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::checkpoint::leader_epochs::{EpochEntry, LeaderEpochs};
 use crate::checkpoint::{TEMPORARY, write_atomically};
-use crate::dir::{Dir, DirFile};
-use crate::leader_epochs::{EpochEntry, LeaderEpochs};
-use crate::log::Log;
-use crate::scan::{Scan, Step};
+use crate::disk::dir::{Dir, DirFile};
+use crate::segment::scan::{Scan, Step};
 use crate::segment::{LOG, Segment, SegmentError, file_name};
 
 pub use contents::{Contents, Mark, Skipped, Summary, Visit};
@@ -507,7 +506,7 @@ pub fn items<D: Dir>(dir: &D) -> io::Result<Vec<Item>> {
     find(dir, |_| true)
 }
 
-fn of_partition<D: Dir>(
+pub(crate) fn of_partition<D: Dir>(
     dir: &D,
     topic_id: TopicId,
     partition: PartitionIndex,
@@ -580,30 +579,4 @@ pub fn remove<D: Dir>(dir: &D, id: &ItemId) -> io::Result<bool> {
     dir.remove_all(&name)?;
     dir.sync()?;
     Ok(true)
-}
-
-/// Deletes and returns the items whose records are all still in `log`, because the process exited
-/// between salvaging and truncating. They are salvaged again when the truncation happens. Called
-/// after the log is opened.
-///
-/// # Errors
-/// If the disk fails.
-pub fn forget_uncut<D: Dir>(
-    dir: &D,
-    topic_id: TopicId,
-    partition: PartitionIndex,
-    log: &Log<D>,
-) -> io::Result<Vec<Item>> {
-    let mut forgotten = Vec::new();
-    for item in of_partition(dir, topic_id, partition)? {
-        let epochs = log.leader_epochs();
-        let stands = log.start_offset() <= item.first_offset
-            && log.end_offset() >= item.end_offset
-            && epochs.within(item.first_offset, item.end_offset) == item.epochs;
-        if stands {
-            remove(dir, &item.id())?;
-            forgotten.push(item);
-        }
-    }
-    Ok(forgotten)
 }

@@ -4,7 +4,14 @@
 //! Batches that this process did not write are CRC-checked on every read. An index entry is only
 //! used after checking the batch it points to.
 
-mod extent;
+pub(crate) mod aborted_index;
+mod entry_file;
+pub(crate) mod extent;
+pub(crate) mod horizon;
+pub(crate) mod list;
+pub(crate) mod offset_index;
+pub(crate) mod scan;
+mod time_index;
 
 use std::io;
 use std::sync::Arc;
@@ -12,14 +19,14 @@ use std::sync::Arc;
 use kuorum_protocol::record::{BatchView, DecompressLimit, find_record};
 use kuorum_protocol::{Offset, Timestamp};
 
-use crate::compaction::{CLEANED, Horizon};
 use crate::config::LogConfig;
-use crate::dir::{Dir, DirFile};
-use crate::offset_index::{OffsetIndex, Place};
-use crate::scan::{BatchHeader, Scan, Step};
-use crate::time_index::TimeIndex;
+use crate::disk::dir::{Dir, DirFile};
+use crate::segment::offset_index::{OffsetIndex, Place};
+use crate::segment::scan::{BatchHeader, Scan, Step};
+use crate::segment::time_index::TimeIndex;
 pub(crate) use extent::Extent;
 use extent::header_at;
+use horizon::Horizon;
 
 /// The buffer size for copying a segment.
 const COPY_CHUNK: usize = 1024 * 1024;
@@ -35,6 +42,10 @@ pub(crate) const INDEX: &str = "index";
 pub(crate) const TIME_INDEX: &str = "timeindex";
 pub(crate) const SNAPSHOT: &str = "snapshot";
 pub(crate) const DAMAGED: &str = "damaged";
+/// The suffix of files that compaction is still writing.
+pub(crate) const CLEANED: &str = ".cleaned";
+/// The suffix of a complete segment that is about to replace its sources.
+pub(crate) const SWAP: &str = ".swap";
 
 /// Returns a file name such as `00000000000000000042.log`.
 pub(crate) fn file_name(offset: Offset, extension: &str) -> String {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kuorum_protocol::Offset;
 use kuorum_protocol::record::{BatchView, EndMarker, batches};
 
-use crate::dir::Dir;
+use crate::disk::dir::Dir;
 use crate::log::Log;
 
 /// Returns the batches visible to a consumer that reads about `max_bytes` at a time, up to the last

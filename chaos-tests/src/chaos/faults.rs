@@ -341,7 +341,7 @@ impl Faults {
     }
 
     /// From now on the disk of a process fails as these lines say
-    /// (`broker/storage/src/chaos_dir.rs`); with none it is well again.
+    /// (`broker/storage/src/disk/chaos_dir.rs`); with none it is well again.
     ///
     /// # Errors
     /// When the file cannot be written.

@@ -9,9 +9,9 @@ use std::io;
 
 use kuorum_protocol::{LeaderEpoch, Offset};
 
+use crate::checkpoint::leader_epochs::LeaderEpochs;
 use crate::checkpoint::write_atomically;
-use crate::dir::Dir;
-use crate::leader_epochs::LeaderEpochs;
+use crate::disk::dir::Dir;
 
 /// The file name, as in Kafka.
 pub(crate) const EPOCHS: &str = "leader-epoch-checkpoint";

@@ -7,8 +7,8 @@ use std::io;
 
 use kuorum_protocol::Offset;
 
-use crate::dir::Dir;
-use crate::mark::FLOOR;
+use crate::checkpoint::mark::FLOOR;
+use crate::disk::dir::Dir;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Flushed {

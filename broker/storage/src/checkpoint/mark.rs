@@ -10,7 +10,7 @@ use kuorum_protocol::Offset;
 use kuorum_protocol::crc::crc32c;
 
 use crate::checkpoint::write_atomically;
-use crate::dir::{Dir, DirFile};
+use crate::disk::dir::{Dir, DirFile};
 
 const VERSION: u16 = 1;
 

@@ -6,10 +6,10 @@
 //! Invariant: a compacted log has no offset gaps, because an empty batch stands in for removed
 //! batches.
 
-pub(crate) mod fates;
 mod horizon;
 mod keys;
 pub(crate) mod plan;
+pub(crate) mod transactions;
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -22,21 +22,16 @@ use kuorum_protocol::record::{
 use kuorum_protocol::{LeaderEpoch, Offset, Timestamp};
 use thiserror::Error;
 
-use crate::aborted_index::{IndexExtent, aborted_between};
+use crate::checkpoint::leader_epochs::LeaderEpochs;
 use crate::config::LogConfig;
-use crate::dir::{Dir, DirFile};
-use crate::leader_epochs::LeaderEpochs;
-use crate::scan::{Scan, Step};
-use crate::segment::{INDEX, LOG, Segment, SegmentError, TIME_INDEX, file_name};
-use fates::Fates;
-pub use horizon::{Horizon, HorizonScan};
+use crate::disk::dir::{Dir, DirFile};
+use crate::segment::aborted_index::{IndexExtent, aborted_between};
+use crate::segment::scan::{Scan, Step};
+use crate::segment::{CLEANED, INDEX, LOG, Segment, SegmentError, TIME_INDEX, file_name};
+pub use horizon::HorizonScan;
 use keys::{Keys, Survivors};
 pub use plan::Dirt;
-
-/// The suffix of files that compaction is still writing.
-pub(crate) const CLEANED: &str = ".cleaned";
-/// The suffix of a complete segment that is about to replace its sources.
-pub(crate) const SWAP: &str = ".swap";
+use transactions::Fates;
 
 /// The number of bytes buffered before each write.
 const RUN_BYTES: usize = 1024 * 1024;
@@ -502,13 +497,6 @@ pub(crate) fn discard<D: Dir>(dir: &D, base: Offset) {
         // Recovery removes any file that is left.
         let _ = dir.remove(&format!("{}{CLEANED}", file_name(base, extension)));
     }
-}
-
-/// Returns the part of an empty filler batch from `from` on, for a reader that has all earlier
-/// offsets. Returns `None` if `batch` is not a filler or `from` is not strictly inside it.
-pub(crate) fn part_of_filler(batch: &BatchView<'_>, from: Offset) -> Option<Vec<u8>> {
-    let is_inside = batch.base_offset() < from && from < batch.next_offset();
-    (is_filler(batch) && is_inside).then(|| filler(from, batch.next_offset(), batch.leader_epoch()))
 }
 
 #[cfg(test)]

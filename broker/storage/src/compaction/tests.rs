@@ -12,9 +12,9 @@ use kuorum_protocol::record::{BatchBuilder, Codec, DecompressLimit, RecordsReade
 use kuorum_protocol::{Monotonic, Now, ProducerEpoch, ProducerId, Sequence};
 
 use super::*;
+use crate::disk::sim_dir::SimDir;
 use crate::log::{Known, Log};
 use crate::recovery::Recovery;
-use crate::sim_dir::SimDir;
 
 /// How long tombstones are retained.
 const DELETE_RETENTION: i64 = 100;

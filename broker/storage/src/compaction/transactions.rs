@@ -10,7 +10,7 @@ use kuorum_protocol::record::BatchView;
 use kuorum_protocol::{Offset, ProducerEpoch, ProducerId};
 
 use crate::producer_state::ProducerStates;
-use crate::transactions::EndedTransaction;
+use crate::producer_state::transactions::EndedTransaction;
 
 /// A producer's current epoch, and the last offset that it wrote in that epoch.
 type Known = (ProducerEpoch, Option<Offset>);

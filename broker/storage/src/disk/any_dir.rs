@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use kuorum_protocol::Timestamp;
 
-use crate::dir::{Dir, DirFile, Entry};
-use crate::pulse::Pulse;
+use crate::disk::activity::Pulse;
+use crate::disk::dir::{Dir, DirFile, Entry};
 
 /// A type-erased directory. It shares its disk's `Pulse` with its subdirectories.
 #[derive(Clone, Debug)]

@@ -24,7 +24,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 
-use crate::dir::{Dir, DirFile, Entry, RealDir, RealFile, RealLock};
+use crate::disk::dir::{Dir, DirFile, Entry, RealDir, RealFile, RealLock};
 
 /// The environment variable that names a process's chaos directory.
 pub const CHAOS_DIR: &str = "KUORUM_CHAOS_DIR";

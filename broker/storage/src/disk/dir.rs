@@ -19,7 +19,7 @@ use rustix::buffer::spare_capacity;
 use rustix::fs::{Advice, FallocateFlags, FsWord, fadvise, fallocate, fstatfs, fstatvfs, sendfile};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
-use crate::open_files::{CachedFile, OpenFiles};
+use crate::disk::open_files::{CachedFile, OpenFiles};
 
 /// Preallocation stops when less than 1/16 of the disk is free, because reserving that space could
 /// make other logs' writes fail.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use kuorum_protocol::Offset;
 
-use crate::dir::DirFile;
+use crate::disk::dir::DirFile;
 
 /// The smallest range worth sending without a copy.
 pub(crate) const LEAST_RANGE: u64 = 32 * 1024;
@@ -59,7 +59,7 @@ mod tests {
     use kuorum_protocol::{LeaderEpoch, Monotonic, Now, Timestamp};
 
     use super::*;
-    use crate::dir::RealDir;
+    use crate::disk::dir::RealDir;
     use crate::{Known, Log, LogConfig};
 
     fn now() -> Now {

@@ -17,8 +17,8 @@ use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
+use crate::disk::reclaim;
 use crate::error::{Removed, is_removed, is_shortage};
-use crate::reclaim;
 
 /// Log files may use a quarter of the process's descriptor limit. Connections get half of it.
 const SHARE: u64 = 4;

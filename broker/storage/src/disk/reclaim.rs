@@ -15,6 +15,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+/// Operators set log levels by this name, so it does not follow the module's path.
+const LOGGER: &str = "kuorum_storage::reclaim";
 /// Files shrink to multiples of this size. Truncating there drops whole huge pages, and never
 /// zeroes part of one that a socket may still reference.
 pub(crate) const STEP: u64 = 4 * 1024 * 1024;
@@ -45,7 +47,7 @@ pub(crate) fn later(file: File, directory: PathBuf, device: u64) {
 fn work(files: Receiver<(File, PathBuf)>) {
     for (file, directory) in files {
         if let Err(cause) = shrink(&file, &directory) {
-            tracing::debug!(%cause, "a deleted segment is freed at once");
+            tracing::debug!(target: LOGGER, %cause, "a deleted segment is freed at once");
         }
     }
 }

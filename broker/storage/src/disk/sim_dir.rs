@@ -14,7 +14,7 @@ use std::sync::Arc;
 use kuorum_protocol::Timestamp;
 use parking_lot::Mutex;
 
-use crate::dir::{Dir, DirFile, Entry};
+use crate::disk::dir::{Dir, DirFile, Entry};
 
 const SECTOR: usize = 512;
 const ROOT: u64 = 0;

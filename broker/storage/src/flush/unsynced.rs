@@ -6,9 +6,9 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::dir::{Dir, DirFile};
-use crate::log_dirs::PARTITION_METADATA;
-use crate::mark::START;
+use crate::checkpoint::PARTITION_METADATA;
+use crate::checkpoint::mark::START;
+use crate::disk::dir::{Dir, DirFile};
 
 /// Which directory entries are not yet durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

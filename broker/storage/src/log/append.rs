@@ -10,7 +10,7 @@ use kuorum_protocol::{LeaderEpoch, Now, Offset, Timestamp};
 
 use super::Log;
 use crate::config::TimestampType;
-use crate::dir::Dir;
+use crate::disk::dir::Dir;
 use crate::error::{AppendError, StorageFailure};
 use crate::producer_state::Verdict;
 use crate::segment::Segment;

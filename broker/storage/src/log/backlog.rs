@@ -11,11 +11,11 @@ use kuorum_protocol::record::{BatchView, DecompressLimit, find_record};
 use kuorum_protocol::{Offset, Timestamp};
 
 use super::Log;
-use crate::aborted_index::{IndexExtent, aborted_between};
-use crate::dir::{Dir, DirFile};
-use crate::read_plan::PlannedSegment;
-use crate::scan::{BatchHeader, Scan, Step};
+use crate::disk::dir::{Dir, DirFile};
+use crate::log::read_plan::PlannedSegment;
 use crate::segment::SegmentError;
+use crate::segment::aborted_index::{IndexExtent, aborted_between};
+use crate::segment::scan::{BatchHeader, Scan, Step};
 
 /// The most segments that one step may scan.
 const MAX_SEGMENTS: usize = 64;
@@ -223,7 +223,7 @@ mod tests {
     use kuorum_protocol::{LeaderEpoch, Now, ProducerEpoch, ProducerId, Sequence};
 
     use super::*;
-    use crate::sim_dir::SimDir;
+    use crate::disk::sim_dir::SimDir;
     use crate::{Known, LogConfig};
 
     const EPOCH: LeaderEpoch = LeaderEpoch(0);

@@ -9,15 +9,14 @@ use kuorum_protocol::{Offset, Timestamp};
 
 use super::Log;
 use super::producers::remove_snapshots;
-use crate::compaction::fates::Fates;
 use crate::compaction::plan::{Candidate, Dirt, Plan, plan};
-use crate::compaction::{
-    CLEANED, Compacted, Compaction, Horizon, HorizonScan, Rewriting, SWAP, Source, discard,
-};
-use crate::dir::{Dir, DirFile};
+use crate::compaction::transactions::Fates;
+use crate::compaction::{Compacted, Compaction, HorizonScan, Rewriting, Source, discard};
+use crate::disk::dir::{Dir, DirFile};
 use crate::error::LogError;
-use crate::segment::{INDEX, LOG, TIME_INDEX, file_name};
-use crate::segments::remove_files;
+use crate::segment::horizon::Horizon;
+use crate::segment::list::remove_files;
+use crate::segment::{CLEANED, INDEX, LOG, SWAP, TIME_INDEX, file_name};
 
 impl<D: Dir> Log<D> {
     /// Returns the offset up to which the log is compacted.

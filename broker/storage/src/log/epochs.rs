@@ -7,9 +7,9 @@ use std::sync::Arc;
 use kuorum_protocol::{LeaderEpoch, Offset};
 
 use super::Log;
-use crate::dir::Dir;
+use crate::checkpoint::leader_epochs::before_a_flip;
+use crate::disk::dir::Dir;
 use crate::error::LogError;
-use crate::leader_epochs::before_a_flip;
 use crate::recovery;
 
 impl<D: Dir> Log<D> {

@@ -9,7 +9,7 @@ use kuorum_protocol::Offset;
 
 use super::Log;
 use super::producers::remove_old_snapshots;
-use crate::dir::Dir;
+use crate::disk::dir::Dir;
 use crate::error::{LogError, is_passing};
 use crate::flush::FlushJob;
 

@@ -8,15 +8,15 @@ use std::sync::Arc;
 
 use kuorum_protocol::{Offset, Timestamp};
 
-use crate::aborted_index::AbortedIndex;
 use crate::checkpoint::write_atomically;
-use crate::dir::{Dir, DirFile};
+use crate::disk::dir::{Dir, DirFile};
+use crate::flush::unsynced::Unsynced;
 use crate::producer_state::{BadSnapshot, ProducerStates};
 use crate::recovery::newer;
-use crate::scan::{Scan, Step};
+use crate::segment::aborted_index::AbortedIndex;
+use crate::segment::list::Segments;
+use crate::segment::scan::{Scan, Step};
 use crate::segment::{SNAPSHOT, SegmentError, file_name, parse_name};
-use crate::segments::Segments;
-use crate::unsynced::Unsynced;
 
 /// The producer state as of the log end.
 #[derive(Debug, Default)]

@@ -9,12 +9,13 @@ use bytes::Bytes;
 use kuorum_protocol::{LeaderEpoch, Offset, Timestamp};
 
 use super::Log;
-use crate::dir::Dir;
+use crate::checkpoint::leader_epochs::LeaderEpochs;
+use crate::disk::dir::Dir;
+use crate::disk::file_range::FileRange;
 use crate::error::{ReadError, StorageFailure};
-use crate::file_range::FileRange;
-use crate::leader_epochs::LeaderEpochs;
-use crate::read_plan::{FoundRecords, PlannedSegment, ReadPlan, Unconfirmed, Wanted};
+use crate::log::read_plan::{PlannedSegment, ReadPlan, Unconfirmed};
 use crate::segment::SegmentError;
+use crate::segment::extent::{FoundRecords, Wanted};
 
 /// The most corrupt offsets to report per log. Each is reported once.
 pub(super) const TOLD_AT_MOST: usize = 32;

@@ -12,26 +12,12 @@ use bytes::Bytes;
 use kuorum_protocol::record::{HEADER_SIZE, batches, filler};
 use kuorum_protocol::{Offset, Timestamp};
 
-use crate::aborted_index::{IndexExtent, aborted_between};
-use crate::dir::{Dir, DirFile};
-use crate::file_range::FileRange;
-use crate::leader_epochs::LeaderEpochs;
-use crate::scan::BatchHeader;
+use crate::checkpoint::leader_epochs::LeaderEpochs;
+use crate::disk::dir::{Dir, DirFile};
+use crate::segment::aborted_index::{IndexExtent, aborted_between};
+use crate::segment::extent::{FoundRecords, Wanted};
+use crate::segment::scan::BatchHeader;
 use crate::segment::{Extent, Segment, SegmentError};
-use crate::transactions::EndedTransaction;
-
-/// The parameters of a read: about `max_bytes` of whole batches, starting with the one that
-/// contains `from` and excluding any that extends past `until`. With `at_least_one`, the first
-/// batch is returned even if it exceeds `max_bytes`.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted {
-    pub(crate) from: Offset,
-    pub(crate) until: Offset,
-    pub(crate) max_bytes: usize,
-    pub(crate) at_least_one: bool,
-    /// Whether to omit batches without records, as consumers require.
-    pub(crate) omits_empty: bool,
-}
 
 /// A segment that a read may use.
 #[derive(Debug)]
@@ -66,19 +52,8 @@ pub struct ReadPlan<D: Dir> {
     pub(crate) history: u64,
     /// The aborted transaction indexes to consult. Empty unless the read is `read_committed`.
     pub(crate) aborted: Vec<IndexExtent<D::File>>,
-    /// Whether the caller accepts a [`FileRange`] instead of bytes.
+    /// Whether the caller accepts a [`FileRange`](crate::FileRange) instead of bytes.
     pub(crate) may_stay_unread: bool,
-}
-
-/// The result of a read.
-#[derive(Clone, Debug, Default)]
-pub struct FoundRecords {
-    /// Whole batches.
-    pub batches: Bytes,
-    /// Set instead of `batches` if they were left [unread](ReadPlan::unread).
-    pub range: Option<FileRange>,
-    /// The aborted transactions among the batches, for a `read_committed` read.
-    pub aborted: Vec<EndedTransaction>,
 }
 
 /// A read result that cannot be used until `Log::finish_read` has validated it.
@@ -93,7 +68,7 @@ impl<D: Dir> ReadPlan<D> {
         self.wanted.max_bytes.min(largest.unwrap_or(0) as usize)
     }
 
-    /// Allows [`Self::read_at_once`] to return a [`FileRange`] instead of reading the batches.
+    /// Allows [`Self::read_at_once`] to return a [`FileRange`](crate::FileRange) instead of reading the batches.
     #[must_use]
     pub fn unread(mut self) -> Self {
         self.may_stay_unread = true;

@@ -9,7 +9,7 @@ use kuorum_protocol::{Now, Offset};
 
 use super::Log;
 use super::producers::{keep_snapshot, remove_snapshots};
-use crate::dir::Dir;
+use crate::disk::dir::Dir;
 use crate::error::LogError;
 use crate::retention::{self, Candidate, Deletion};
 use crate::segment::Segment;

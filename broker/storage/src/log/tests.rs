@@ -8,16 +8,16 @@ use proptest::prelude::*;
 
 use super::read::TOLD_AT_MOST;
 use super::*;
+use crate::checkpoint::epochs_file::EPOCHS;
+use crate::checkpoint::mark::{Marked, START};
 use crate::checkpoint::write_atomically;
 use crate::config::TimestampType;
-use crate::dir::{DirFile, RealDir};
-use crate::epochs_file::EPOCHS;
+use crate::disk::dir::{DirFile, RealDir};
+use crate::disk::sim_dir::SimDir;
 use crate::error::{AppendError, ReadError};
 use crate::flush::FlushJob;
-use crate::mark::{Marked, START};
 use crate::retention::{Deletion, DeletionReason};
 use crate::segment::file_name;
-use crate::sim_dir::SimDir;
 
 const EPOCH: LeaderEpoch = LeaderEpoch(1);
 
@@ -1841,7 +1841,7 @@ fn indexes_epochs_and_snapshots_are_rebuilt() {
             );
             let end = log.close().unwrap();
             let files = dir.subdirectory("t-0");
-            let victims: Vec<crate::dir::Entry> = files
+            let victims: Vec<crate::disk::dir::Entry> = files
                 .list()
                 .unwrap()
                 .into_iter()

@@ -7,9 +7,9 @@ use kuorum_protocol::record::{BatchView, TransactionEnd};
 use kuorum_protocol::{LeaderEpoch, Now, Offset, Timestamp};
 
 use super::{AppendInfo, Log};
-use crate::dir::Dir;
+use crate::disk::dir::Dir;
 use crate::error::{AppendError, ReadError};
-use crate::read_plan::ReadPlan;
+use crate::log::read_plan::ReadPlan;
 
 impl<D: Dir> Log<D> {
     /// Appends the marker that ends a producer's transaction, as the leader of `epoch`. For a

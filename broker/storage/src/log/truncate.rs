@@ -5,14 +5,14 @@
 
 use std::io;
 
-use kuorum_protocol::Offset;
+use kuorum_protocol::{Offset, PartitionIndex, TopicId};
 
 use super::Log;
 use super::producers::{Producers, remove_snapshots};
-use crate::dir::{Dir, DirFile};
+use crate::disk::dir::{Dir, DirFile};
 use crate::error::LogError;
-use crate::salvage::{self, Aside, Bounds, Cause, Source};
-use crate::scan::BatchHeader;
+use crate::salvage::{self, Aside, Bounds, Cause, Item, Source};
+use crate::segment::scan::BatchHeader;
 use crate::segment::{Segment, SegmentError};
 
 impl<D: Dir> Log<D> {
@@ -86,6 +86,32 @@ impl<D: Dir> Log<D> {
             may_copy: true,
         };
         Ok(salvage::set_aside(&source, cause, into, bounds))
+    }
+
+    /// Deletes and returns the items in the salvage directory `dir` whose records are all still in
+    /// this log, because the process exited between salvaging and truncating. They are salvaged
+    /// again when the truncation happens. Called after the log is opened.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn remove_redundant_salvage(
+        &self,
+        dir: &D,
+        topic_id: TopicId,
+        partition: PartitionIndex,
+    ) -> io::Result<Vec<Item>> {
+        let mut removed = Vec::new();
+        for item in salvage::of_partition(dir, topic_id, partition)? {
+            let epochs = self.leader_epochs();
+            let is_in_log = self.start_offset() <= item.first_offset
+                && self.end_offset() >= item.end_offset
+                && epochs.within(item.first_offset, item.end_offset) == item.epochs;
+            if is_in_log {
+                salvage::remove(dir, &item.id())?;
+                removed.push(item);
+            }
+        }
+        Ok(removed)
     }
 
     /// Returns the batch that contains `offset`, or the next one if none does.

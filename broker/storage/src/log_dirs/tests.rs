@@ -6,9 +6,9 @@ use kuorum_protocol::record::{BatchBuilder, BatchView, Codec};
 use uuid::Uuid;
 
 use super::*;
-use crate::dir::RealDir;
+use crate::disk::dir::RealDir;
+use crate::disk::sim_dir::SimDir;
 use crate::error::AppendError;
-use crate::sim_dir::SimDir;
 
 const TOPIC: TopicId = TopicId(Uuid::from_u128(5));
 

@@ -4,11 +4,11 @@ use std::io;
 
 use kuorum_protocol::{Offset, Timestamp};
 
-use crate::aborted_index::AbortedIndex;
-use crate::dir::{Dir, Entry};
+use crate::disk::dir::{Dir, Entry};
 use crate::log::producers::{Producers, replay};
 use crate::segment::SegmentError;
-use crate::segments::Segments;
+use crate::segment::aborted_index::AbortedIndex;
+use crate::segment::list::Segments;
 
 /// Opens the index and rebuilds from the log any entries lost to a power loss, corruption or file
 /// deletion. Also returns the number of bytes read.

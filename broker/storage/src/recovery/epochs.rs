@@ -10,9 +10,9 @@ use kuorum_protocol::record::BatchView;
 use kuorum_protocol::{LeaderEpoch, Offset};
 
 use super::Recoverer;
-use crate::dir::{Dir, DirFile};
-use crate::leader_epochs::before_a_flip;
-use crate::scan::{BatchHeader, Scan, Step};
+use crate::checkpoint::leader_epochs::before_a_flip;
+use crate::disk::dir::{Dir, DirFile};
+use crate::segment::scan::{BatchHeader, Scan, Step};
 use crate::segment::{LOG, Segment, file_name};
 
 /// The position of the leader epoch field within a batch.

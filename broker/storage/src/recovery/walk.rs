@@ -8,10 +8,10 @@ use std::sync::Arc;
 use kuorum_protocol::{LeaderEpoch, Offset};
 
 use super::{Damage, Recoverer};
-use crate::dir::{Dir, DirFile};
-use crate::scan::{Remainder, Scan, Step, remainder};
+use crate::disk::dir::{Dir, DirFile};
+use crate::segment::list::remove_files;
+use crate::segment::scan::{Remainder, Scan, Step, remainder};
 use crate::segment::{DAMAGED, LOG, Segment, file_name};
-use crate::segments::remove_files;
 
 /// How the scan of one segment ended.
 enum Ending {

@@ -17,8 +17,8 @@ use kuorum_protocol::{LeaderEpoch, Offset, ProducerId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{Item, ItemId};
-use crate::dir::{Dir, DirFile};
-use crate::scan::{BatchHeader, Scan, Step};
+use crate::disk::dir::{Dir, DirFile};
+use crate::segment::scan::{BatchHeader, Scan, Step};
 
 /// The minimum distance between marks, in bytes.
 const STRIDE: u64 = 256 * 1024;

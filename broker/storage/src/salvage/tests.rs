@@ -9,8 +9,8 @@ use kuorum_protocol::{Monotonic, Now, ProducerEpoch, ProducerId, Sequence};
 
 use super::*;
 use crate::config::LogConfig;
+use crate::disk::sim_dir::SimDir;
 use crate::log::{Known, Log};
-use crate::sim_dir::SimDir;
 
 const TOPIC: &str = "telemetry-logs";
 const ALWAYS: Bounds<'_> = Bounds {
@@ -439,7 +439,7 @@ fn a_power_cut_at_any_step_leaves_one_item() {
                 disk.crash();
                 tidy(&dir).unwrap();
                 log = open(&disk);
-                forget_uncut(&dir, topic_id(), 0, &log).unwrap();
+                log.remove_redundant_salvage(&dir, topic_id(), 0).unwrap();
             }
             log.set_aside(cut, &cause(), &dir, ALWAYS).unwrap();
             log.truncate_to(cut).unwrap();
@@ -478,18 +478,26 @@ fn what_was_set_aside_and_not_cut_is_forgotten_and_what_was_cut_is_not() {
     };
     let again = only(log.set_aside(Offset(60), &later, &dir, ALWAYS));
     assert!(matches!(again, Aside::KeptBefore(same) if same == item));
-    let forgotten = forget_uncut(&dir, topic_id(), 0, &log).unwrap();
+    let forgotten = log.remove_redundant_salvage(&dir, topic_id(), 0).unwrap();
     assert_eq!(forgotten, [item]);
     assert!(items(&dir).unwrap().is_empty());
 
     kept(log.set_aside(Offset(60), &cause(), &dir, ALWAYS));
     log.truncate_to(Offset(60)).unwrap();
-    assert!(forget_uncut(&dir, topic_id(), 0, &log).unwrap().is_empty());
+    assert!(
+        log.remove_redundant_salvage(&dir, topic_id(), 0)
+            .unwrap()
+            .is_empty()
+    );
     // The same offsets in another epoch are different records.
     for batch in 20..30 {
         append(&mut log, &plain(batch * 3), 5);
     }
-    assert!(forget_uncut(&dir, topic_id(), 0, &log).unwrap().is_empty());
+    assert!(
+        log.remove_redundant_salvage(&dir, topic_id(), 0)
+            .unwrap()
+            .is_empty()
+    );
     assert_eq!(items(&dir).unwrap().len(), 1);
 }
 

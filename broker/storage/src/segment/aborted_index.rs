@@ -14,10 +14,10 @@ use std::sync::Arc;
 use kuorum_protocol::{Offset, ProducerId};
 
 use crate::checkpoint::write_atomically;
-use crate::dir::{Dir, DirFile, Entry};
-use crate::entry_file::{written_entry, written_partition_point};
+use crate::disk::dir::{Dir, DirFile, Entry};
+use crate::producer_state::transactions::EndedTransaction;
+use crate::segment::entry_file::{written_entry, written_partition_point};
 use crate::segment::{SegmentError, file_name, parse_name};
-use crate::transactions::EndedTransaction;
 
 pub(crate) const TXN_INDEX: &str = "txnindex";
 

@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::dir::DirFile;
+use crate::disk::dir::DirFile;
 
 /// Entries kept in memory before they are written together.
 const PENDING_ENTRIES: usize = 64;

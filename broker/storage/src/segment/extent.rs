@@ -5,16 +5,41 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kuorum_protocol::Offset;
-use kuorum_protocol::record::{BatchMut, BatchView, HEADER_SIZE, for_each_record};
+use kuorum_protocol::record::{
+    BatchMut, BatchView, HEADER_SIZE, filler, for_each_record, is_filler,
+};
 
 use super::SegmentError;
-use crate::compaction::part_of_filler;
-use crate::dir::DirFile;
-use crate::file_range::{FileRange, LEAST_RANGE};
-use crate::leader_epochs::LeaderEpochs;
-use crate::offset_index::Hint;
-use crate::read_plan::{FoundRecords, Wanted};
-use crate::scan::{BatchHeader, Scan, Step};
+use crate::checkpoint::leader_epochs::LeaderEpochs;
+use crate::disk::dir::DirFile;
+use crate::disk::file_range::{FileRange, LEAST_RANGE};
+use crate::producer_state::transactions::EndedTransaction;
+use crate::segment::offset_index::Hint;
+use crate::segment::scan::{BatchHeader, Scan, Step};
+
+/// The parameters of a read: about `max_bytes` of whole batches, starting with the one that
+/// contains `from` and excluding any that extends past `until`. With `at_least_one`, the first
+/// batch is returned even if it exceeds `max_bytes`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Wanted {
+    pub(crate) from: Offset,
+    pub(crate) until: Offset,
+    pub(crate) max_bytes: usize,
+    pub(crate) at_least_one: bool,
+    /// Whether to omit batches without records, as consumers require.
+    pub(crate) omits_empty: bool,
+}
+
+/// The result of a read.
+#[derive(Clone, Debug, Default)]
+pub struct FoundRecords {
+    /// Whole batches.
+    pub batches: Bytes,
+    /// Set instead of `batches` if they were left [unread](crate::ReadPlan::unread).
+    pub range: Option<FileRange>,
+    /// The aborted transactions among the batches, for a `read_committed` read.
+    pub aborted: Vec<EndedTransaction>,
+}
 
 pub(super) fn header_at<F: DirFile>(
     log: &F,
@@ -289,4 +314,11 @@ fn restore_epochs(mut bytes: &mut [u8], epochs: &LeaderEpochs) {
         }
         bytes = &mut bytes[size..];
     }
+}
+
+/// Returns the part of an empty filler batch from `from` on, for a reader that has all earlier
+/// offsets. Returns `None` if `batch` is not a filler or `from` is not strictly inside it.
+fn part_of_filler(batch: &BatchView<'_>, from: Offset) -> Option<Vec<u8>> {
+    let is_inside = batch.base_offset() < from && from < batch.next_offset();
+    (is_filler(batch) && is_inside).then(|| filler(from, batch.next_offset(), batch.leader_epoch()))
 }

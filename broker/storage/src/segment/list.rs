@@ -7,7 +7,7 @@ use std::io;
 
 use kuorum_protocol::Offset;
 
-use crate::dir::{Dir, DirFile};
+use crate::disk::dir::{Dir, DirFile};
 use crate::segment::{INDEX, LOG, Segment, TIME_INDEX, file_name};
 
 #[derive(Debug)]

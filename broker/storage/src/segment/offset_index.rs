@@ -1,7 +1,7 @@
 //! Kafka's `.index` file, which maps offsets to positions in a segment. An entry is a batch's last
 //! offset relative to the base, and its position, 4 bytes each.
 //!
-//! The index is only a hint, see [`crate::entry_file`]. Position 0 never has an entry, so a zeroed
+//! The index is only a hint, see [`crate::segment::entry_file`]. Position 0 never has an entry, so a zeroed
 //! file is detectable.
 
 use std::io;
@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use kuorum_protocol::Offset;
 
-use crate::dir::DirFile;
-use crate::entry_file::{EntryFile, written_entry, written_partition_point};
+use crate::disk::dir::DirFile;
+use crate::segment::entry_file::{EntryFile, written_entry, written_partition_point};
 
 /// One entry: the batch whose last record is at `last` begins at byte `position`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

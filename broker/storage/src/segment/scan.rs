@@ -8,7 +8,7 @@ use kuorum_protocol::Offset;
 use kuorum_protocol::record::batch::claimed_size;
 use kuorum_protocol::record::{BatchView, HEADER_SIZE, LENGTH_OFFSET, LOG_OVERHEAD};
 
-use crate::dir::DirFile;
+use crate::disk::dir::DirFile;
 
 /// The read size when only headers are needed.
 const HEADER_CHUNK: usize = 8 * 1024;

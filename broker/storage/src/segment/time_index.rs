@@ -2,15 +2,15 @@
 //! timestamp (8 bytes) and an offset relative to the base (4 bytes). No record before an entry's
 //! offset has a higher timestamp than the entry.
 //!
-//! The index is only a hint, see [`crate::entry_file`].
+//! The index is only a hint, see [`crate::segment::entry_file`].
 
 use std::io;
 use std::sync::Arc;
 
 use kuorum_protocol::{Offset, Timestamp};
 
-use crate::dir::DirFile;
-use crate::entry_file::EntryFile;
+use crate::disk::dir::DirFile;
+use crate::segment::entry_file::EntryFile;
 
 #[derive(Debug)]
 pub(crate) struct TimeIndex<F: DirFile> {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::ReadError;
-use crate::read_plan::FoundRecords;
+use crate::log::read_plan::FoundRecords;
 
 fn fetch<D: Dir>(log: &Log<D>, from: i64, until: Offset, max_bytes: usize) -> FoundRecords {
     let plan = log.plan_consumer_read(Offset(from), until, max_bytes, true);
@@ -108,7 +108,7 @@ fn a_batch_that_only_looks_empty_is_not_skipped() {
 fn only_ranges_without_gaps_are_sent_unread() {
     // Not every file system supports non-blocking reads.
     let home = tempfile::tempdir_in("/dev/shm").expect("a directory");
-    let dir = crate::dir::RealDir::new(home.path());
+    let dir = crate::disk::dir::RealDir::new(home.path());
     let opened = Log::open(dir, LogConfig::default(), Known::default(), at(1));
     let mut log = opened.expect("a log").0;
     for base in 0..4 {

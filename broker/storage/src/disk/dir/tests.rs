@@ -2,9 +2,9 @@
 //! can simulate.
 
 use super::*;
-use crate::any_dir::AnyDir;
 use crate::checkpoint::write_atomically;
-use crate::sim_dir::SimDir;
+use crate::disk::any_dir::AnyDir;
+use crate::disk::sim_dir::SimDir;
 
 fn conformance<D: Dir>(root: &D) {
     let dir = root.subdirectory("a").subdirectory("b");

@@ -9,10 +9,10 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::config::LogConfig;
-use crate::dir::DirFile;
+use crate::disk::dir::DirFile;
+use crate::disk::sim_dir::SimDir;
 use crate::log::Known;
 use crate::recovery::Recovery;
-use crate::sim_dir::SimDir;
 use crate::testing::committed;
 
 const EPOCH: LeaderEpoch = LeaderEpoch(0);

@@ -1,0 +1,51 @@
+//! Whether a log directory is online.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::error::StorageFailure;
+
+/// Operators set log levels by this name, so it does not follow the module's path.
+const LOGGER: &str = "kuorum_storage::log_dirs";
+
+/// Whether a log directory is online. Shared by every log in it.
+#[derive(Debug, Default)]
+pub struct DirHealth {
+    failure: Mutex<Option<StorageFailure>>,
+    failed: AtomicBool,
+}
+
+impl DirHealth {
+    /// Creates an already failed health, for a log that fails while its directory may stay online.
+    pub(crate) fn failed(failure: StorageFailure) -> Self {
+        Self {
+            failure: Mutex::new(Some(failure)),
+            failed: AtomicBool::new(true),
+        }
+    }
+
+    /// # Errors
+    /// The failure that took the directory offline.
+    pub fn check(&self) -> Result<(), StorageFailure> {
+        if !self.failed.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        self.failure.lock().clone().map_or(Ok(()), Err)
+    }
+
+    /// Takes the directory offline permanently, unless the failure is transient. Only the first
+    /// failure is kept and logged as an error.
+    pub fn fail(&self, failure: &StorageFailure) {
+        if failure.is_passing() {
+            tracing::warn!(target: LOGGER, %failure, "something failed that a disk has no part in");
+            return;
+        }
+        let mut known = self.failure.lock();
+        if known.is_none() {
+            tracing::error!(target: LOGGER, %failure, "a log directory is offline");
+            *known = Some(failure.clone());
+            self.failed.store(true, Ordering::Release);
+        }
+    }
+}
