@@ -10,10 +10,12 @@
 #[macro_use(without)]
 extern crate kuorum_mutations;
 
+pub mod assignor;
+pub mod event_limiter;
+mod expression;
 pub mod group;
 pub mod machine;
 pub mod overview;
-pub mod ration;
 pub mod records;
 pub mod settings;
 pub mod shard;
@@ -23,20 +25,20 @@ pub mod subscription;
 mod tests;
 pub mod transaction;
 
+pub use event_limiter::Worth;
 pub use group::Committer;
-pub use group::classic::{Join, Joined, Leaving, Protocol, State, Sync, Synced};
+pub use group::classic::{Join, Joined, Leaving, State, Sync, Synced};
+pub use group::consumer::Obstacle;
 pub use group::consumer::{Heartbeat, Standing};
 pub use group::members::Kind;
-pub use group::migration::Obstacle;
-pub use group::offsets::{Commit, CommittedOffset};
+pub use group::offsets::Commit;
 pub use group::rebalance_history::Rebalance;
 pub use kuorum_protocol::group_partition::{self as partition, partition_of};
 pub use machine::{EffectsOf, Machine, TransactionalProducer, Write};
 pub use overview::{Overview, Stuck};
-pub use ration::Worth;
 pub use records::consumer::Partitions;
+pub use records::{CommittedOffset, Protocol};
 pub use settings::{ConsumerSettings, GroupConfigs, GroupOverrides, MigrationPolicy, Settings};
 pub use shard::consumer::{ConsumerDescription, ConsumerMember};
-pub use shard::offsets::OffsetsWanted;
 pub use shard::{GroupDescription, ListedGroup, MemberDescription, Shard};
-pub use step::{Answer, Effects, FoundOffsets, Outcome};
+pub use step::{Answer, Effects, FoundOffsets, OffsetsWanted, Outcome};

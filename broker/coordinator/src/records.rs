@@ -8,7 +8,6 @@ use bytes::Bytes;
 use kuorum_protocol::wire::{Decoder, Encoder, Tagged, WireError};
 use kuorum_protocol::{LeaderEpoch, Offset, Timestamp, TopicId};
 
-use crate::group::offsets::CommittedOffset;
 use consumer::ConsumerRecord;
 
 /// The key version identifies the record type.
@@ -23,6 +22,35 @@ const GROUP_VALUE: i16 = 3;
 const FLEXIBLE_VALUE: i16 = 4;
 /// The tag of the topic's id in the value of an offset.
 const TOPIC_ID: u32 = 0;
+
+/// What a group has committed for a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommittedOffset {
+    pub offset: Offset,
+    /// The epoch of the record before it, for finding out that a log was cut (KIP-320).
+    pub leader_epoch: LeaderEpoch,
+    /// Application-defined metadata.
+    pub metadata: String,
+    pub committed_at: Timestamp,
+    /// Replaces `offsets.retention.minutes`, if the commit named its own retention.
+    pub expires_at: Option<Timestamp>,
+    /// The topic's id. Absent in older record versions.
+    pub topic_id: Option<TopicId>,
+}
+
+impl CommittedOffset {
+    /// Whether the offset may belong to `topic`, and not to a deleted topic of the same name.
+    pub fn is_of(&self, topic: TopicId) -> bool {
+        self.topic_id.is_none_or(|id| id == topic)
+    }
+}
+
+/// An assignment protocol and the member's metadata for it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Protocol {
+    pub name: String,
+    pub metadata: Bytes,
+}
 
 /// One record. A value of `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]

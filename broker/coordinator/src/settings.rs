@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::group::consumer::assignor::Assignor;
+use crate::assignor::Assignor;
 
 /// The settings of a coordinator, by Kafka's names.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,12 +5,10 @@ use kuorum_protocol::error_code::ErrorCode;
 use crate::group::classic::{Joined, Synced};
 use crate::group::consumer::{Changes, Standing};
 use crate::group::members::Members;
-use crate::group::offsets::CommittedOffset;
 use crate::group::rebalance_history::Rebalance;
 use crate::machine;
-use crate::records::Entry;
 use crate::records::consumer::ConsumerRecord;
-use crate::shard::offsets::OffsetsWanted;
+use crate::records::{CommittedOffset, Entry};
 use crate::transaction::Partitions;
 
 /// The result of a pending request.
@@ -31,6 +29,19 @@ pub enum Answer {
     Offsets(FoundOffsets),
     /// The request's records are committed.
     Done,
+}
+
+/// An OffsetFetch request for one group.
+#[derive(Clone, Debug)]
+pub struct OffsetsWanted {
+    /// The member of KIP-848 that asks, if one does.
+    pub member_id: Option<String>,
+    /// −1 for a client that is not a group member.
+    pub member_epoch: i32,
+    /// Partitions by topic; `None` for all of which something is committed.
+    pub topics: Option<Vec<(String, Vec<i32>)>>,
+    /// Whether the client requires stable offsets, because it will start consuming there.
+    pub stable: bool,
 }
 
 /// What a group has committed in each partition of a topic.

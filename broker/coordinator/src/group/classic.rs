@@ -20,20 +20,13 @@ use kuorum_protocol::{Monotonic, Now, Timestamp};
 use super::Committer;
 use super::member::{Member, Waiting};
 use super::rebalance_history::{Change, Rebalances};
-use crate::records::{Entry, GroupValue};
+use crate::records::{Entry, GroupValue, Protocol};
 use crate::settings::Settings;
 use crate::step::{Answer, Step, Then};
 use crate::subscription;
 
 /// How long a new member may wait in its first JoinGroup before it is expired.
 const NEW_MEMBER_PATIENCE: Duration = Duration::from_secs(5 * 60);
-
-/// An assignment protocol and the member's metadata for it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Protocol {
-    pub name: String,
-    pub metadata: Bytes,
-}
 
 /// A JoinGroup request.
 #[derive(Clone, Debug, Default)]

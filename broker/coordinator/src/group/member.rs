@@ -5,9 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kuorum_protocol::Monotonic;
 
-use super::classic::Protocol;
 use super::{ELSEWHERE, from_millis, to_millis};
-use crate::records::MemberValue;
+use crate::records::{MemberValue, Protocol};
 
 /// A member's pending request.
 #[derive(Clone, Debug)]

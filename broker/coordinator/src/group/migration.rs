@@ -12,32 +12,12 @@ use kuorum_protocol::error_code::ErrorCode;
 use super::Group;
 use super::classic::{Classic, Join, State};
 use super::consumer::topics::Topics;
-use super::consumer::{Changes, Consumer, Heartbeat, is_fully_assigned};
+use super::consumer::{Changes, Consumer, Heartbeat, Obstacle, is_fully_assigned};
 use super::members::Members;
 use crate::records::consumer::ConsumerRecord;
 use crate::settings::{ConsumerSettings, MigrationPolicy, Settings};
 use crate::step::{Answer, Step, Then, entries};
 use crate::subscription::CONSUMER;
-
-/// Why a group with members refuses a member of the other protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Obstacle {
-    #[error(
-        "mixing protocols needs kuorum.version 1; once every node is upgraded, run `kuorum \
-         features upgrade`"
-    )]
-    FeatureLevel,
-    #[error("group.consumer.migration.policy does not allow it")]
-    Policy,
-    #[error("its members are not consumers")]
-    ProtocolType,
-    #[error("it has more members than group.consumer.max.size")]
-    Size,
-    #[error("the subscription or assignment of a member is malformed")]
-    Malformed,
-    #[error("its assignor adds user data that would be lost; switch to a standard assignor first")]
-    CustomAssignor,
-}
 
 /// The KIP-848 group that replaces a classic one, and the records that create it.
 fn upgraded<T>(

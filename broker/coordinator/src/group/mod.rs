@@ -13,14 +13,14 @@ use std::time::Duration;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Monotonic, Now, Timestamp};
 
-use crate::records::Entry;
+use crate::records::{CommittedOffset, Entry};
 use crate::settings::Settings;
 use crate::step::{Step, Then};
 use crate::subscription::CONSUMER;
 use classic::{Leaving, State};
 use consumer::topics::Topics;
 use members::Members;
-use offsets::{Commit, CommittedOffset, Offsets};
+use offsets::{Commit, Offsets};
 
 /// The sender of an offset commit or heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

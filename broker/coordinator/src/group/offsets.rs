@@ -6,29 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use kuorum_protocol::{LeaderEpoch, Offset, ProducerId, Timestamp, TopicId};
+use kuorum_protocol::{LeaderEpoch, Offset, ProducerId};
 
-/// What a group has committed for a partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CommittedOffset {
-    pub offset: Offset,
-    /// The epoch of the record before it, for finding out that a log was cut (KIP-320).
-    pub leader_epoch: LeaderEpoch,
-    /// Application-defined metadata.
-    pub metadata: String,
-    pub committed_at: Timestamp,
-    /// Replaces `offsets.retention.minutes`, if the commit named its own retention.
-    pub expires_at: Option<Timestamp>,
-    /// The topic's id. Absent in older record versions.
-    pub topic_id: Option<TopicId>,
-}
-
-impl CommittedOffset {
-    /// Whether the offset may belong to `topic`, and not to a deleted topic of the same name.
-    pub fn is_of(&self, topic: TopicId) -> bool {
-        self.topic_id.is_none_or(|id| id == topic)
-    }
-}
+use crate::records::CommittedOffset;
 
 /// One partition of an OffsetCommit.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use std::fmt::Write;
 
 use kuorum_protocol::Timestamp;
 
-use crate::ration::{Ration, Worth};
+use crate::event_limiter::{Ration, Worth};
 
 /// How many recent rebalances are tracked.
 pub const REMEMBERED: usize = 10;

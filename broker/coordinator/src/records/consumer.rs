@@ -9,8 +9,7 @@ use bytes::Bytes;
 use kuorum_protocol::wire::{Decoder, Encoder, Tagged, WireError};
 use kuorum_protocol::{PartitionIndex, Timestamp, TopicId};
 
-use super::string;
-use crate::group::classic::Protocol;
+use super::{Protocol, string};
 
 /// The key version identifies the record type.
 const GROUP_KEY: i16 = 3;

@@ -9,12 +9,11 @@ use kuorum_protocol::Now;
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::{GroupDescription, MemberDescription, Shard, tell};
+use crate::assignor::Assignor;
 use crate::group::classic::State;
-use crate::group::consumer::assignor::Assignor;
 use crate::group::consumer::topics::Topics;
-use crate::group::consumer::{Consumer, Heartbeat, JOINS, Member, is_blank};
+use crate::group::consumer::{Consumer, Heartbeat, JOINS, Member, Obstacle, is_blank};
 use crate::group::members::{Kind, Members};
-use crate::group::migration::Obstacle;
 use crate::records::consumer::{ConsumerRecord, MemberValue, Partitions};
 use crate::settings::Settings;
 use crate::step::{Answer, Effects, Then};

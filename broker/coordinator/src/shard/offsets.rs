@@ -11,26 +11,13 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Now, Timestamp};
 
 use super::Shard;
-use crate::group::offsets::{Commit, CommittedOffset};
+use crate::group::offsets::Commit;
 use crate::group::{Committer, ELSEWHERE};
-use crate::records::Entry;
-use crate::step::{Answer, Effects, FoundOffsets, Then};
+use crate::records::{CommittedOffset, Entry};
+use crate::step::{Answer, Effects, FoundOffsets, OffsetsWanted, Then};
 
 /// Maximum tombstones per batch when offsets expire.
 const EXPIRED_AT_ONCE: usize = 1000;
-
-/// An OffsetFetch request for one group.
-#[derive(Clone, Debug)]
-pub struct OffsetsWanted {
-    /// The member of KIP-848 that asks, if one does.
-    pub member_id: Option<String>,
-    /// −1 for a client that is not a group member.
-    pub member_epoch: i32,
-    /// Partitions by topic; `None` for all of which something is committed.
-    pub topics: Option<Vec<(String, Vec<i32>)>>,
-    /// Whether the client requires stable offsets, because it will start consuming there.
-    pub stable: bool,
-}
 
 impl<T> Shard<T> {
     /// Commits offsets.

@@ -7,7 +7,7 @@ use kuorum_protocol::TopicId;
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::world::{GROUP, World, member, who};
-use crate::group::consumer::assignor::{Assignor, Subscriber};
+use crate::assignor::{Assignor, Subscriber};
 use crate::group::consumer::{JOINS, LEAVES, LEAVES_FOR_A_MOMENT};
 use crate::{
     Answer, ConsumerSettings, GroupOverrides, Heartbeat, Kind, Machine, Partitions, Settings,

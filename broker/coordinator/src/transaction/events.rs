@@ -1,7 +1,7 @@
 //! Events that a transaction shard emits.
 
 use super::{Partitions, Producer};
-use crate::ration::Worth;
+use crate::event_limiter::Worth;
 
 /// An event for the shard's caller to act on.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use kuorum_protocol::{ProducerId, Timestamp};
 use regex::bytes::Regex;
 
 use super::{State, Transaction};
-use crate::group::consumer::expression::{Alphabet, compile};
+use crate::expression::{Alphabet, compile};
 
 /// A ListTransactions filter. An empty list or `None` matches everything.
 #[derive(Clone, Debug, Default)]

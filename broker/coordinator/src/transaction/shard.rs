@@ -16,8 +16,8 @@ use super::{
     Answer, Ask, Event, Fenced, Markers, Partitions, Producer, Settings, State, Transaction, Why,
     records,
 };
+use crate::event_limiter::Ration;
 use crate::machine::{self, Machine, Write};
-use crate::ration::Ration;
 
 /// How long a request waits for the previous operation before it fails with
 /// CONCURRENT_TRANSACTIONS. A client's retry would take longer.

@@ -14,13 +14,32 @@ use super::table::Draft;
 use super::topics::Topics;
 use crate::group::classic::{Classic, State};
 use crate::group::member::{Member, Waiting};
-use crate::group::migration::Obstacle;
 use crate::group::{from_millis, to_millis};
 use crate::records::Entry;
 use crate::records::consumer::{
     ClassicMetadata, ConsumerRecord, Current, GroupEpoch, MemberValue, TargetEpoch, flatten,
 };
 use crate::subscription;
+
+/// Why a group with members refuses a member of the other protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    #[error(
+        "mixing protocols needs kuorum.version 1; once every node is upgraded, run `kuorum \
+         features upgrade`"
+    )]
+    FeatureLevel,
+    #[error("group.consumer.migration.policy does not allow it")]
+    Policy,
+    #[error("its members are not consumers")]
+    ProtocolType,
+    #[error("it has more members than group.consumer.max.size")]
+    Size,
+    #[error("the subscription or assignment of a member is malformed")]
+    Malformed,
+    #[error("its assignor adds user data that would be lost; switch to a standard assignor first")]
+    CustomAssignor,
+}
 
 /// Assignors that need no user data in their assignments. Some clients add it all the same:
 /// librdkafka's leader echoes that of each subscription.

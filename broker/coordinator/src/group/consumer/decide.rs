@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Now, PartitionIndex, TopicId};
 
-use super::assignor::{Assignor, Subscriber};
 use super::reconcile::{common, reconcile, revoke_unsubscribed, without};
 use super::table::{Draft, Table};
 use super::topics::{self, Topics};
 use super::{Heartbeat, JOINS, LEAVES, LEAVES_FOR_A_MOMENT, Standing};
+use crate::assignor::{Assignor, Subscriber};
 use crate::records::consumer::{
     ClassicMetadata, ConsumerRecord, Current, GroupEpoch, MemberValue, Partitions, TargetEpoch,
     flatten,

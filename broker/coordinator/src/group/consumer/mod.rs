@@ -9,11 +9,9 @@
 //! Invariant: a group's state is defined by its records. A change applies in memory immediately,
 //! but the response waits until its records are committed.
 
-pub mod assignor;
 mod classic_members;
 mod conversion;
 mod decide;
-pub(crate) mod expression;
 mod reconcile;
 mod table;
 pub mod topics;
@@ -29,14 +27,15 @@ use super::classic::State;
 use super::offsets::Commit;
 use super::rebalance_history::{Change, Rebalances};
 use super::{Committer, ELSEWHERE, from_millis};
+use crate::assignor::Assignor;
 use crate::records::consumer::{ClassicMetadata, ConsumerRecord, Current, MemberValue, Partitions};
 use crate::settings::ConsumerSettings;
 use crate::subscription;
-use assignor::Assignor;
 use decide::{leave, of_instance, preferred, remove, stay, subscriptions};
 use table::{Draft, Table};
 use topics::Topics;
 
+pub use conversion::Obstacle;
 pub(crate) use conversion::is_fully_assigned;
 pub(crate) use table::Changes;
 

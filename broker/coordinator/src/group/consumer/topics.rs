@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{PartitionIndex, TopicId};
 
-use super::expression::{Alphabet, compile};
+use crate::expression::{Alphabet, compile};
 
 /// A snapshot of the cluster's topics.
 pub trait Topics: Debug + Send + Sync {
