@@ -1,8 +1,8 @@
-//! How long it takes to make 4 KiB in each of 100 files durable: one after the other, by several
-//! threads, by one syncfs. The figures of docs/adr/0002-group-commit.md. Run it with a directory on
-//! the disk that matters: `cargo run -p kuorum-storage --example group_commit -- DIRECTORY [bulk]`;
-//! with `bulk` another file grows by 64 MiB unsynced before each round, as topics with page-cache
-//! durability do.
+//! Measures how long it takes to make 4 KiB in each of 100 files durable: sequentially, with
+//! several threads, and with one syncfs. Produces the figures of docs/adr/0002-group-commit.md. Run
+//! it on the disk of interest: `cargo run -p kuorum-storage --example group_commit -- DIRECTORY
+//! [bulk]`. With `bulk`, another file grows by 64 MiB unsynced before each round, as topics with
+//! page-cache durability do.
 #![allow(clippy::print_stdout)]
 
 use std::fs::{self, File};
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 const FILES: usize = 100;
 const ROUNDS: usize = 30;
-/// Instead of a number of threads.
+/// Selects syncfs in place of a number of threads.
 const SYNCFS: usize = 0;
 const PREALLOCATED: u64 = 16 * 1024 * 1024;
 
@@ -49,9 +49,8 @@ fn measure(directory: &std::path::Path, bulk: bool) -> std::io::Result<()> {
     let other = open("bulk".to_owned())?;
     let ways = [1, 4, 8, 16, 64, SYNCFS];
     let mut times = vec![Vec::new(); ways.len()];
-    // Round by round and each time another way first, so that whatever else the machine does
-    // disturbs all alike. Every turn writes where nothing was written before: writing again to the
-    // same blocks is much cheaper.
+    // Each round starts with a different method, so that other load affects all methods equally.
+    // Each run writes new blocks, because overwriting is much cheaper.
     let mut at = 0;
     for round in 0..ROUNDS {
         for turn in 0..ways.len() {

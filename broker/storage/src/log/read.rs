@@ -58,13 +58,7 @@ impl<D: Dir> Log<D> {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<Option<ReadPlan<D>>, ReadError> {
-        self.plan_wanted(Wanted {
-            from,
-            until,
-            max_bytes,
-            at_least_one,
-            omits_empty: false,
-        })
+        self.plan_wanted(Wanted::new(from, until, max_bytes, at_least_one))
     }
 
     /// Like [`plan_read`](Self::plan_read), but for a consumer. Omits the empty batches that
@@ -80,13 +74,7 @@ impl<D: Dir> Log<D> {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<Option<ReadPlan<D>>, ReadError> {
-        self.plan_wanted(Wanted {
-            from,
-            until,
-            max_bytes,
-            at_least_one,
-            omits_empty: true,
-        })
+        self.plan_wanted(Wanted::new(from, until, max_bytes, at_least_one).omitting_empty())
     }
 
     fn plan_wanted(&self, wanted: Wanted) -> Result<Option<ReadPlan<D>>, ReadError> {

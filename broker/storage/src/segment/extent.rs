@@ -30,6 +30,25 @@ pub(crate) struct Wanted {
     pub(crate) omits_empty: bool,
 }
 
+impl Wanted {
+    pub(crate) fn new(from: Offset, until: Offset, max_bytes: usize, at_least_one: bool) -> Self {
+        Self {
+            from,
+            until,
+            max_bytes,
+            at_least_one,
+            omits_empty: false,
+        }
+    }
+
+    pub(crate) fn omitting_empty(self) -> Self {
+        Self {
+            omits_empty: true,
+            ..self
+        }
+    }
+}
+
 /// The result of a read.
 #[derive(Clone, Debug, Default)]
 pub struct FoundRecords {
