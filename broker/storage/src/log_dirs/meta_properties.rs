@@ -1,6 +1,9 @@
 //! Kafka's `meta.properties` file, which identifies a log directory, and the text form of its ids.
 //! A file with an unknown version or a missing line is rejected.
 
+use base64::Engine;
+use base64::alphabet::URL_SAFE;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use kuorum_protocol::DirectoryId;
 use uuid::Uuid;
 
@@ -45,7 +48,7 @@ impl MetaProperties {
         let version = value("version")?;
         if version != "1" {
             return Err(format!(
-                "{META_PROPERTIES} has version {version}, this program knows 1"
+                "{META_PROPERTIES} has version {version}, but only version 1 is supported"
             ));
         }
         let node_id = value("node.id")?;
@@ -54,10 +57,10 @@ impl MetaProperties {
             cluster_id: value("cluster.id")?,
             node_id: node_id
                 .parse()
-                .map_err(|_| format!("node.id={node_id} is no number"))?,
+                .map_err(|_| format!("node.id={node_id} is not a number"))?,
             directory_id: id_from_text(&directory_id)
                 .map(DirectoryId)
-                .ok_or_else(|| format!("directory.id={directory_id} is no id"))?,
+                .ok_or_else(|| format!("directory.id={directory_id} is not a valid id"))?,
         })
     }
 
@@ -82,36 +85,22 @@ impl MetaProperties {
     }
 }
 
-const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+/// Kafka's encoding of ids. Like Java's decoder, it ignores the unused bits of the last digit.
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 /// Formats an id as Kafka does: 22 digits of URL-safe base64.
 pub fn id_to_text(id: Uuid) -> String {
-    // 128 bits and four zeros make 22 digits of six bits.
-    let bits = id.as_u128();
-    let digit = |at: u32| match at {
-        21 => (bits << 4) & 63,
-        _ => (bits >> (122 - 6 * at)) & 63,
-    };
-    (0..22)
-        .map(|at| char::from(DIGITS[digit(at) as usize]))
-        .collect()
+    BASE64.encode(id.as_bytes())
 }
 
-/// Parses an id in Kafka's format or as a hyphenated UUID.
-pub fn id_from_text(text: &str) -> Option<Uuid> {
+/// Parses an id in Kafka's format, which brokers write, or as a hyphenated UUID, which controllers
+/// write.
+pub(crate) fn id_from_text(text: &str) -> Option<Uuid> {
     if text.len() != 22 {
         return Uuid::parse_str(text).ok();
     }
-    let mut bits = 0u128;
-    for (at, character) in text.bytes().enumerate() {
-        let digit = DIGITS.iter().position(|known| *known == character)? as u128;
-        bits = if at == 21 {
-            bits << 2 | digit >> 4
-        } else {
-            bits << 6 | digit
-        };
-    }
-    Some(Uuid::from_u128(bits))
+    Uuid::from_slice(&BASE64.decode(text).ok()?).ok()
 }
 
 #[cfg(test)]
@@ -136,6 +125,7 @@ mod tests {
         let hyphens = "01234567-89ab-cdef-0123-456789abcdef";
         assert_eq!(id_from_text(hyphens), Uuid::parse_str(hyphens).ok());
         assert_eq!(id_from_text("AAAAAAAAAAAAAAAAAAAAA!"), None);
+        assert_eq!(id_from_text("AAAAAAAAAAAAAAAAAAAAAB"), Some(Uuid::nil()));
     }
 
     #[test]
