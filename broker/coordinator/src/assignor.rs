@@ -67,21 +67,21 @@ fn range(
 ) -> Vec<Partitions> {
     // Sort static members first and by instance id, so that a new member id moves no partitions.
     let mut order: Vec<_> = (0..members.len()).collect();
-    order.sort_by_key(|place| {
-        let member = &members[*place];
+    order.sort_by_key(|index| {
+        let member = &members[*index];
         let name = member.instance_id.unwrap_or(member.member_id);
         (member.instance_id.is_none(), name)
     });
     let mut assigned = vec![Partitions::new(); members.len()];
     for (topic, count) in topics {
-        let reads = |place: &&usize| members[**place].topics.contains(topic);
+        let reads = |index: &&usize| members[**index].topics.contains(topic);
         let readers: Vec<_> = order.iter().filter(reads).collect();
         let Ok(among) = PartitionIndex::try_from(readers.len()) else {
             continue;
         };
         let mut next = 0;
-        for (place, reader) in (0..among).zip(readers) {
-            let share = count / among + PartitionIndex::from(place < count % among);
+        for (index, reader) in (0..among).zip(readers) {
+            let share = count / among + PartitionIndex::from(index < count % among);
             if share > 0 {
                 assigned[*reader].insert(*topic, (next..next + share).collect());
             }
@@ -128,7 +128,7 @@ fn uniform(
     // This terminates because each move reduces the imbalance.
     while topics
         .keys()
-        .any(|topic| level(*topic, members, &mut loads, &mut assigned))
+        .any(|topic| balance(*topic, members, &mut loads, &mut assigned))
     {}
     assigned
 }
@@ -144,14 +144,14 @@ fn readers(
     topic: TopicId,
     loads: &[usize],
 ) -> BTreeSet<(usize, usize)> {
-    let places = members.iter().enumerate();
-    let readers = places.filter(|(_, member)| member.topics.contains(&topic));
-    readers.map(|(place, _)| (loads[place], place)).collect()
+    let indexed = members.iter().enumerate();
+    let readers = indexed.filter(|(_, member)| member.topics.contains(&topic));
+    readers.map(|(index, _)| (loads[index], index)).collect()
 }
 
 /// Moves a topic's partitions from the most to the least loaded subscribers. Returns whether any
 /// moved.
-fn level(
+fn balance(
     topic: TopicId,
     members: &[Subscriber<'_>],
     loads: &mut [usize],
@@ -163,7 +163,7 @@ fn level(
         let above = readers.iter().rev();
         let rich = above
             .take_while(|(load, _)| *load > least + 1)
-            .find(|(_, place)| assigned[*place].contains_key(&topic));
+            .find(|(_, index)| assigned[*index].contains_key(&topic));
         let Some((most, from)) = rich.copied() else {
             break;
         };
@@ -175,10 +175,10 @@ fn level(
             assigned[from].remove(&topic);
         }
         assigned[to].entry(topic).or_default().extend(partition);
-        for (place, before, after) in [(from, most, most - 1), (to, least, least + 1)] {
-            readers.remove(&(before, place));
-            readers.insert((after, place));
-            loads[place] = after;
+        for (index, before, after) in [(from, most, most - 1), (to, least, least + 1)] {
+            readers.remove(&(before, index));
+            readers.insert((after, index));
+            loads[index] = after;
         }
         moved = true;
     }

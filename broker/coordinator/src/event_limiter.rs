@@ -14,37 +14,37 @@ const HOUR_MS: i64 = 60 * 60 * 1_000;
 
 /// Timestamps of the last [`EVENTS`] recorded events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Ration(VecDeque<Timestamp>);
+pub(crate) struct EventLimiter(VecDeque<Timestamp>);
 
 /// The rate limiter's verdict on whether to report a cluster event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Worth {
+pub enum EventDecision {
     Event,
     /// Record it, and suppress further events for this long.
     LastFor(Duration),
     Nothing,
 }
 
-impl Ration {
+impl EventLimiter {
     /// Counts an occurrence and returns whether to record it.
-    pub fn take(&mut self, now: Timestamp) -> Worth {
+    pub fn take(&mut self, now: Timestamp) -> EventDecision {
         let is_recent = |at: &Timestamp| (0..HOUR_MS).contains(&now.millis_since(*at));
         self.0.retain(is_recent);
         if self.0.len() == EVENTS {
-            return Worth::Nothing;
+            return EventDecision::Nothing;
         }
         self.0.push_back(now);
         match self.0.front().filter(|_| self.0.len() == EVENTS) {
-            None => Worth::Event,
+            None => EventDecision::Event,
             Some(oldest) => {
                 let silence = HOUR_MS - now.millis_since(*oldest);
-                Worth::LastFor(Duration::from_millis(silence.unsigned_abs()))
+                EventDecision::LastFor(Duration::from_millis(silence.unsigned_abs()))
             }
         }
     }
 }
 
-impl Worth {
+impl EventDecision {
     /// Returns the event message, or `None` if it is suppressed.
     #[must_use]
     pub fn event(self, why: impl FnOnce() -> String) -> Option<String> {
@@ -54,7 +54,7 @@ impl Worth {
                 let minutes = silence.as_secs().div_ceil(60);
                 let why = why();
                 Some(format!(
-                    "{why}; further ones are not listed for {minutes} min"
+                    "{why}; further events are suppressed for {minutes} min"
                 ))
             }
             Self::Nothing => None,
@@ -68,10 +68,12 @@ mod tests {
 
     #[test]
     fn what_never_rests_is_worth_ten_events_an_hour() {
-        let mut ration = Ration::default();
+        let mut limiter = EventLimiter::default();
         let mut events = |minutes: std::ops::Range<i64>| {
-            let taken = minutes.map(|at| ration.take(Timestamp(at * 60_000)));
-            taken.filter(|worth| *worth != Worth::Nothing).count()
+            let taken = minutes.map(|at| limiter.take(Timestamp(at * 60_000)));
+            taken
+                .filter(|decision| *decision != EventDecision::Nothing)
+                .count()
         };
         assert_eq!(events(0..60), 10);
         assert_eq!(events(60..120), 10);

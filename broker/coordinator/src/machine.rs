@@ -11,7 +11,7 @@ use kuorum_protocol::wire::WireError;
 use kuorum_protocol::{Now, ProducerEpoch, ProducerId};
 
 /// [`Machine::tick`] is called at least this often.
-pub const TICK_AT_LEAST: Duration = Duration::from_secs(1);
+pub const MAX_TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One batch for the partition. It is committed as a whole or not at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub struct TransactionalProducer {
 #[derive(Debug)]
 pub struct Effects<T, A, E> {
     /// Responses to completed requests.
-    pub answers: Vec<(T, Result<A, ErrorCode>)>,
+    pub responses: Vec<(T, Result<A, ErrorCode>)>,
     /// To be appended in this order.
     pub writes: Vec<Write>,
     /// Events for the caller to act on.
@@ -47,7 +47,7 @@ pub struct Effects<T, A, E> {
 impl<T, A, E> Default for Effects<T, A, E> {
     fn default() -> Self {
         Self {
-            answers: Vec::new(),
+            responses: Vec::new(),
             writes: Vec::new(),
             events: Vec::new(),
         }
@@ -56,14 +56,14 @@ impl<T, A, E> Default for Effects<T, A, E> {
 
 /// The [`Effects`] of one kind of machine.
 pub type EffectsOf<M> =
-    Effects<<M as Machine>::Token, <M as Machine>::Answer, <M as Machine>::Event>;
+    Effects<<M as Machine>::Token, <M as Machine>::Response, <M as Machine>::Event>;
 
 /// The coordinator state of one partition, while this broker leads it.
 pub trait Machine: Sized {
     /// Identifies a pending request.
     type Token;
     /// A successful response.
-    type Answer;
+    type Response;
     /// An event for the caller to act on.
     type Event;
 
@@ -103,7 +103,7 @@ pub trait Machine: Sized {
         fx: &mut EffectsOf<Self>,
     );
 
-    /// Handles expired timers. Must be called at least every [`TICK_AT_LEAST`].
+    /// Handles expired timers. Must be called at least every [`MAX_TICK_INTERVAL`].
     fn tick(&mut self, now: Now, fx: &mut EffectsOf<Self>);
 
     /// Called when this broker loses leadership. The outcome of pending requests is then unknown.

@@ -13,11 +13,11 @@ use crate::group::rebalance_history::Rebalances;
 use crate::shard::{GroupDescription, MemberDescription, Shard};
 use crate::subscription::{self, CONSUMER};
 
-/// How long a group may make no progress, and the window within which [`REMEMBERED`] rebalances
+/// How long a group may make no progress, and the window within which [`TRACKED_REBALANCES`] rebalances
 /// count as stuck.
 ///
-/// [`REMEMBERED`]: crate::group::rebalance_history::REMEMBERED
-const PATIENCE: Duration = Duration::from_secs(5 * 60);
+/// [`TRACKED_REBALANCES`]: crate::group::rebalance_history::TRACKED_REBALANCES
+const STUCK_AFTER: Duration = Duration::from_secs(5 * 60);
 
 /// A group.
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ pub struct Overview {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stuck {
     /// The group has members and lag, but has not committed for this long.
-    ReadsNothing(Duration),
+    NoProgress(Duration),
     /// The group rebalanced repeatedly within this time.
     Rebalances(Duration),
 }
@@ -56,15 +56,19 @@ impl<T> Shard<T> {
 
     /// Every group.
     pub fn overview(&self) -> impl Iterator<Item = Overview> {
-        self.groups.values().map(|group| self.look(group))
+        self.groups
+            .values()
+            .map(|group| self.overview_of_group(group))
     }
 
     /// One group, if it is here.
     pub fn overview_of(&self, group: &str) -> Option<Overview> {
-        self.groups.get(group).map(|group| self.look(group))
+        self.groups
+            .get(group)
+            .map(|group| self.overview_of_group(group))
     }
 
-    fn look(&self, group: &Group<T>) -> Overview {
+    fn overview_of_group(&self, group: &Group<T>) -> Overview {
         let members = &group.members;
         let described = self.describe(&group.id);
         let readers = described.as_ref().map(readers).unwrap_or_default();
@@ -127,7 +131,7 @@ impl Overview {
             return None;
         }
         let tenth = self.rebalances.tenth_last().map(age);
-        if let Some(tenth) = tenth.filter(|age| *age <= PATIENCE) {
+        if let Some(tenth) = tenth.filter(|age| *age <= STUCK_AFTER) {
             return Some(Stuck::Rebalances(tenth));
         }
         let committed = self
@@ -137,7 +141,7 @@ impl Overview {
         // Allow time after a new assignment or newly arrived records.
         let idle = [committed.max()?, self.since, unread?].map(age);
         let idle = idle.into_iter().min()?;
-        (idle >= PATIENCE).then_some(Stuck::ReadsNothing(idle))
+        (idle >= STUCK_AFTER).then_some(Stuck::NoProgress(idle))
     }
 }
 
@@ -147,7 +151,7 @@ mod tests {
     use kuorum_protocol::{LeaderEpoch, Offset};
 
     use super::*;
-    use crate::group::offsets::CommittedOffset;
+    use crate::records::CommittedOffset;
 
     #[test]
     fn members_read_partitions_unless_they_share_out_something_else() {
@@ -186,7 +190,7 @@ mod tests {
     fn a_group_is_stuck_that_reads_nothing_or_rebalances_without_end() {
         const MINUTE: i64 = 60_000;
         let reads_nothing =
-            |minutes: u64| Some(Stuck::ReadsNothing(Duration::from_secs(minutes * 60)));
+            |minutes: u64| Some(Stuck::NoProgress(Duration::from_secs(minutes * 60)));
         let rebalances = |minutes: u64| Some(Stuck::Rebalances(Duration::from_secs(minutes * 60)));
         // How many members; minutes since the last commit, since the state began, since the oldest
         // unread record was written, and between ten rebalances and now.

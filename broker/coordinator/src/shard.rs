@@ -25,12 +25,12 @@ use crate::group::{Committer, Group};
 use crate::machine::Write;
 use crate::records::Entry;
 use crate::settings::{GroupConfigs, GroupOverrides, Settings};
-use crate::step::{Answer, Effects, Outcome, Step, Then};
+use crate::step::{Effects, Outcome, Response, Step, Then};
 use crate::transaction::Producer;
 
 /// A longer gap between ticks means that this process was paused. That time does not count towards
 /// session timeouts.
-const STOOD_STILL: Duration = Duration::from_secs(3);
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// A group in a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,7 +94,7 @@ pub struct Shard<T> {
     timers: BinaryHeap<Reverse<(Monotonic, String)>>,
     next_expiry: Monotonic,
     last_seen: Option<Monotonic>,
-    stood_still: Duration,
+    paused: Duration,
 }
 
 impl<T> Shard<T> {
@@ -111,7 +111,7 @@ impl<T> Shard<T> {
             next_write: 0,
             timers: BinaryHeap::new(),
             last_seen: None,
-            stood_still: Duration::ZERO,
+            paused: Duration::ZERO,
         }
     }
 
@@ -172,15 +172,15 @@ impl<T> Shard<T> {
     }
 
     /// Returns the session clock, which excludes the time that this process was paused.
-    fn awake(&mut self, now: Now) -> Now {
+    fn session_clock(&mut self, now: Now) -> Now {
         let last = self.last_seen.unwrap_or(now.monotonic);
         let gap = now.monotonic.since(last);
         if Self::is_pause(gap) {
-            self.stood_still += gap;
+            self.paused += gap;
         }
         self.last_seen = Some(now.monotonic.max(last));
         Now {
-            monotonic: now.monotonic - self.stood_still,
+            monotonic: now.monotonic - self.paused,
             wall: now.wall,
         }
     }
@@ -188,7 +188,7 @@ impl<T> Shard<T> {
     /// Whether a gap between two calls means that this process was paused.
     #[cfg_attr(feature = "mutations", without(PausesEndSessions => false))]
     fn is_pause(gap: Duration) -> bool {
-        gap > STOOD_STILL
+        gap > PAUSE_THRESHOLD
     }
 
     /// Runs `act` on a group, then processes the resulting responses, writes and timers.
@@ -209,7 +209,7 @@ impl<T> Shard<T> {
     }
 
     fn take(&mut self, id: &str, step: Step<T>, fx: &mut Effects<T>) {
-        fx.answers.extend(step.answers);
+        fx.responses.extend(step.responses);
         let rebalances = step.rebalances.into_iter();
         fx.events
             .extend(rebalances.map(|rebalance| (id.to_owned(), rebalance)));
@@ -228,8 +228,8 @@ impl<T> Shard<T> {
     ) {
         if entries.is_empty() {
             match then {
-                Then::Answer(token) => fx.answers.push((token, Ok(Answer::Done))),
-                Then::Tell { answers, .. } => self.tell_in_order(id, answers, fx),
+                Then::Response(token) => fx.responses.push((token, Ok(Response::Done))),
+                Then::Applied { responses, .. } => self.respond_in_order(id, responses, fx),
                 Then::Find { .. } | Then::Assign { .. } | Then::Return { .. } | Then::Nothing => {}
             }
             return;
@@ -272,7 +272,7 @@ impl<T> Shard<T> {
 
     /// Handles JoinGroup.
     pub fn join(&mut self, group: &str, join: Join, token: T, now: Now, fx: &mut Effects<T>) {
-        let now = self.awake(now);
+        let now = self.session_clock(now);
         let range = self.settings.min_session_timeout..=self.settings.max_session_timeout;
         let refused = if group.is_empty() {
             Some(ErrorCode::InvalidGroupId)
@@ -284,7 +284,7 @@ impl<T> Shard<T> {
             None
         };
         if let Some(error) = refused {
-            return fx.answers.push((token, Err(error)));
+            return fx.responses.push((token, Err(error)));
         }
         self.group(group, now);
         let topics = Arc::clone(&self.topics);
@@ -295,9 +295,9 @@ impl<T> Shard<T> {
 
     /// Handles SyncGroup.
     pub fn sync(&mut self, group: &str, sync: Sync, token: T, now: Now, fx: &mut Effects<T>) {
-        let now = self.awake(now);
+        let now = self.session_clock(now);
         if !self.groups.contains_key(group) {
-            return fx.answers.push((token, Err(ErrorCode::UnknownMemberId)));
+            return fx.responses.push((token, Err(ErrorCode::UnknownMemberId)));
         }
         let topics = Arc::clone(&self.topics);
         self.act(group, fx, |group, _, step| match &mut group.members {
@@ -305,10 +305,10 @@ impl<T> Shard<T> {
             Members::Consumer(members) => match members.classic_sync(sync, &*topics, now.monotonic)
             {
                 Ok(synced) => {
-                    let answer = (token, Answer::Synced(synced));
-                    step.tell(&group.id, Changes::default(), Some(answer));
+                    let response = (token, Response::Synced(synced));
+                    step.write_applied(&group.id, Changes::default(), Some(response));
                 }
-                Err(error) => step.answer(token, Err(error)),
+                Err(error) => step.respond(token, Err(error)),
             },
         });
     }
@@ -318,7 +318,7 @@ impl<T> Shard<T> {
     /// # Errors
     /// An error code that tells the member to rejoin, or that it is fenced.
     pub fn heartbeat(&mut self, group: &str, who: &Committer, now: Now) -> Result<(), ErrorCode> {
-        let now = self.awake(now);
+        let now = self.session_clock(now);
         match self.groups.get_mut(group).map(|group| &mut group.members) {
             None => Err(ErrorCode::UnknownMemberId),
             Some(Members::Classic(members)) => members.heartbeat(who, now),
@@ -338,7 +338,7 @@ impl<T> Shard<T> {
         now: Now,
         fx: &mut Effects<T>,
     ) -> Vec<Result<(), ErrorCode>> {
-        let now = self.awake(now);
+        let now = self.session_clock(now);
         let topics = Arc::clone(&self.topics);
         let left = self.act(group, fx, |group, settings, step| {
             group.leave(leaving, &*topics, now, settings, step)
@@ -354,17 +354,17 @@ impl<T> Shard<T> {
             Some(_) => None,
         };
         if let Some(error) = refused {
-            return fx.answers.push((token, Err(error)));
+            return fx.responses.push((token, Err(error)));
         }
         self.act(group, fx, |group, _, step| {
             group.is_kept = false;
             let entries = group.forget_all();
             match group.members.consumer() {
-                None => step.writes.push((entries, Then::Answer(token))),
+                None => step.writes.push((entries, Then::Response(token))),
                 Some(members) => {
                     let changes = members.forget();
                     step.writes.push((entries, Then::Nothing));
-                    step.tell(&group.id, changes, Some((token, Answer::Done)));
+                    step.write_applied(&group.id, changes, Some((token, Response::Done)));
                 }
             }
         });
@@ -422,20 +422,20 @@ impl<T> Shard<T> {
 fn refuse<T>(then: Then<T>, error: ErrorCode, fx: &mut Effects<T>) {
     let outcome: Outcome = Err(error);
     match then {
-        Then::Answer(token) | Then::Find { token, .. } | Then::Return { token, .. } => {
-            fx.answers.push((token, outcome));
+        Then::Response(token) | Then::Find { token, .. } | Then::Return { token, .. } => {
+            fx.responses.push((token, outcome));
         }
-        Then::Tell { answers, .. } => {
-            let tokens = answers.into_iter().map(|(token, _)| token);
-            fx.answers
+        Then::Applied { responses, .. } => {
+            let tokens = responses.into_iter().map(|(token, _)| token);
+            fx.responses
                 .extend(tokens.map(|token| (token, outcome.clone())));
         }
         Then::Assign { .. } | Then::Nothing => {}
     }
 }
 
-fn tell<T>(answers: Vec<(T, Answer)>, fx: &mut Effects<T>) {
-    let answers = answers.into_iter();
-    fx.answers
-        .extend(answers.map(|(token, answer)| (token, Ok(answer))));
+fn respond_all<T>(responses: Vec<(T, Response)>, fx: &mut Effects<T>) {
+    let responses = responses.into_iter();
+    fx.responses
+        .extend(responses.map(|(token, response)| (token, Ok(response))));
 }

@@ -3,7 +3,7 @@
 use kuorum_protocol::error_code::ErrorCode;
 
 use crate::group::classic::{Joined, Synced};
-use crate::group::consumer::{Changes, Standing};
+use crate::group::consumer::{Changes, HeartbeatResponse};
 use crate::group::members::Members;
 use crate::group::rebalance_history::Rebalance;
 use crate::machine;
@@ -12,19 +12,19 @@ use crate::records::{CommittedOffset, Entry};
 use crate::transaction::Partitions;
 
 /// The result of a pending request.
-pub type Outcome = Result<Answer, ErrorCode>;
+pub type Outcome = Result<Response, ErrorCode>;
 
 /// A successful response to a pending request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     /// The member is part of a new generation.
     Joined(Joined),
     /// The member is to join again under this id (KIP-394).
-    JoinAs(String),
+    MemberIdRequired(String),
     /// The member's assignment.
     Synced(Synced),
     /// A KIP-848 member's epoch and assignment.
-    Stands(Standing),
+    Heartbeat(HeartbeatResponse),
     /// The group's committed offsets.
     Offsets(FoundOffsets),
     /// The request's records are committed.
@@ -33,7 +33,7 @@ pub enum Answer {
 
 /// An OffsetFetch request for one group.
 #[derive(Clone, Debug)]
-pub struct OffsetsWanted {
+pub struct OffsetsQuery {
     /// The member of KIP-848 that asks, if one does.
     pub member_id: Option<String>,
     /// −1 for a client that is not a group member.
@@ -75,22 +75,22 @@ impl FoundOffsets {
 }
 
 /// The output of one or more calls. The events are rebalances, with their group ids.
-pub type Effects<T> = machine::Effects<T, Answer, (String, Rebalance)>;
+pub type Effects<T> = machine::Effects<T, Response, (String, Rebalance)>;
 
 /// What to do when a write commits or fails.
 #[derive(Clone, Debug)]
 pub(crate) enum Then<T> {
     /// Respond to this request.
-    Answer(T),
+    Response(T),
     /// Respond with the offsets that are committed once this write has completed.
-    Find { token: T, wanted: OffsetsWanted },
+    Find { token: T, wanted: OffsetsQuery },
     /// The members of this generation wait for their assignment.
     Assign { generation: i32 },
     /// Respond to a static member that rejoined under a new id without a rebalance.
     Return { token: T, joined: Joined },
     /// The change is already applied in memory. Respond on success, and undo it on failure.
-    Tell {
-        answers: Vec<(T, Answer)>,
+    Applied {
+        responses: Vec<(T, Response)>,
         undo: Vec<ConsumerRecord>,
         /// The group before this write changed its protocol. `undo` applies to that.
         previous: Option<Box<Members<T>>>,
@@ -102,7 +102,7 @@ pub(crate) enum Then<T> {
 /// A group's output, which the shard converts to [`Effects`].
 #[derive(Debug)]
 pub(crate) struct Step<T> {
-    pub answers: Vec<(T, Outcome)>,
+    pub responses: Vec<(T, Outcome)>,
     pub writes: Vec<(Vec<Entry>, Then<T>)>,
     pub rebalances: Vec<Rebalance>,
 }
@@ -110,7 +110,7 @@ pub(crate) struct Step<T> {
 impl<T> Default for Step<T> {
     fn default() -> Self {
         Self {
-            answers: Vec::new(),
+            responses: Vec::new(),
             writes: Vec::new(),
             rebalances: Vec::new(),
         }
@@ -118,15 +118,20 @@ impl<T> Default for Step<T> {
 }
 
 impl<T> Step<T> {
-    pub fn answer(&mut self, token: T, outcome: Outcome) {
-        self.answers.push((token, outcome));
+    pub fn respond(&mut self, token: T, outcome: Outcome) {
+        self.responses.push((token, outcome));
     }
 
     /// Queues the write of changes already applied to a KIP-848 group.
-    pub fn tell(&mut self, group: &str, changes: Changes, answer: Option<(T, Answer)>) {
+    pub fn write_applied(
+        &mut self,
+        group: &str,
+        changes: Changes,
+        response: Option<(T, Response)>,
+    ) {
         self.rebalances.extend(changes.rebalance);
-        let then = Then::Tell {
-            answers: answer.into_iter().collect(),
+        let then = Then::Applied {
+            responses: response.into_iter().collect(),
             undo: changes.undo,
             previous: None,
         };

@@ -29,7 +29,7 @@ pub struct Assignment {
     /// The leader epoch of the last unclean election, if there ever was one.
     pub last_unclean_epoch: Option<LeaderEpoch>,
     /// The registration of each replica's broker. Unregistered brokers are absent.
-    pub standing: BTreeMap<BrokerId, Standing>,
+    pub registrations: BTreeMap<BrokerId, Registration>,
 }
 
 impl Assignment {
@@ -46,7 +46,7 @@ impl Assignment {
             elr: partition.elr.iter().copied().collect(),
             recovering: partition.leader_recovery_state == LeaderRecoveryState::Recovering,
             last_unclean_epoch: partition.last_unclean_epoch,
-            standing: partition
+            registrations: partition
                 .replicas
                 .iter()
                 .filter_map(|id| image.broker(*id))
@@ -56,11 +56,11 @@ impl Assignment {
                     let has_a_disk = partition
                         .directory(broker.id)
                         .is_none_or(|directory| broker.directories.contains(&directory));
-                    let standing = Standing {
+                    let registrations = Registration {
                         broker_epoch: broker.epoch,
                         may_join: broker.is_active() && has_a_disk,
                     };
-                    (broker.id, standing)
+                    (broker.id, registrations)
                 })
                 .collect(),
         }
@@ -78,7 +78,7 @@ impl Assignment {
 
 /// A broker's registration state in the metadata image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct Registration {
     /// The broker epoch of the registered incarnation.
     pub broker_epoch: BrokerEpoch,
     /// Whether the broker is neither fenced nor in controlled shutdown (KIP-841), and the replica's
@@ -98,7 +98,7 @@ pub enum Durability {
 
 /// Replication settings. They may change at any time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Terms {
+pub struct ReplicationSettings {
     /// `min.insync.replicas`, as configured.
     pub min_insync_replicas: usize,
     pub durability: Durability,
@@ -108,7 +108,7 @@ pub struct Terms {
     pub isr_retry_backoff: Duration,
 }
 
-impl Default for Terms {
+impl Default for ReplicationSettings {
     fn default() -> Self {
         Self {
             min_insync_replicas: 1,
@@ -119,7 +119,7 @@ impl Default for Terms {
     }
 }
 
-impl Terms {
+impl ReplicationSettings {
     /// Returns `min.insync.replicas`, capped at the number of replicas.
     #[must_use]
     pub fn effective_min_isr(&self, replicas: usize) -> usize {

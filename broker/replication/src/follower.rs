@@ -63,7 +63,7 @@ pub enum FollowerStep {
 /// The truncation that a response requires.
 #[must_use]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cut {
+pub enum Truncation {
     /// No truncation: the response is stale, or another request is needed first.
     None,
     /// Truncate to this offset, including leader epoch entries, even if the log already ends there.
@@ -160,7 +160,7 @@ impl Follower {
     /// before that offset. The log therefore restarts at zero and learns the start offset from the
     /// current leader. This does not apply if the replica is `counted_on` (in the ISR or ELR),
     /// because its log was then complete under the current history.
-    pub fn at_first(&mut self, log: &LogView, counted_on: bool) -> Cut {
+    pub fn initial_truncation(&mut self, log: &LogView, counted_on: bool) -> Truncation {
         let holds_nothing = log.latest_epoch.is_none() && log.log_start == log.log_end;
         if holds_nothing
             && log.log_start > Offset::ZERO
@@ -168,9 +168,9 @@ impl Follower {
             && !counted_on
         {
             self.generation += 1;
-            return Cut::Restart(Offset::ZERO);
+            return Truncation::Restart(Offset::ZERO);
         }
-        Cut::None
+        Truncation::None
     }
 
     #[must_use]
@@ -253,54 +253,54 @@ impl Follower {
             && (ticket.offset == Offset::UNKNOWN || ticket.offset == log.log_end)
     }
 
-    /// Handles an `OffsetsForLeaderEpoch` response. `answer` is the leader's newest epoch not above
+    /// Handles an `OffsetsForLeaderEpoch` response. `response` is the leader's newest epoch not above
     /// the requested one, with its end offset, or `None` if it has no such epoch. `own_end_of` does
     /// that lookup in the local log. The ticket must be current.
     pub fn on_epoch_end(
         &mut self,
         ticket: &Ticket,
-        answer: Option<(LeaderEpoch, Offset)>,
+        response: Option<(LeaderEpoch, Offset)>,
         log: &LogView,
         own_end_of: impl Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
-    ) -> Cut {
+    ) -> Truncation {
         if ticket.offset == Offset::UNKNOWN && self.phase != Phase::Truncating {
-            return Cut::None; // duplicate of a response already handled
+            return Truncation::None; // duplicate of a response already handled
         }
         self.generation += 1;
-        self.cut_by_epochs(answer, log, own_end_of)
+        self.truncation_by_epochs(response, log, own_end_of)
     }
 
     /// Finds the truncation point from leader epochs, because the high watermark does not show
     /// where logs diverge (KIP-101).
     #[cfg_attr(feature = "mutations", without(
-        TruncateToHighWatermark => { self.phase = Phase::Fetching; Cut::To(log.high_watermark) }
+        TruncateToHighWatermark => { self.phase = Phase::Fetching; Truncation::To(log.high_watermark) }
     ))]
-    fn cut_by_epochs(
+    fn truncation_by_epochs(
         &mut self,
-        answer: Option<(LeaderEpoch, Offset)>,
+        response: Option<(LeaderEpoch, Offset)>,
         log: &LogView,
         own_end_of: impl Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
-    ) -> Cut {
-        let Some((epoch, leader_end)) = answer else {
+    ) -> Truncation {
+        let Some((epoch, leader_end)) = response else {
             // The log predates leader epochs, so only records below the high watermark are known to
             // match.
             self.phase = Phase::Fetching;
-            return Cut::To(log.high_watermark.max(log.log_start));
+            return Truncation::To(log.high_watermark.max(log.log_start));
         };
         match own_end_of(epoch) {
             Some((own, own_end)) if own == epoch => {
                 self.phase = Phase::Fetching;
-                self.cut_to(own_end.min(leader_end), log)
+                self.truncation_to(own_end.min(leader_end), log)
             }
             // The local log lacks the leader's epoch. Truncate to the end of the closest older
             // epoch and repeat the request (KIP-279).
             Some((_, own_end)) => {
                 self.phase = Phase::Truncating;
-                self.cut_to(own_end, log)
+                self.truncation_to(own_end, log)
             }
             None => {
                 self.phase = Phase::Fetching;
-                self.cut_to(leader_end, log)
+                self.truncation_to(leader_end, log)
             }
         }
     }
@@ -310,12 +310,12 @@ impl Follower {
     pub fn on_diverging(
         &mut self,
         ticket: &Ticket,
-        answer: (LeaderEpoch, Offset),
+        response: (LeaderEpoch, Offset),
         log: &LogView,
         own_end_of: impl Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
-    ) -> Cut {
+    ) -> Truncation {
         self.phase = Phase::Truncating;
-        self.on_epoch_end(ticket, Some(answer), log, own_end_of)
+        self.on_epoch_end(ticket, Some(response), log, own_end_of)
     }
 
     /// Handles a fetch response without divergence, whether or not it has records.
@@ -324,36 +324,41 @@ impl Follower {
     }
 
     /// Handles a failed request. Its ticket must be current.
-    pub fn on_failure(&mut self, failure: FetchFailure, log: &LogView, now: Monotonic) -> Cut {
+    pub fn on_failure(
+        &mut self,
+        failure: FetchFailure,
+        log: &LogView,
+        now: Monotonic,
+    ) -> Truncation {
         match failure {
             FetchFailure::OutOfRange {
                 leader_log_start: Some(start),
             } if start > log.log_end => {
                 self.generation += 1;
                 self.phase = Phase::Fetching;
-                Cut::Restart(start)
+                Truncation::Restart(start)
             }
             // The local log is longer than the leader's, or the cause is unknown. Check for
             // divergence again.
             FetchFailure::OutOfRange { .. } => {
                 self.generation += 1;
-                self.compare_again();
+                self.restart_truncation();
                 self.not_before = now + BACKOFF;
-                Cut::None
+                Truncation::None
             }
             FetchFailure::WaitForMetadata => {
                 self.not_before = now + METADATA_BACKOFF;
-                Cut::None
+                Truncation::None
             }
             FetchFailure::Retry => {
                 self.not_before = now + BACKOFF;
-                Cut::None
+                Truncation::None
             }
         }
     }
 
     #[cfg_attr(feature = "mutations", without(NoTruncation => {}))]
-    fn compare_again(&mut self) {
+    fn restart_truncation(&mut self) {
         self.phase = Phase::Truncating;
     }
 
@@ -364,11 +369,11 @@ impl Follower {
     /// so the log restarts. It restarts at zero rather than `end`, so that it learns the leader's
     /// start offset and fetches the earlier records too. This never happens to an ISR or ELR
     /// member, since only the leader stays in the ISR after an unclean election.
-    fn cut_to(&self, end: Offset, log: &LogView) -> Cut {
+    fn truncation_to(&self, end: Offset, log: &LogView) -> Truncation {
         if self.shares_nothing(end, log) {
-            return Cut::Restart(Offset::ZERO);
+            return Truncation::Restart(Offset::ZERO);
         }
-        Cut::To(end.min(log.log_end).max(log.log_start))
+        Truncation::To(end.min(log.log_end).max(log.log_start))
     }
 
     #[cfg_attr(feature = "mutations", without(CutStopsAtLogStart => false))]

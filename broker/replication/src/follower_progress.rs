@@ -30,7 +30,7 @@ impl FollowerProgress {
     /// Creates the progress of a follower that has not fetched in this epoch. An ISR member is
     /// assumed to have been caught up at `in_sync_since`.
     #[must_use]
-    pub fn unheard(in_sync_since: Option<Monotonic>) -> Self {
+    pub fn not_fetched_yet(in_sync_since: Option<Monotonic>) -> Self {
         Self {
             broker_epoch: BrokerEpoch::UNKNOWN,
             log_end: None,
@@ -129,14 +129,13 @@ impl FollowerProgress {
     /// Returns whether the follower is at the leader's log end, or was caught up at most `lag` ago.
     #[must_use]
     pub fn is_caught_up(&self, now: Monotonic, leader_end: Offset, lag: Duration) -> bool {
-        self.has_everything(leader_end)
-            || self.last_caught_up.is_some_and(|at| now.since(at) <= lag)
+        self.is_at_log_end(leader_end) || self.last_caught_up.is_some_and(|at| now.since(at) <= lag)
     }
 
     /// Returns whether the follower is at the leader's log end, however old its last fetch is. An
     /// idle partition thus keeps its ISR (KAFKA-7152).
     #[cfg_attr(feature = "mutations", without(IdleFollowersLeave => false))]
-    fn has_everything(&self, leader_end: Offset) -> bool {
+    fn is_at_log_end(&self, leader_end: Offset) -> bool {
         self.log_end == Some(leader_end)
     }
 }
@@ -186,7 +185,7 @@ mod tests {
             ),
         ];
         for (story, fetches, (second, end), expected) in rows {
-            let mut progress = FollowerProgress::unheard(None);
+            let mut progress = FollowerProgress::not_fetched_yet(None);
             for (second, from, leader_end) in *fetches {
                 progress.on_fetch(
                     at(*second),
@@ -202,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_new_incarnation_starts_over() {
-        let mut progress = FollowerProgress::unheard(Some(at(0)));
+        let mut progress = FollowerProgress::not_fetched_yet(Some(at(0)));
         progress.on_fetch(at(1), BrokerEpoch(7), Offset(10), Offset(10));
         assert_eq!(progress.last_caught_up(), Some(at(1)));
         progress.on_fetch(at(2), BrokerEpoch(9), Offset(0), Offset(10));
@@ -212,7 +211,7 @@ mod tests {
 
     #[test]
     fn the_benefit_of_the_doubt_survives_the_first_word() {
-        let mut progress = FollowerProgress::unheard(Some(at(5)));
+        let mut progress = FollowerProgress::not_fetched_yet(Some(at(5)));
         progress.on_fetch(at(6), BrokerEpoch(7), Offset(3), Offset(10));
         assert!(progress.is_caught_up(at(35), Offset(10), LAG));
         assert!(!progress.is_caught_up(at(36), Offset(10), LAG));

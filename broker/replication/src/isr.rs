@@ -202,7 +202,7 @@ struct Request {
     proposal: IsrProposal,
     awaiting: Awaiting,
     /// Whether at least one attempt ended in `IsrReply::Unanswered`.
-    is_unheard: bool,
+    has_unknown_outcome: bool,
 }
 
 impl Request {
@@ -249,9 +249,12 @@ impl IsrState {
 
     /// Returns whether a proposal to shrink the ISR went unanswered, which suggests that the leader
     /// is isolated from both those followers and the controller.
-    pub(crate) fn is_cut_off(&self) -> bool {
-        let unheard = self.request.as_ref().is_some_and(|one| one.is_unheard);
-        unheard && matches!(self.isr, Isr::Shrinking { .. })
+    pub(crate) fn is_isolated(&self) -> bool {
+        let not_fetched_yet = self
+            .request
+            .as_ref()
+            .is_some_and(|one| one.has_unknown_outcome);
+        not_fetched_yet && matches!(self.isr, Isr::Shrinking { .. })
     }
 
     /// Enters the `pending` state and returns the proposal to send.
@@ -262,7 +265,7 @@ impl IsrState {
         broker_epoch: impl Fn(BrokerId) -> BrokerEpoch,
     ) -> IsrProposal {
         assert!(!self.isr.is_pending(), "one change is in flight at a time");
-        assert!(pending.is_pending(), "a proposal asks for a change");
+        assert!(pending.is_pending(), "a proposal must change the ISR");
         let proposal = IsrProposal {
             number: self.next_number,
             leader_epoch,
@@ -279,7 +282,7 @@ impl IsrState {
         self.request = Some(Request {
             proposal: proposal.clone(),
             awaiting: Awaiting::Reply,
-            is_unheard: false,
+            has_unknown_outcome: false,
         });
         proposal
     }
@@ -348,7 +351,7 @@ impl IsrState {
                 false
             }
             IsrReply::Unanswered => {
-                request.is_unheard = true;
+                request.has_unknown_outcome = true;
                 request.retry_at(now + backoff);
                 false
             }

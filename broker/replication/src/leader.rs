@@ -14,7 +14,7 @@ use std::time::Duration;
 use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Monotonic, Offset, PartitionEpoch};
 
 use crate::acks::{self, Acks, Completion};
-use crate::assignment::{Assignment, Durability, Standing, Terms};
+use crate::assignment::{Assignment, Durability, Registration, ReplicationSettings};
 use crate::follower_progress::FollowerProgress;
 use crate::isr::{Isr, IsrProposal, IsrReply, IsrState, Replicas};
 
@@ -74,8 +74,8 @@ pub struct Leader {
     replication_factor: usize,
     isr: IsrState,
     followers: BTreeMap<BrokerId, FollowerProgress>,
-    standing: BTreeMap<BrokerId, Standing>,
-    terms: Terms,
+    registrations: BTreeMap<BrokerId, Registration>,
+    settings: ReplicationSettings,
     ends: LogEnds,
     high_watermark: Offset,
     next_lag_check: Monotonic,
@@ -96,16 +96,20 @@ impl Leader {
     pub fn new(
         me: BrokerId,
         assignment: &Assignment,
-        terms: Terms,
+        settings: ReplicationSettings,
         ends: LogEnds,
         high_watermark: Offset,
         first_proposal: u64,
         now: Monotonic,
     ) -> Self {
-        assert_eq!(assignment.leader, Some(me), "only the elected one leads");
+        assert_eq!(
+            assignment.leader,
+            Some(me),
+            "this broker must be the assigned leader"
+        );
         assert!(
             high_watermark <= ends.log_end,
-            "nobody may read what is not here: high watermark {high_watermark}, log end {}",
+            "the high watermark {high_watermark} exceeds the log end {}",
             ends.log_end
         );
         let mut leader = Self {
@@ -116,11 +120,11 @@ impl Leader {
             replication_factor: assignment.replication_factor(),
             isr: IsrState::new(assignment, first_proposal),
             followers: BTreeMap::new(),
-            standing: assignment.standing.clone(),
-            terms,
+            registrations: assignment.registrations.clone(),
+            settings,
             ends,
             high_watermark,
-            next_lag_check: now + terms.replica_lag_time_max / 2,
+            next_lag_check: now + settings.replica_lag_time_max / 2,
             to_confirm: None,
             next_confirm: now,
         };
@@ -162,8 +166,8 @@ impl Leader {
     /// Returns whether this leader may have been replaced without knowing it: followers have
     /// stopped fetching and the controller does not respond.
     #[must_use]
-    pub fn is_cut_off(&self) -> bool {
-        self.isr.is_cut_off()
+    pub fn is_isolated(&self) -> bool {
+        self.isr.is_isolated()
     }
 
     /// Returns the ISR and any pending change.
@@ -202,7 +206,7 @@ impl Leader {
     #[must_use]
     #[cfg_attr(feature = "mutations", without(HighWatermarkIgnoresMinIsr => 1))]
     pub fn min_isr(&self) -> usize {
-        self.terms.effective_min_isr(self.replication_factor)
+        self.settings.effective_min_isr(self.replication_factor)
     }
 
     /// Returns the number that the next proposal will have.
@@ -239,11 +243,11 @@ impl Leader {
     }
 
     /// Applies changed replication settings.
-    pub fn set_terms(&mut self, terms: Terms, now: Monotonic) -> Step {
-        self.terms = terms;
+    pub fn set_settings(&mut self, settings: ReplicationSettings, now: Monotonic) -> Step {
+        self.settings = settings;
         self.next_lag_check = self
             .next_lag_check
-            .min(now + terms.replica_lag_time_max / 2);
+            .min(now + settings.replica_lag_time_max / 2);
         self.stepped(now, None)
     }
 
@@ -295,9 +299,11 @@ impl Leader {
     /// Returns whether a later incarnation of this broker is registered.
     #[cfg_attr(feature = "mutations", without(JoinIgnoresBrokerEpoch => false))]
     fn is_replaced(&self, broker: BrokerId, broker_epoch: BrokerEpoch) -> bool {
-        self.standing.get(&broker).is_some_and(|standing| {
-            broker_epoch != BrokerEpoch::UNKNOWN && broker_epoch < standing.broker_epoch
-        })
+        self.registrations
+            .get(&broker)
+            .is_some_and(|registrations| {
+                broker_epoch != BrokerEpoch::UNKNOWN && broker_epoch < registrations.broker_epoch
+            })
     }
 
     /// Records the log start offset from a follower's accepted fetch. Returns whether it changed.
@@ -316,8 +322,8 @@ impl Leader {
     #[must_use]
     pub fn all_begin_at(&self, start: Offset) -> bool {
         self.followers.iter().all(|(broker, progress)| {
-            let standing = self.standing.get(broker);
-            !standing.is_some_and(|standing| standing.may_join)
+            let registrations = self.registrations.get(broker);
+            !registrations.is_some_and(|registrations| registrations.may_join)
                 || progress.log_start() >= Some(start)
         })
     }
@@ -327,7 +333,7 @@ impl Leader {
     pub fn on_metadata(&mut self, assignment: &Assignment, now: Monotonic) -> Step {
         assert_eq!(
             assignment.leader_epoch, self.leader_epoch,
-            "another epoch is another leader"
+            "a new leader epoch needs a new Leader"
         );
         self.isr.on_metadata(assignment);
         // An `AlterPartition` response may already have delivered this partition epoch, but it
@@ -337,13 +343,13 @@ impl Leader {
             self.replication_factor = assignment.replication_factor();
             self.follow_replica_set(now);
         }
-        self.standing.clone_from(&assignment.standing);
-        for (broker, standing) in &self.standing {
+        self.registrations.clone_from(&assignment.registrations);
+        for (broker, registrations) in &self.registrations {
             if let Some(progress) = self.followers.get_mut(broker)
                 && progress.broker_epoch() != BrokerEpoch::UNKNOWN
-                && progress.broker_epoch() < standing.broker_epoch
+                && progress.broker_epoch() < registrations.broker_epoch
             {
-                progress.restart(standing.broker_epoch);
+                progress.restart(registrations.broker_epoch);
             }
         }
         self.recount(now, None)
@@ -356,7 +362,7 @@ impl Leader {
             reply,
             self.leader_epoch,
             now,
-            self.terms.isr_retry_backoff,
+            self.settings.isr_retry_backoff,
         );
         if !changed {
             return Step::default();
@@ -389,7 +395,7 @@ impl Leader {
             .due_retry(now)
             .or_else(|| self.propose_recovered(now));
         if now >= self.next_lag_check {
-            self.next_lag_check = now + self.terms.replica_lag_time_max / 2;
+            self.next_lag_check = now + self.settings.replica_lag_time_max / 2;
             if proposal.is_none() {
                 proposal = self.propose_to_shrink(now);
             }
@@ -401,7 +407,7 @@ impl Leader {
     /// Returns whether `tick` has nothing to do: no proposal or confirmation is outstanding, and
     /// every ISR member has the whole log.
     #[must_use]
-    pub fn is_at_rest(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         let has_all = |(broker, progress): (&BrokerId, &FollowerProgress)| {
             progress.log_end() == Some(self.ends.log_end)
                 || !self.isr().committed().contains(broker)
@@ -430,7 +436,7 @@ impl Leader {
     }
 
     fn is_caught_up(&self, progress: &FollowerProgress, now: Monotonic) -> bool {
-        progress.is_caught_up(now, self.ends.log_end, self.terms.replica_lag_time_max)
+        progress.is_caught_up(now, self.ends.log_end, self.settings.replica_lag_time_max)
     }
 
     #[cfg_attr(feature = "mutations", without(NeverShrinks => None))]
@@ -496,24 +502,28 @@ impl Leader {
     /// Returns whether the controller would accept the follower into the ISR: it is registered, not
     /// fenced and not shutting down, and the registered incarnation is the one that fetched.
     fn is_eligible(&self, broker: BrokerId, progress: &FollowerProgress) -> bool {
-        self.standing.get(&broker).is_some_and(|standing| {
-            is_in_service(standing) && is_same_incarnation(standing, progress)
-        })
+        self.registrations
+            .get(&broker)
+            .is_some_and(|registrations| {
+                is_in_service(registrations) && is_same_incarnation(registrations, progress)
+            })
     }
 
     /// Builds a proposal that lists each follower with the broker epoch from its fetch, not the
     /// registered one (KIP-903).
     #[cfg_attr(feature = "mutations", without(
         JoinIgnoresBrokerEpoch => self.isr.propose(pending, self.leader_epoch, |broker| {
-            self.standing.get(&broker).map_or(BrokerEpoch::UNKNOWN, |it| it.broker_epoch)
+            self.registrations.get(&broker).map_or(BrokerEpoch::UNKNOWN, |it| it.broker_epoch)
         })
     ))]
     fn propose(&mut self, pending: Isr) -> IsrProposal {
         let me = self.me;
         let own = self
-            .standing
+            .registrations
             .get(&me)
-            .map_or(BrokerEpoch::UNKNOWN, |standing| standing.broker_epoch);
+            .map_or(BrokerEpoch::UNKNOWN, |registrations| {
+                registrations.broker_epoch
+            });
         let followers = &self.followers;
         self.isr.propose(pending, self.leader_epoch, |broker| {
             if broker == me {
@@ -528,7 +538,7 @@ impl Leader {
     /// Returns the leader's own log end at the configured durability.
     #[cfg_attr(feature = "mutations", without(LeaderCountsUnflushed => self.ends.log_end))]
     fn counted_end(&self) -> Offset {
-        match self.terms.durability {
+        match self.settings.durability {
             Durability::Flushed => self.ends.flushed_end,
             Durability::PageCache => self.ends.log_end,
         }
@@ -613,7 +623,7 @@ impl Leader {
             let in_sync_since = self.isr.isr.committed().contains(broker).then_some(now);
             self.followers
                 .entry(*broker)
-                .or_insert_with(|| FollowerProgress::unheard(in_sync_since));
+                .or_insert_with(|| FollowerProgress::not_fetched_yet(in_sync_since));
         }
     }
 }
@@ -621,14 +631,14 @@ impl Leader {
 /// Returns whether the broker is neither fenced nor shutting down (KIP-841), and the replica's
 /// directory is online.
 #[cfg_attr(feature = "mutations", without(LeavingIsProposed | LeavingMayJoin => true))]
-fn is_in_service(standing: &Standing) -> bool {
-    standing.may_join
+fn is_in_service(registrations: &Registration) -> bool {
+    registrations.may_join
 }
 
 /// Returns whether the incarnation that fetched is the registered one. A fetch without a broker
 /// epoch is assumed to match.
 #[cfg_attr(feature = "mutations", without(JoinIgnoresBrokerEpoch => true))]
-fn is_same_incarnation(standing: &Standing, progress: &FollowerProgress) -> bool {
-    progress.broker_epoch() == standing.broker_epoch
+fn is_same_incarnation(registrations: &Registration, progress: &FollowerProgress) -> bool {
+    progress.broker_epoch() == registrations.broker_epoch
         || progress.broker_epoch() == BrokerEpoch::UNKNOWN
 }

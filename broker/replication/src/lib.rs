@@ -21,7 +21,7 @@ pub mod waiters;
 
 pub use kuorum_metadata::mutation;
 
-pub use assignment::{Assignment, Durability, Standing, Terms};
+pub use assignment::{Assignment, Durability, Registration, ReplicationSettings};
 pub use follower::{Follower, FollowerStep, Ticket};
 pub use isr::{Isr, IsrProposal, IsrReply};
 pub use leader::Leader;

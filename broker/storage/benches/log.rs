@@ -7,7 +7,7 @@ use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use kuorum_protocol::record::{BatchBuilder, Codec};
 use kuorum_protocol::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
-use kuorum_storage::{Known, Log, LogConfig, RealDir};
+use kuorum_storage::{CheckpointedState, Log, LogConfig, RealDir};
 
 const NOW: Now = Now {
     monotonic: Monotonic(Duration::ZERO),
@@ -29,7 +29,7 @@ fn batch() -> Bytes {
 
 fn open(folder: &tempfile::TempDir) -> Log<RealDir> {
     let dir = RealDir::new(folder.path().join("bench-0"));
-    Log::open(dir, LogConfig::default(), Known::default(), NOW)
+    Log::open(dir, LogConfig::default(), CheckpointedState::default(), NOW)
         .expect("an empty folder")
         .0
 }

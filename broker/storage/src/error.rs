@@ -34,8 +34,8 @@ impl StorageFailure {
 
     /// Returns whether the error is transient rather than a disk fault: a resource shortage, or a
     /// file that was deliberately removed while still in use.
-    pub fn is_passing(&self) -> bool {
-        is_passing(&self.cause)
+    pub fn is_transient(&self) -> bool {
+        is_transient(&self.cause)
     }
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn is_removed(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<Removed>())
 }
 
-pub(crate) fn is_passing(error: &io::Error) -> bool {
+pub(crate) fn is_transient(error: &io::Error) -> bool {
     is_shortage(error) || is_removed(error)
 }
 
@@ -103,7 +103,9 @@ pub enum AppendError {
     },
     /// The batch's epoch is newer than the one it was fetched under (KAFKA-18723), or older than
     /// the log's latest.
-    #[error("a batch of epoch {batch} does not belong after epoch {last} under epoch {current}")]
+    #[error(
+        "a batch of leader epoch {batch} cannot follow epoch {last} while the current epoch is {current}"
+    )]
     WrongEpoch {
         /// The batch's leader epoch.
         batch: LeaderEpoch,
@@ -182,7 +184,7 @@ pub enum LogError {
         end: Offset,
     },
     /// A newer version of Kuorum wrote one of the log's files.
-    #[error("{file} has version {version}, this program knows versions up to {known}")]
+    #[error("{file} has version {version}, but only versions up to {known} are supported")]
     NewerVersion {
         /// The file.
         file: String,

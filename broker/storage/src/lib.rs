@@ -28,9 +28,9 @@ mod testing;
 
 pub use checkpoint::leader_epochs::{EpochEntry, LeaderEpochs};
 pub use checkpoint::write_atomically;
-pub use compaction::{Compacted, Compaction, CompactionError, Dirt, HorizonScan, Rewriting};
+pub use compaction::{Compacted, Compaction, CompactionError, DirtyBytes, HorizonScan, Rewriting};
 pub use config::{LogConfig, TimestampType};
-pub use disk::activity::Pulse;
+pub use disk::activity::DiskActivity;
 pub use disk::any_dir::{AnyDir, AnyFile, AnyLock};
 #[cfg(feature = "chaos")]
 pub use disk::chaos_dir;
@@ -45,10 +45,12 @@ pub use disk::open_files::OpenFiles;
 pub use disk::sim_dir::SimDir;
 pub use error::{AppendError, LogError, ReadError, StorageFailure};
 pub use flush::{DueFlush, FlushHandle, FlushJob, Flushable, Flusher, Flushes};
-pub use log::read_plan::{ReadPlan, Unconfirmed};
-pub use log::{AppendInfo, Backlog, BacklogScan, Known, Log, RecoveryPoint, SegmentInfo};
+pub use log::read_plan::{ReadPlan, UnvalidatedRead};
+pub use log::{
+    AppendInfo, Backlog, BacklogScan, CheckpointedState, Log, RecoveryPoint, SegmentInfo,
+};
 pub use log_dirs::meta_properties::{META_PROPERTIES, MetaProperties, id_to_text};
-pub use log_dirs::{FoundLog, LogDirs, LogDirsError, PutAside, Stray};
+pub use log_dirs::{FoundLog, LogDirs, LogDirsError, PendingDeletion, Stray};
 pub use producer_state::ProducerStates;
 pub use producer_state::transactions::EndedTransaction;
 pub use recovery::{Damage, Recovery};

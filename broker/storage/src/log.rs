@@ -17,7 +17,7 @@ use crate::checkpoint::mark::Start;
 use crate::config::LogConfig;
 use crate::disk::dir::Dir;
 use crate::disk::health::DirHealth;
-use crate::error::{LogError, StorageFailure, is_passing};
+use crate::error::{LogError, StorageFailure, is_transient};
 use crate::flush::unsynced::Unsynced;
 use crate::producer_state::ProducerStates;
 use crate::recovery::{self, Recovery};
@@ -44,7 +44,7 @@ use producers::Producers;
 
 /// Checkpointed state that is known before a log is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Known {
+pub struct CheckpointedState {
     /// The log start offset, from its checkpoint.
     pub log_start: Offset,
     /// The checkpointed recovery point. All earlier records were flushed.
@@ -109,7 +109,7 @@ impl<D: Dir> Log<D> {
     pub fn open(
         dir: D,
         config: LogConfig,
-        known: Known,
+        known: CheckpointedState,
         now: Now,
     ) -> Result<(Self, Recovery), LogError> {
         Self::open_in(dir, config, known, now, Arc::default())
@@ -122,7 +122,7 @@ impl<D: Dir> Log<D> {
     pub fn open_in(
         dir: D,
         config: LogConfig,
-        known: Known,
+        known: CheckpointedState,
         now: Now,
         health: Arc<DirHealth>,
     ) -> Result<(Self, Recovery), LogError> {
@@ -257,8 +257,8 @@ impl<D: Dir> Log<D> {
 
     /// Like [`Self::fail`], for operations that leave no partial state. A transient error that does
     /// not indicate a bad disk fails only this call.
-    fn fail_or_pass(&mut self, what: &'static str, cause: io::Error) -> StorageFailure {
-        match is_passing(&cause) {
+    fn fail_unless_transient(&mut self, what: &'static str, cause: io::Error) -> StorageFailure {
+        match is_transient(&cause) {
             true => StorageFailure::new(self.dir.path(), what, cause),
             false => self.fail(what, cause),
         }

@@ -27,7 +27,7 @@ use crate::config::LogConfig;
 use crate::disk::dir::{Dir, DirFile, Entry};
 use crate::disk::health::DirHealth;
 use crate::error::{LogError, StorageFailure};
-use crate::log::{Known, Log};
+use crate::log::{CheckpointedState, Log};
 use crate::log_dirs::meta_properties::{META_PROPERTIES, MetaProperties, id_from_text, id_to_text};
 use crate::recovery::Recovery;
 use crate::salvage::SALVAGE;
@@ -46,7 +46,7 @@ const DELETED: &str = "-delete";
 /// The suffix of a partition directory that is kept until an operator removes it.
 const STRAY: &str = "-stray";
 /// The maximum file name length.
-const LONGEST_NAME: usize = 255;
+const MAX_NAME_BYTES: usize = 255;
 
 /// A partition found in a directory.
 #[derive(Clone, Debug)]
@@ -62,7 +62,7 @@ pub struct FoundLog<D: Dir> {
     /// The partition's own directory.
     pub dir: D,
     /// The partition's checkpointed state.
-    pub known: Known,
+    pub known: CheckpointedState,
 }
 
 /// A log with records that is no longer used, and is kept until an operator removes it.
@@ -107,7 +107,7 @@ pub enum LogDirsError {
     },
     /// Two logs of the same partition: one of them is stale.
     #[error("{path} and {other} are logs of the same partition")]
-    Doubled {
+    Duplicate {
         /// The path of one log.
         path: String,
         /// The path of the other log.
@@ -119,14 +119,14 @@ pub enum LogDirsError {
 }
 
 /// The most placement preferences to keep for logs not yet created.
-const PREFERRED_MOST: usize = 10_000;
+const MAX_PREFERENCES: usize = 10_000;
 
 /// The log directories of one broker.
 #[derive(Debug)]
 pub struct LogDirs<D: Dir> {
     directories: Vec<Directory<D>>,
     /// Whether some configured directory could not be read at startup.
-    some_unread: bool,
+    some_unreadable: bool,
     found: Vec<FoundLog<D>>,
     /// Whether the controller has been informed of the state in which the logs were found.
     settled: AtomicBool,
@@ -153,16 +153,16 @@ struct Directory<D: Dir> {
     partitions: AtomicU64,
     /// The partitions that each checkpoint file may list. A new log with one of these names must
     /// not inherit the checkpointed offsets.
-    told: Mutex<ToldBy>,
+    listed: Mutex<ListedByFile>,
     _lock: Option<D::Lock>,
 }
 
 /// The partitions for which a checkpoint has a non-zero offset.
-type Told = BTreeSet<(String, PartitionIndex)>;
+type Listed = BTreeSet<(String, PartitionIndex)>;
 /// The partitions listed in each checkpoint, by file name.
-type ToldBy = BTreeMap<&'static str, Told>;
+type ListedByFile = BTreeMap<&'static str, Listed>;
 
-fn told_of(name: &str, lines: &[OffsetLine]) -> Told {
+fn listed_partitions(name: &str, lines: &[OffsetLine]) -> Listed {
     // Skip the cleaner checkpoint: a name in it may belong to an earlier topic, so it is not relied
     // on.
     let says_something = lines
@@ -178,8 +178,8 @@ type Read<D> = Result<(Directory<D>, Vec<FoundLog<D>>), LogDirsError>;
 
 /// A log that was renamed for deletion and is waiting to be removed.
 #[derive(Debug)]
-#[must_use = "its files are still there"]
-pub struct PutAside {
+#[must_use = "the log's files still exist"]
+pub struct PendingDeletion {
     directory: DirectoryId,
     name: String,
 }
@@ -189,7 +189,7 @@ impl<D: Dir> LogDirs<D> {
     /// call. A directory with an I/O error is left offline, but at least one must be usable.
     ///
     /// # Errors
-    /// `Locked`, `Unformatted`, `Foreign`, `Damaged`, `Doubled`; `Storage` if no directory works.
+    /// `Locked`, `Unformatted`, `Foreign`, `Damaged`, `Duplicate`; `Storage` if no directory works.
     pub fn open(dirs: Vec<D>, cluster_id: &str, node_id: i32) -> Result<Self, LogDirsError> {
         let mut directories: Vec<Directory<D>> = Vec::new();
         let mut found: Vec<FoundLog<D>> = Vec::new();
@@ -209,15 +209,15 @@ impl<D: Dir> LogDirs<D> {
             }
         }
         if directories.is_empty() {
-            let cause = io::Error::new(io::ErrorKind::NotFound, "no directory is named");
+            let cause = io::Error::new(io::ErrorKind::NotFound, "no log directory is configured");
             let nothing = StorageFailure::new("log.dirs".to_owned(), "open", cause);
             return Err(broken.unwrap_or(nothing).into());
         }
         check_one_quorum(&directories)?;
-        let found = without_doubles(found)?;
+        let found = resolve_duplicates(found)?;
         Ok(Self {
             directories,
-            some_unread: broken.is_some(),
+            some_unreadable: broken.is_some(),
             found,
             settled: AtomicBool::new(false),
             deletions: AtomicU64::new(0),
@@ -237,7 +237,7 @@ impl<D: Dir> LogDirs<D> {
                 && let Err(cause) = keep_boot_id(&directory.dir)
             {
                 // The directory goes offline, and its next user gets the error.
-                directory.fail("note the boot", cause);
+                directory.fail("record the boot id", cause);
             }
         }
     }
@@ -280,7 +280,7 @@ impl<D: Dir> LogDirs<D> {
     /// Returns the directories that are neither failed nor hung.
     fn responsive(&self) -> impl Iterator<Item = &Directory<D>> {
         let directories = self.directories.iter();
-        directories.filter(|directory| directory.health.check().is_ok() && !directory.dir.hangs())
+        directories.filter(|directory| directory.health.check().is_ok() && !directory.dir.is_hung())
     }
 
     /// Returns whether [`Self::settle`] was called.
@@ -339,13 +339,13 @@ impl<D: Dir> LogDirs<D> {
         let mut known = self.directories().into_iter();
         match known.find(|(known, _)| *known == directory) {
             Some((_, works)) => !works,
-            None => self.some_unread && directory != DirectoryId::LOST,
+            None => self.some_unreadable && directory != DirectoryId::LOST,
         }
     }
 
     /// Returns whether every configured directory is online.
-    pub fn all_work(&self) -> bool {
-        !self.some_unread && self.directories().iter().all(|(_, works)| *works)
+    pub fn all_online(&self) -> bool {
+        !self.some_unreadable && self.directories().iter().all(|(_, works)| *works)
     }
 
     /// Returns the directories that have failed since startup, with their errors.
@@ -416,7 +416,7 @@ impl<D: Dir> LogDirs<D> {
     pub fn prefer(&self, topic: &str, partition: PartitionIndex, directory: DirectoryId) -> bool {
         let mut preferred = self.preferred.lock();
         let key = (topic.to_owned(), partition);
-        let has_room = preferred.len() < PREFERRED_MOST || preferred.contains_key(&key);
+        let has_room = preferred.len() < MAX_PREFERENCES || preferred.contains_key(&key);
         if has_room {
             preferred.insert(key, directory);
         }
@@ -446,8 +446,8 @@ impl<D: Dir> LogDirs<D> {
         let is_preferred = |directory: &Directory<D>| Some(directory.id) == preferred;
         let fewest = |directory: &&Directory<D>| {
             let partitions = directory.partitions.load(Ordering::Relaxed);
-            let hangs = directory.dir.hangs();
-            (hangs, !is_preferred(directory), partitions)
+            let is_hung = directory.dir.is_hung();
+            (is_hung, !is_preferred(directory), partitions)
         };
         let Some(directory) = working.min_by_key(fewest) else {
             let first = &self.directories[0];
@@ -457,8 +457,8 @@ impl<D: Dir> LogDirs<D> {
         };
         let name = directory_name(topic, partition);
         let is_told_of = {
-            let told = directory.told.lock();
-            told.values().any(|told| told.contains(&key))
+            let listed = directory.listed.lock();
+            listed.values().any(|listed| listed.contains(&key))
         };
         let made = self.make_partition(directory, &name, topic_id, is_told_of);
         let dir = made.map_err(|cause| match cause.kind() {
@@ -469,7 +469,7 @@ impl<D: Dir> LogDirs<D> {
             _ => directory.fail("create a log", cause),
         })?;
         let health = Arc::clone(&directory.health);
-        let (log, _) = Log::open_in(dir, config, Known::default(), now, health)?;
+        let (log, _) = Log::open_in(dir, config, CheckpointedState::default(), now, health)?;
         directory.partitions.fetch_add(1, Ordering::Relaxed);
         Ok((directory.id, log))
     }
@@ -484,7 +484,7 @@ impl<D: Dir> LogDirs<D> {
         let dir = directory.dir.subdirectory(name);
         let _names = directory.names.lock();
         if dir.exists()? {
-            self.clear_the_way(directory, name, topic_id)?;
+            self.rename_conflicting(directory, name, topic_id)?;
         }
         dir.create()?;
         if is_told_of {
@@ -502,7 +502,7 @@ impl<D: Dir> LogDirs<D> {
     /// Renames an existing directory called `name` to a stray, since nothing here shows that its
     /// topic was deleted. Fails if it has the same topic id, because that log should have been
     /// opened rather than created.
-    fn clear_the_way(
+    fn rename_conflicting(
         &self,
         directory: &Directory<D>,
         name: &str,
@@ -518,7 +518,7 @@ impl<D: Dir> LogDirs<D> {
                 tracing::warn!(
                     name,
                     stray,
-                    "another log has the name of a new one, and is kept as a stray"
+                    "an existing log directory has the name of a new log; renamed it to a stray"
                 );
                 directory.dir.rename(name, &stray)?;
                 directory.dir.sync()
@@ -535,15 +535,15 @@ impl<D: Dir> LogDirs<D> {
     ///
     /// # Errors
     /// `Storage`; the directory is then offline.
-    pub fn put_aside(
+    pub fn rename_for_deletion(
         &self,
         topic: &str,
         partition: PartitionIndex,
         topic_id: TopicId,
         directory: DirectoryId,
-    ) -> Result<Option<PutAside>, LogError> {
-        let renamed = self.take_name(topic, partition, topic_id, directory, DELETED)?;
-        Ok(renamed.map(|name| PutAside { directory, name }))
+    ) -> Result<Option<PendingDeletion>, LogError> {
+        let renamed = self.rename_with_suffix(topic, partition, topic_id, directory, DELETED)?;
+        Ok(renamed.map(|name| PendingDeletion { directory, name }))
     }
 
     /// Renames a log to a stray and keeps its files, which may hold the only copy of their records.
@@ -552,21 +552,21 @@ impl<D: Dir> LogDirs<D> {
     ///
     /// # Errors
     /// `Storage`; the directory is then offline.
-    pub fn put_astray(
+    pub fn rename_to_stray(
         &self,
         topic: &str,
         partition: PartitionIndex,
         topic_id: TopicId,
         directory: DirectoryId,
     ) -> Result<Option<String>, LogError> {
-        let renamed = self.take_name(topic, partition, topic_id, directory, STRAY)?;
-        let place = self.directory(directory)?;
-        let synced = place.dir.sync();
-        synced.map_err(|cause| place.fail("keep a log", cause))?;
+        let renamed = self.rename_with_suffix(topic, partition, topic_id, directory, STRAY)?;
+        let directory = self.directory(directory)?;
+        let synced = directory.dir.sync();
+        synced.map_err(|cause| directory.fail("rename a log to a stray", cause))?;
         Ok(renamed)
     }
 
-    fn take_name(
+    fn rename_with_suffix(
         &self,
         topic: &str,
         partition: PartitionIndex,
@@ -591,12 +591,12 @@ impl<D: Dir> LogDirs<D> {
     ///
     /// # Errors
     /// `Storage`; the directory is then offline.
-    pub fn remove_aside(&self, aside: &PutAside) -> Result<(), LogError> {
-        let directory = self.directory(aside.directory)?;
+    pub fn finish_deletion(&self, deletion: &PendingDeletion) -> Result<(), LogError> {
+        let directory = self.directory(deletion.directory)?;
         let removed = directory
             .dir
             .sync()
-            .and_then(|()| directory.dir.remove_all(&aside.name));
+            .and_then(|()| directory.dir.remove_all(&deletion.name));
         Ok(removed.map_err(|cause| directory.fail("delete a log", cause))?)
     }
 
@@ -630,7 +630,7 @@ impl<D: Dir> LogDirs<D> {
                 ".{}{ending}",
                 self.deletions.fetch_add(1, Ordering::Relaxed)
             );
-            let head: String = name.chars().take(LONGEST_NAME - tail.len()).collect();
+            let head: String = name.chars().take(MAX_NAME_BYTES - tail.len()).collect();
             let unused = head + &tail;
             if !directory.dir.subdirectory(&unused).exists()? {
                 return Ok(unused);
@@ -695,14 +695,14 @@ impl<D: Dir> LogDirs<D> {
     ) -> Result<(), LogError> {
         let directory = self.directory(directory)?;
         directory.health.check()?;
-        let names = told_of(name, lines);
+        let names = listed_partitions(name, lines);
         let written = write_atomically(&directory.dir, name, offsets_to_text(lines).as_bytes());
-        let mut told = directory.told.lock();
-        let told = told.entry(name).or_default();
+        let mut listed = directory.listed.lock();
+        let listed = listed.entry(name).or_default();
         match &written {
-            Ok(()) => *told = names,
+            Ok(()) => *listed = names,
             // The file on disk may be either the old or the new one.
-            Err(_) => told.extend(names),
+            Err(_) => listed.extend(names),
         }
         Ok(written.map_err(|cause| directory.fail("write a checkpoint", cause))?)
     }
@@ -725,7 +725,7 @@ impl<D: Dir> LogDirs<D> {
             }
             let mark = b"{\"version\":0,\"brokerEpoch\":-1}\n";
             write_atomically(&directory.dir, CLEAN_SHUTDOWN, mark)
-                .map_err(|cause| directory.fail("mark the shutdown", cause))?;
+                .map_err(|cause| directory.fail("write the clean shutdown marker", cause))?;
         }
         Ok(())
     }
@@ -787,7 +787,7 @@ fn read_directory<D: Dir>(dir: &D, cluster_id: &str, node_id: i32) -> io::Result
         keep_boot_id(dir)?;
         take_clean_mark(dir)?;
     }
-    let (found, told) = find_logs(dir, meta.directory_id, was_clean, same_boot)?;
+    let (found, listed) = find_logs(dir, meta.directory_id, was_clean, same_boot)?;
     let openable = found.iter().filter(|found| found.topic_id.is_some());
     let unopened = openable
         .map(|found| directory_name(&found.topic, found.partition))
@@ -802,7 +802,7 @@ fn read_directory<D: Dir>(dir: &D, cluster_id: &str, node_id: i32) -> io::Result
         names: Mutex::new(()),
         unopened: Mutex::new(unopened),
         partitions: AtomicU64::new(found.len() as u64),
-        told: Mutex::new(told),
+        listed: Mutex::new(listed),
         _lock: Some(lock),
     };
     Ok(Ok((directory, found)))
@@ -844,7 +844,9 @@ fn check_one_quorum<D: Dir>(directories: &[Directory<D>]) -> Result<(), LogDirsE
         None => Ok(()),
         Some((path, id)) => Err(LogDirsError::Foreign {
             path,
-            reason: format!("its logs are of quorum {id}, those in {first} of quorum {expected}"),
+            reason: format!(
+                "its logs belong to quorum {id}, but those in {first} belong to quorum {expected}"
+            ),
         }),
     }
 }
@@ -863,11 +865,11 @@ fn find_logs<D: Dir>(
     directory: DirectoryId,
     clean: bool,
     same_boot: bool,
-) -> io::Result<(Vec<FoundLog<D>>, ToldBy)> {
-    let mut told = ToldBy::new();
+) -> io::Result<(Vec<FoundLog<D>>, ListedByFile)> {
+    let mut listed = ListedByFile::new();
     let mut read = |name| {
         let lines = read_offsets(dir, name)?;
-        told.insert(name, told_of(name, &lines));
+        listed.insert(name, listed_partitions(name, &lines));
         let by_partition = lines
             .into_iter()
             .map(|(topic, partition, offset)| ((topic, partition), offset));
@@ -904,7 +906,7 @@ fn find_logs<D: Dir>(
             topic_id: topic_id_of(&partition_dir)?,
             directory,
             dir: partition_dir,
-            known: Known {
+            known: CheckpointedState {
                 log_start: of(&log_starts),
                 recovery_point: of(&recovery_points),
                 high_watermark: of(&high_watermarks),
@@ -914,7 +916,7 @@ fn find_logs<D: Dir>(
             },
         });
     }
-    Ok((found, told))
+    Ok((found, listed))
 }
 
 /// Reads a checkpoint. A damaged one counts as empty, which makes recovery read more but loses
@@ -935,20 +937,20 @@ fn read_offsets<D: Dir>(dir: &D, name: &str) -> io::Result<Vec<OffsetLine>> {
 ///
 /// A duplicate without records, left by a disk that failed during its creation, is ignored. So is
 /// one without a topic id, as a power loss can leave.
-fn without_doubles<D: Dir>(found: Vec<FoundLog<D>>) -> Result<Vec<FoundLog<D>>, LogDirsError> {
+fn resolve_duplicates<D: Dir>(found: Vec<FoundLog<D>>) -> Result<Vec<FoundLog<D>>, LogDirsError> {
     let mut kept: Vec<FoundLog<D>> = Vec::with_capacity(found.len());
-    let mut places = BTreeMap::new();
+    let mut indexes = BTreeMap::new();
     for log in found {
         let key = (log.topic.clone(), log.partition, log.topic_id);
-        let place = *places.entry(key).or_insert(kept.len());
-        let Some(other) = kept.get_mut(place) else {
+        let index = *indexes.entry(key).or_insert(kept.len());
+        let Some(other) = kept.get_mut(index) else {
             kept.push(log);
             continue;
         };
         let ignored = match (has_records(&log.dir), has_records(&other.dir)) {
             (true, true) if log.topic_id.is_some() => {
                 let (path, other) = (log.dir.path(), other.dir.path());
-                return Err(LogDirsError::Doubled { path, other });
+                return Err(LogDirsError::Duplicate { path, other });
             }
             (true, false) => std::mem::replace(other, log),
             _ => log,

@@ -109,7 +109,7 @@ impl Producer {
 /// The result of checking a valid batch against the producer state.
 #[must_use]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum SequenceCheck {
     /// The batch is new and should be appended.
     New,
     /// The batch is a retry of this earlier batch.
@@ -177,9 +177,9 @@ impl ProducerStates {
     ///
     /// # Errors
     /// `OutOfOrderSequence`, `InvalidProducerEpoch`, `InvalidTransactionState`.
-    pub fn check(&self, batch: &BatchView<'_>) -> Result<Verdict, AppendError> {
+    pub fn check(&self, batch: &BatchView<'_>) -> Result<SequenceCheck, AppendError> {
         let Some(producer) = self.known(batch) else {
-            return Ok(Verdict::New);
+            return Ok(SequenceCheck::New);
         };
         let (first, last) = (batch.base_sequence(), batch.last_sequence());
         let epoch = batch.producer_epoch();
@@ -190,7 +190,7 @@ impl ProducerStates {
             });
         }
         if batch.is_control() {
-            return Ok(Verdict::New);
+            return Ok(SequenceCheck::New);
         }
         let same =
             |known: &&ProducedBatch| known.first_sequence == first && known.last_sequence == last;
@@ -199,7 +199,7 @@ impl ProducerStates {
             _ if epoch > producer.epoch => Some(Sequence(0)),
             Some(last) => {
                 if let Some(original) = producer.batches.iter().find(same) {
-                    return Ok(Verdict::Duplicate(*original));
+                    return Ok(SequenceCheck::Duplicate(*original));
                 }
                 Some(last.plus(1))
             }
@@ -217,7 +217,7 @@ impl ProducerStates {
         if producer.open_transaction.is_some() && !batch.is_transactional() {
             return Err(AppendError::InvalidTransactionState);
         }
-        Ok(Verdict::New)
+        Ok(SequenceCheck::New)
     }
 
     /// Validates a coordinator's request to end a transaction. Returns `false` if the marker is

@@ -21,7 +21,7 @@ use crate::config::LogConfig;
 use crate::disk::dir::{Dir, DirFile, Entry};
 use crate::error::{LogError, StorageFailure};
 use crate::flush::unsynced::{Names, Unsynced};
-use crate::log::Known;
+use crate::log::CheckpointedState;
 use crate::log::producers::{Producers, remove_snapshots};
 use crate::segment::aborted_index::AbortedIndex;
 use crate::segment::list::{Segments, remove_files};
@@ -92,7 +92,7 @@ pub(crate) struct Opened<D: Dir> {
 pub(crate) fn recover<D: Dir>(
     dir: &D,
     config: &LogConfig,
-    known: &Known,
+    known: &CheckpointedState,
     now: Timestamp,
 ) -> Result<Opened<D>, LogError> {
     Recoverer::run(dir, config, known, now).map_err(|cause| match cause.downcast() {
@@ -104,7 +104,7 @@ pub(crate) fn recover<D: Dir>(
 struct Recoverer<'a, D: Dir> {
     dir: &'a D,
     config: &'a LogConfig,
-    known: &'a Known,
+    known: &'a CheckpointedState,
     now: Timestamp,
     claims: Claims,
     /// The start offset in the log's own `log-start` file, if there is one.
@@ -115,15 +115,20 @@ struct Recoverer<'a, D: Dir> {
     epochs_on_file: LeaderEpochs,
     epochs_lost: bool,
     /// Whether recovery has already searched for a flipped bit in an epoch.
-    doubted: bool,
+    searched_for_flip: bool,
     names_dirty: bool,
     recovery: Recovery,
 }
 
 impl<D: Dir> Recoverer<'_, D> {
-    fn run(dir: &D, config: &LogConfig, known: &Known, now: Timestamp) -> io::Result<Opened<D>> {
+    fn run(
+        dir: &D,
+        config: &LogConfig,
+        known: &CheckpointedState,
+        now: Timestamp,
+    ) -> io::Result<Opened<D>> {
         dir.create()?;
-        let entries = tidy(dir)?;
+        let entries = remove_leftovers(dir)?;
         let floor = match read_mark(dir, &FLOOR)? {
             Marked::Absent => None,
             _ if known.clean => {
@@ -157,7 +162,7 @@ impl<D: Dir> Recoverer<'_, D> {
             epochs_lost: epochs.is_none(),
             epochs_on_file: epochs.clone().unwrap_or_default(),
             epochs: epochs.unwrap_or_default(),
-            doubted: false,
+            searched_for_flip: false,
             names_dirty: false,
             recovery: Recovery {
                 cut_back_to: floor,
@@ -177,7 +182,7 @@ impl<D: Dir> Recoverer<'_, D> {
         }
         let is_anew = end.is_none_or(|end| end < self.claims.start);
         if is_anew {
-            list = vec![self.begin_anew(list)?];
+            list = vec![self.create_empty_segment(list)?];
         }
         let segments = Segments::new(list);
         let end = segments.active().next;
@@ -206,14 +211,14 @@ impl<D: Dir> Recoverer<'_, D> {
         let epochs = std::mem::take(&mut self.epochs);
         let mut epochs = EpochsFile::new(epochs, is_written, self.claims.recovery_point);
         epochs.truncate_from_start(start);
-        let told = self.known.recovery_point.max(self.known.high_watermark);
+        let claimed = self.known.recovery_point.max(self.known.high_watermark);
         Ok(Opened {
             segments,
             start: Start {
                 at: start,
                 marked: self.marked_start.unwrap_or(start),
             },
-            flushed: Flushed::new(end, told, self.recovery.cut_back_to),
+            flushed: Flushed::new(end, claimed, self.recovery.cut_back_to),
             unsynced: Unsynced::new(names),
             epochs,
             producers,
@@ -224,7 +229,7 @@ impl<D: Dir> Recoverer<'_, D> {
 
     /// Creates an empty segment at the log start when no readable records remain, preserving the
     /// known producer state.
-    fn begin_anew(&mut self, left: Vec<Segment<D>>) -> io::Result<Segment<D>> {
+    fn create_empty_segment(&mut self, left: Vec<Segment<D>>) -> io::Result<Segment<D>> {
         let start = self.claims.start;
         if let Some(end) = left.last().map(|segment| segment.next) {
             let mut left = Segments::new(left);
@@ -286,12 +291,12 @@ impl<D: Dir> Recoverer<'_, D> {
                 reason,
                 "a segment is missing"
             );
-            self.set_segments_aside(&bases)?;
+            self.quarantine_segments(&bases)?;
             let at = log_start;
             self.recovery.corruption = Some(Damage { at, reason });
             return Ok(Vec::new());
         }
-        if let Some(list) = self.walk_and_mend(&bases)? {
+        if let Some(list) = self.walk_and_repair(&bases)? {
             if self.epochs_cover(&list, log_start)? {
                 return Ok(list);
             }
@@ -300,13 +305,13 @@ impl<D: Dir> Recoverer<'_, D> {
         tracing::warn!(
             dir = self.dir.path(),
             epochs = ?self.epochs.entries(),
-            "the leader epochs do not fit the log and are learnt from its batches again"
+            "the leader epoch checkpoint does not match the log; rebuilding it from the batches"
         );
         self.epochs_on_file = LeaderEpochs::new();
         self.epochs = LeaderEpochs::new();
         self.epochs_lost = true;
-        let list = self.walk_and_mend(&bases)?;
-        Ok(list.expect("there is no file any more that batches could differ from"))
+        let list = self.walk_and_repair(&bases)?;
+        Ok(list.expect("without an epochs file, no batch can contradict it"))
     }
 
     /// Removes the segments entirely below `start`, left over from an earlier deletion. Returns the
@@ -340,7 +345,7 @@ pub(crate) fn newer<D: Dir>(dir: &D, file: &str, version: u16, known: u16) -> io
 }
 
 /// Removes files left by interrupted operations, and indexes without a log file.
-fn tidy<D: Dir>(dir: &D) -> io::Result<Vec<Entry>> {
+fn remove_leftovers<D: Dir>(dir: &D) -> io::Result<Vec<Entry>> {
     finish_swaps(dir)?;
     let entries = dir.list()?;
     let logs = bases(&entries);

@@ -71,11 +71,11 @@ impl std::str::FromStr for ItemId {
 
     fn from_str(text: &str) -> Result<Self, NotAnId> {
         let parse = || {
-            let mut words = text.rsplitn(4, '-');
-            let first_offset = Offset(words.next()?.parse().ok()?);
-            let unclean_epoch = LeaderEpoch(words.next()?.parse().ok()?);
-            let partition = words.next()?.parse().ok()?;
-            let topic_id = TopicId(words.next()?.parse().ok()?);
+            let mut reason = text.rsplitn(4, '-');
+            let first_offset = Offset(reason.next()?.parse().ok()?);
+            let unclean_epoch = LeaderEpoch(reason.next()?.parse().ok()?);
+            let partition = reason.next()?.parse().ok()?;
+            let topic_id = TopicId(reason.next()?.parse().ok()?);
             Some(Self {
                 topic_id,
                 partition,
@@ -168,7 +168,7 @@ impl Item {
     }
 
     fn to_text(&self) -> Vec<u8> {
-        let json = serde_json::to_string(self).expect("an item holds nothing JSON cannot say");
+        let json = serde_json::to_string(self).expect("an item can always be serialized");
         let crc = crc32c(json.as_bytes());
         format!("{MAGIC} {VERSION}\n{json}\n{crc:08x}\n").into_bytes()
     }
@@ -201,7 +201,9 @@ pub enum BadItem {
     #[error("its description is damaged")]
     Damaged,
     /// A newer version of Kuorum wrote the item.
-    #[error("its description has version {version}, this program knows versions up to {VERSION}")]
+    #[error(
+        "its description has version {version}, but only versions up to {VERSION} are supported"
+    )]
     Newer {
         /// The item's format version.
         version: u16,
@@ -217,7 +219,7 @@ pub struct Cause<'a> {
     /// The leader epoch of the unclean election.
     pub unclean_epoch: LeaderEpoch,
     /// A human-readable reason.
-    pub words: &'a str,
+    pub reason: &'a str,
     pub now: Timestamp,
 }
 
@@ -241,11 +243,11 @@ impl std::fmt::Debug for Bounds<'_> {
 
 /// The outcome of salvaging one item.
 #[derive(Debug)]
-pub enum Aside {
+pub enum SalvageOutcome {
     /// The records were saved as a new item.
     Kept(Item),
     /// The records were already saved, by a process that exited before it could truncate.
-    KeptBefore(Item),
+    AlreadyKept(Item),
     /// Nothing could be kept within the bounds.
     OutOfBounds,
     /// Saving failed with an I/O error. The truncation proceeds anyway.
@@ -265,12 +267,12 @@ pub(crate) struct Source<'a, D: Dir> {
 
 /// Saves `source` as an item in `into`, skipping any prefix that existing items already hold. If a
 /// bound leaves a gap, the whole segments after it become separate items.
-pub(crate) fn set_aside<D: Dir>(
+pub(crate) fn salvage<D: Dir>(
     source: &Source<'_, D>,
     cause: &Cause<'_>,
     into: &D,
     bounds: Bounds<'_>,
-) -> Vec<Aside> {
+) -> Vec<SalvageOutcome> {
     let mut all = Vec::new();
     let (mut left, mut next) = (bounds, Some(source.first));
     while let Some(first) = next.take() {
@@ -279,9 +281,9 @@ pub(crate) fn set_aside<D: Dir>(
             may_copy: all.is_empty(),
             ..*source
         };
-        let aside = try_set_aside(&rest, cause, into, left, &mut next);
-        let aside = aside.unwrap_or_else(Aside::Failed);
-        if let Aside::Kept(item) = &aside {
+        let aside = try_salvage(&rest, cause, into, left, &mut next);
+        let aside = aside.unwrap_or_else(SalvageOutcome::Failed);
+        if let SalvageOutcome::Kept(item) = &aside {
             left.item_bytes -= item.bytes;
         }
         all.push(aside);
@@ -290,13 +292,13 @@ pub(crate) fn set_aside<D: Dir>(
 }
 
 /// Saves one item. If a bound leaves a gap, sets `next` to where another item can start.
-fn try_set_aside<D: Dir>(
+fn try_salvage<D: Dir>(
     source: &Source<'_, D>,
     cause: &Cause<'_>,
     into: &D,
     bounds: Bounds<'_>,
     next: &mut Option<Offset>,
-) -> io::Result<Aside> {
+) -> io::Result<SalvageOutcome> {
     let earlier = of_partition(into, cause.topic_id, cause.partition)?;
     let held_from = |first: Offset| {
         let ends = earlier.iter().map(|item| {
@@ -309,7 +311,7 @@ fn try_set_aside<D: Dir>(
     let mut first = source.first;
     while let Some((until, holder)) = held_from(first) {
         if until == source.end {
-            return Ok(Aside::KeptBefore(holder.clone()));
+            return Ok(SalvageOutcome::AlreadyKept(holder.clone()));
         }
         first = until;
     }
@@ -323,7 +325,7 @@ fn try_set_aside<D: Dir>(
         bytes: 0,
         complete: true,
         epochs: LeaderEpochs::new(),
-        cause: cause.words.to_owned(),
+        cause: cause.reason.to_owned(),
         created_at: cause.now,
         parts: Vec::new(),
     };
@@ -345,23 +347,23 @@ fn try_set_aside<D: Dir>(
     if kept.is_err() || item.parts.is_empty() {
         // If this fails, the next startup removes the leftovers.
         let _ = into.remove_all(&unfinished);
-        return kept.map(|()| Aside::OutOfBounds);
+        return kept.map(|()| SalvageOutcome::OutOfBounds);
     }
-    let namesake = earlier.iter().find(|earlier| earlier.id() == item.id());
-    put_in_place(into, &unfinished, &item, namesake)?;
-    Ok(Aside::Kept(item))
+    let existing = earlier.iter().find(|earlier| earlier.id() == item.id());
+    publish(into, &unfinished, &item, existing)?;
+    Ok(SalvageOutcome::Kept(item))
 }
 
 /// Durably renames a finished item to its final name. Replaces an existing item of that name only
 /// if it is a prefix of the new one.
-fn put_in_place<D: Dir>(
+fn publish<D: Dir>(
     into: &D,
     unfinished: &str,
     item: &Item,
-    namesake: Option<&Item>,
+    existing: Option<&Item>,
 ) -> io::Result<()> {
     let name = item.id().to_string();
-    if namesake.is_some_and(|namesake| !namesake.is_beginning_of(item)) {
+    if existing.is_some_and(|existing| !existing.is_beginning_of(item)) {
         into.remove_all(unfinished)?;
         return Err(io::Error::new(
             io::ErrorKind::AlreadyExists,
@@ -369,7 +371,7 @@ fn put_in_place<D: Dir>(
         ));
     }
     let there = into.subdirectory(&name);
-    if namesake.is_none() && there.read_file(ITEM)?.is_some() {
+    if existing.is_none() && there.read_file(ITEM)?.is_some() {
         keep_unreadable(into, &name)?;
     } else if there.exists()? {
         into.remove_all(&name)?;
@@ -410,8 +412,8 @@ fn fill<D: Dir>(
     let is_lost = |segment: &&Segment<D>| segment.next > first && segment.size > 0;
     let mut segments = source.segments.iter().filter(is_lost);
     while let Some(segment) = segments.next() {
-        let room = bounds.item_bytes.saturating_sub(item.bytes);
-        let is_whole = segment.base >= first && segment.size <= room;
+        let remaining_bytes = bounds.item_bytes.saturating_sub(item.bytes);
+        let is_whole = segment.base >= first && segment.size <= remaining_bytes;
         let linked = match is_whole {
             true => link(source.dir, segment, dir)?,
             false => None,
@@ -419,7 +421,7 @@ fn fill<D: Dir>(
         let kept = match linked {
             Some(part) => Some((part, segment.next)),
             None if !source.may_copy || (item.bytes > 0 && !(bounds.in_time)()) => None,
-            None => copy(segment, first, dir, room, bounds.in_time)?,
+            None => copy(segment, first, dir, remaining_bytes, bounds.in_time)?,
         };
         if let Some((part, end)) = kept {
             item.bytes += part.bytes;
@@ -428,8 +430,10 @@ fn fill<D: Dir>(
         }
         if item.end_offset < segment.next {
             item.complete = false;
-            let room = bounds.item_bytes - item.bytes;
-            let behind = segments.next().filter(|behind| behind.size <= room);
+            let remaining_bytes = bounds.item_bytes - item.bytes;
+            let behind = segments
+                .next()
+                .filter(|behind| behind.size <= remaining_bytes);
             return Ok(behind.map(|behind| behind.base));
         }
     }
@@ -446,7 +450,7 @@ fn link<D: Dir>(from: &D, segment: &Segment<D>, dir: &D) -> io::Result<Option<Pa
         })),
         Err(error) if error.kind() == io::ErrorKind::StorageFull => Err(error),
         Err(error) => {
-            tracing::debug!(%error, dir = dir.path(), "a file cannot get a second name; it is copied");
+            tracing::debug!(%error, dir = dir.path(), "could not hard-link a segment; copying it instead");
             Ok(None)
         }
     }
@@ -458,7 +462,7 @@ fn copy<D: Dir>(
     segment: &Segment<D>,
     first: Offset,
     dir: &D,
-    room: u64,
+    remaining_bytes: u64,
     in_time: &dyn Fn() -> bool,
 ) -> io::Result<Option<(Part, Offset)>> {
     let found = segment.find(first).map_err(|error| match error {
@@ -468,7 +472,7 @@ fn copy<D: Dir>(
             io::Error::new(io::ErrorKind::InvalidData, damaged)
         }
     })?;
-    let Some(begin) = found.filter(|begin| begin.size <= room) else {
+    let Some(begin) = found.filter(|begin| begin.size <= remaining_bytes) else {
         return Ok(None);
     };
     let name = file_name(begin.view().base_offset(), LOG);
@@ -480,7 +484,7 @@ fn copy<D: Dir>(
         file.sync_data()
     };
     while let Step::Batch(batch) = scan.next_batch()? {
-        if bytes + batch.size() as u64 > room {
+        if bytes + batch.size() as u64 > remaining_bytes {
             break;
         }
         if chunk.len() >= CHUNK {
@@ -533,7 +537,7 @@ fn find<D: Dir>(dir: &D, wanted: impl Fn(&ItemId) -> bool) -> io::Result<Vec<Ite
             Ok(item) if item.id() == id => found.push(item),
             other => {
                 let error = other.err().unwrap_or(BadItem::Damaged);
-                tracing::warn!(dir = dir.path(), item = entry.name, %error, "a salvaged item is left alone");
+                tracing::warn!(dir = dir.path(), item = entry.name, %error, "skipping an unreadable salvaged item");
             }
         }
     }
@@ -545,7 +549,7 @@ fn find<D: Dir>(dir: &D, wanted: impl Fn(&ItemId) -> bool) -> io::Result<Vec<Ite
 ///
 /// # Errors
 /// If the disk fails.
-pub fn tidy<D: Dir>(dir: &D) -> io::Result<()> {
+pub fn remove_leftovers<D: Dir>(dir: &D) -> io::Result<()> {
     if !dir.exists()? {
         return Ok(());
     }

@@ -21,7 +21,7 @@ use kuorum_protocol::{Offset, Timestamp};
 
 use crate::config::LogConfig;
 use crate::disk::dir::{Dir, DirFile};
-use crate::segment::offset_index::{OffsetIndex, Place};
+use crate::segment::offset_index::{IndexEntry, OffsetIndex};
 use crate::segment::scan::{BatchHeader, Scan, Step};
 use crate::segment::time_index::TimeIndex;
 pub(crate) use extent::Extent;
@@ -97,7 +97,7 @@ pub(crate) struct Segment<D: Dir> {
     /// The wall-clock time of the last write.
     written: Timestamp,
     /// The wall-clock time at which the last batch without a timestamp was written.
-    timeless: Option<Timestamp>,
+    untimed_write_at: Option<Timestamp>,
     /// The earliest time at which one of the segment's tombstones may be removed.
     pub(crate) horizon: Horizon,
     /// Whether recovery skipped batches that `horizon` therefore does not cover yet.
@@ -162,7 +162,7 @@ impl<D: Dir> Segment<D> {
             first_timestamp: None,
             begun: written,
             written,
-            timeless: None,
+            untimed_write_at: None,
             horizon: Horizon::default(),
             needs_horizon_scan: false,
             allocated,
@@ -214,7 +214,7 @@ impl<D: Dir> Segment<D> {
         self.learn_time(batch);
         self.horizon.note(batch);
         if self.bytes_since_entry > interval {
-            self.offsets.push(Place {
+            self.offsets.push(IndexEntry {
                 last,
                 position: self.size,
             })?;
@@ -233,7 +233,7 @@ impl<D: Dir> Segment<D> {
             return;
         }
         match batch.max_timestamp().known() {
-            None => self.timeless = Some(self.written),
+            None => self.untimed_write_at = Some(self.written),
             Some(time) if self.max_timestamp.is_none_or(|(known, _)| time > known) => {
                 self.max_timestamp = Some((time, batch.last_offset()));
             }
@@ -245,7 +245,7 @@ impl<D: Dir> Segment<D> {
     fn learn_indexed_times(&mut self) {
         let last = self.times.last();
         self.max_timestamp = last.filter(|(time, _)| time.known().is_some());
-        self.timeless = match (last, self.max_timestamp) {
+        self.untimed_write_at = match (last, self.max_timestamp) {
             (Some(_), None) => Some(self.written),
             _ => None,
         };
@@ -254,7 +254,9 @@ impl<D: Dir> Segment<D> {
     /// Returns the time that the segment's age counts from: its highest timestamp, using the write
     /// time for records without one. `None` if it has no records.
     pub(crate) fn newest(&self) -> Option<Timestamp> {
-        self.max_timestamp.map(|(time, _)| time).max(self.timeless)
+        self.max_timestamp
+            .map(|(time, _)| time)
+            .max(self.untimed_write_at)
     }
 
     /// Writes batches at the end of the file. The caller must then call `note` for each.
@@ -413,7 +415,7 @@ impl<D: Dir> Segment<D> {
             }
             tracing::warn!(
                 dir = dir.path(),
-                "no room to copy a segment before a cut: a response in flight may fail its CRC"
+                "not enough space to copy a segment before truncating it; a fetch response in flight may fail its CRC check"
             );
             return Ok(());
         }

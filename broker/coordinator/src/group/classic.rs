@@ -22,11 +22,11 @@ use super::member::{Member, Waiting};
 use super::rebalance_history::{Change, Rebalances};
 use crate::records::{Entry, GroupValue, Protocol};
 use crate::settings::Settings;
-use crate::step::{Answer, Step, Then};
+use crate::step::{Response, Step, Then};
 use crate::subscription;
 
 /// How long a new member may wait in its first JoinGroup before it is expired.
-const NEW_MEMBER_PATIENCE: Duration = Duration::from_secs(5 * 60);
+const NEW_MEMBER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// A JoinGroup request.
 #[derive(Clone, Debug, Default)]
@@ -123,7 +123,7 @@ enum Phase {
     /// Members may join until `until`.
     Preparing {
         until: Monotonic,
-        first: Option<First>,
+        first: Option<InitialDelay>,
     },
     /// Each member must send SyncGroup by `until`. `None` once that has passed and only the write
     /// is pending.
@@ -138,7 +138,7 @@ enum Phase {
 
 /// The initial rebalance delay, which avoids one rebalance per member when a group starts.
 #[derive(Clone, Debug)]
-struct First {
+struct InitialDelay {
     /// The length of each extension.
     delay: Duration,
     /// Whether a member has joined since the last extension.
@@ -161,7 +161,7 @@ pub struct Classic<T> {
     /// Member ids by instance id.
     statics: BTreeMap<String, String>,
     /// Pending member ids (issued but not yet used), with their expiry times.
-    promised: BTreeMap<String, Monotonic>,
+    pending_ids: BTreeMap<String, Monotonic>,
     rebalances: Rebalances,
 }
 
@@ -177,7 +177,7 @@ impl<T> Classic<T> {
             leader: None,
             members: BTreeMap::new(),
             statics: BTreeMap::new(),
-            promised: BTreeMap::new(),
+            pending_ids: BTreeMap::new(),
             rebalances: Rebalances::default(),
         }
     }
@@ -256,7 +256,7 @@ impl<T> Classic<T> {
     /// Whether the group is empty and has no pending member ids.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        matches!(self.phase, Phase::Empty) && self.promised.is_empty()
+        matches!(self.phase, Phase::Empty) && self.pending_ids.is_empty()
     }
 
     #[must_use]
@@ -298,8 +298,8 @@ impl<T> Classic<T> {
         step: &mut Step<T>,
     ) {
         if let Err(error) = self.admit(&join, settings) {
-            self.promised.remove(&join.member_id);
-            return step.answer(token, Err(error));
+            self.pending_ids.remove(&join.member_id);
+            return step.respond(token, Err(error));
         }
         let static_member = join
             .instance_id
@@ -314,22 +314,22 @@ impl<T> Classic<T> {
                 join.instance_id.is_none() && join.id_required,
             ) {
                 (Some(old), _) => {
-                    self.come_back(&old, &member_id, join, token, now, settings, step)
+                    self.replace_static_member(&old, &member_id, join, token, now, settings, step)
                 }
                 (None, true) => {
                     let until = now.monotonic + join.session_timeout;
-                    self.promised.insert(member_id.clone(), until);
-                    step.answer(token, Ok(Answer::JoinAs(member_id)));
+                    self.pending_ids.insert(member_id.clone(), until);
+                    step.respond(token, Ok(Response::MemberIdRequired(member_id)));
                 }
                 (None, false) => self.add(member_id, join, token, now, settings, step),
             };
         }
-        if self.promised.remove(&join.member_id).is_some() {
+        if self.pending_ids.remove(&join.member_id).is_some() {
             let member_id = join.member_id.clone();
             return self.add(member_id, join, token, now, settings, step);
         }
         if let Err(error) = self.known(&join.member_id, join.instance_id.as_deref()) {
-            return step.answer(token, Err(error));
+            return step.respond(token, Err(error));
         }
         self.rejoin(join, token, now, settings, step);
     }
@@ -357,7 +357,7 @@ impl<T> Classic<T> {
                 let everybody = |protocol: &Protocol| {
                     self.members
                         .values()
-                        .all(|member| member.speaks(&protocol.name))
+                        .all(|member| member.supports(&protocol.name))
                 };
                 self.protocol_type.as_ref() == Some(&join.protocol_type)
                     && join.protocols.iter().any(everybody)
@@ -400,7 +400,7 @@ impl<T> Classic<T> {
         if let Some(instance) = &join.instance_id {
             self.statics.insert(instance.clone(), member_id.clone());
         }
-        let until = Some(now.monotonic + NEW_MEMBER_PATIENCE);
+        let until = Some(now.monotonic + NEW_MEMBER_TIMEOUT);
         let member = member_of(join, Waiting::Join { token, until }, now);
         self.rebalances.note(&member_id, Change::Joined);
         self.members.insert(member_id, member);
@@ -427,12 +427,12 @@ impl<T> Classic<T> {
             let joined = self.joined(&join.member_id);
             let member = self.members.get_mut(&join.member_id);
             member
-                .expect("it was there a moment ago")
+                .expect("the entry was just found")
                 .seen(now.monotonic);
-            return step.answer(token, Ok(Answer::Joined(joined)));
+            return step.respond(token, Ok(Response::Joined(joined)));
         }
         if !matches!(self.phase, Phase::Preparing { .. }) {
-            self.rebalances.note(&join.member_id, Change::JoinedAgain);
+            self.rebalances.note(&join.member_id, Change::Rejoined);
         }
         self.update(join, token, now, step);
         self.rebalance(now, settings, step);
@@ -446,18 +446,18 @@ impl<T> Classic<T> {
         let mut member = member_of(join, waiting, now);
         if let Some(before) = self.members.get(&member_id) {
             member.assignment = before.assignment.clone();
-            member.commits_over = before.commits_over;
+            member.commit_connection = before.commit_connection;
         }
         if let Some(mut before) = self.members.insert(member_id, member)
             && let Some(token) = before.take_waiting()
         {
-            step.answer(token, Err(ErrorCode::RebalanceInProgress));
+            step.respond(token, Err(ErrorCode::RebalanceInProgress));
         }
     }
 
     /// Replaces a restarted static member's old id, and fences the old instance.
     #[allow(clippy::too_many_arguments)] // one more than the others: who it was
-    fn come_back(
+    fn replace_static_member(
         &mut self,
         old: &str,
         member_id: &str,
@@ -472,7 +472,7 @@ impl<T> Classic<T> {
             .remove(old)
             .expect("static members are members");
         if let Some(token) = member.take_waiting() {
-            step.answer(token, Err(ErrorCode::FencedInstanceId));
+            step.respond(token, Err(ErrorCode::FencedInstanceId));
         }
         let instance = join.instance_id.clone().expect("it is static");
         self.statics.insert(instance, member_id.to_owned());
@@ -490,7 +490,7 @@ impl<T> Classic<T> {
         if !matches!(self.phase, Phase::Stable) || !unchanged {
             let member = self.members.get_mut(member_id).expect("it was just added");
             member.waiting = Waiting::Join { token, until: None };
-            self.rebalances.note(member_id, Change::JoinedAgain);
+            self.rebalances.note(member_id, Change::Rejoined);
             return self.rebalance(now, settings, step);
         }
         // Only the member id changed. Commit it before responding.
@@ -509,7 +509,7 @@ impl<T> Classic<T> {
 
     /// Starts a rebalance unless one is being prepared, and completes the join phase if it is due.
     pub(crate) fn rebalance(&mut self, now: Now, settings: &Settings, step: &mut Step<T>) {
-        let patience = self.rebalance_timeout();
+        let timeout = self.rebalance_timeout();
         let at = now.monotonic;
         match self.phase {
             Phase::Preparing { .. } => {}
@@ -517,10 +517,10 @@ impl<T> Classic<T> {
                 let delay = settings.initial_rebalance_delay;
                 self.phase = Phase::Preparing {
                     until: at + delay,
-                    first: Some(First {
+                    first: Some(InitialDelay {
                         delay,
                         joined: false,
-                        latest: at + delay.max(patience),
+                        latest: at + delay.max(timeout),
                     }),
                 };
                 self.since = now.wall;
@@ -528,7 +528,7 @@ impl<T> Classic<T> {
             Phase::Completing { .. } | Phase::Stable => {
                 self.refuse_syncing(ErrorCode::RebalanceInProgress, now, step);
                 self.phase = Phase::Preparing {
-                    until: at + patience,
+                    until: at + timeout,
                     first: None,
                 };
                 self.since = now.wall;
@@ -544,7 +544,7 @@ impl<T> Classic<T> {
             .filter(|member| member.is_syncing())
         {
             if let Some(token) = member.take_waiting() {
-                step.answer(token, Err(error));
+                step.respond(token, Err(error));
             }
             member.seen(now.monotonic);
         }
@@ -570,7 +570,7 @@ impl<T> Classic<T> {
             Some(_) => is_over,
             None => {
                 let all = self.members.values().all(Member::is_joining);
-                is_over || all && self.promised.is_empty()
+                is_over || all && self.pending_ids.is_empty()
             }
         };
         if is_complete {
@@ -586,7 +586,7 @@ impl<T> Classic<T> {
             .map(|(id, _)| id.clone())
             .collect();
         for id in gone {
-            self.take_out(&id, Change::DidNotRejoin, step);
+            self.evict(&id, Change::DidNotRejoin, step);
         }
         if self.members.is_empty() {
             self.begin_generation(now, step);
@@ -624,7 +624,7 @@ impl<T> Classic<T> {
             let member = self.members.get_mut(&id).expect("it is one of the keys");
             if let Some(token) = member.take_waiting() {
                 member.seen(now.monotonic);
-                step.answer(token, Ok(Answer::Joined(joined)));
+                step.respond(token, Ok(Response::Joined(joined)));
             }
         }
     }
@@ -638,7 +638,7 @@ impl<T> Classic<T> {
 
     /// Selects the most preferred protocol among those that all members support.
     fn select_protocol(&self) -> Option<String> {
-        let understood = |name: &str| self.members.values().all(|member| member.speaks(name));
+        let understood = |name: &str| self.members.values().all(|member| member.supports(name));
         let mut votes = BTreeMap::<&str, usize>::new();
         for member in self.members.values() {
             let mut names = member
@@ -676,7 +676,7 @@ impl<T> Classic<T> {
     /// Handles SyncGroup. The response is delayed until the leader's assignment is committed.
     pub(crate) fn sync(&mut self, sync: Sync, token: T, now: Now, step: &mut Step<T>) {
         if let Err(error) = self.may_sync(&sync) {
-            return step.answer(token, Err(error));
+            return step.respond(token, Err(error));
         }
         let stable = matches!(self.phase, Phase::Stable);
         let mut synced = self.synced(&sync.member_id);
@@ -686,10 +686,10 @@ impl<T> Classic<T> {
         let member = self.members.get_mut(&sync.member_id).expect("it may sync");
         member.seen(now.monotonic);
         if stable {
-            return step.answer(token, Ok(Answer::Synced(synced)));
+            return step.respond(token, Ok(Response::Synced(synced)));
         }
         if let Some(before) = member.take_waiting() {
-            step.answer(before, Err(ErrorCode::RebalanceInProgress));
+            step.respond(before, Err(ErrorCode::RebalanceInProgress));
         }
         member.waiting = Waiting::Sync(token);
         if self.leader.as_ref() == Some(&sync.member_id)
@@ -710,7 +710,8 @@ impl<T> Classic<T> {
         if sync.generation != self.generation {
             return Err(ErrorCode::IllegalGeneration);
         }
-        let differs = |told: &Option<String>, own: &Option<String>| told.is_some() && told != own;
+        let differs =
+            |given: &Option<String>, own: &Option<String>| given.is_some() && given != own;
         // Without a leader, the member joined under KIP-848 and received its own first protocol.
         if differs(&sync.protocol_type, &self.protocol_type)
             || self.has_leader() && differs(&sync.protocol, &self.protocol)
@@ -771,7 +772,7 @@ impl<T> Classic<T> {
                 && let Some(token) = member.take_waiting()
             {
                 member.seen(now.monotonic);
-                step.answer(token, Ok(Answer::Synced(synced)));
+                step.respond(token, Ok(Response::Synced(synced)));
             }
         }
     }
@@ -799,9 +800,9 @@ impl<T> Classic<T> {
     }
 
     /// The latest connection over which a member has committed.
-    pub(crate) fn commits_over(&mut self, member_id: &str) -> Option<&mut u64> {
+    pub(crate) fn commit_connection(&mut self, member_id: &str) -> Option<&mut u64> {
         let member = self.members.get_mut(member_id)?;
-        Some(&mut member.commits_over)
+        Some(&mut member.commit_connection)
     }
 
     /// Checks an offset commit. It must come from a member of the current generation, or have no
@@ -861,7 +862,7 @@ impl<T> Classic<T> {
     }
 
     fn leave_one(&mut self, who: &Leaving, step: &mut Step<T>) -> Result<(), ErrorCode> {
-        if self.promised.remove(&who.member_id).is_some() {
+        if self.pending_ids.remove(&who.member_id).is_some() {
             return Ok(());
         }
         let member_id = match &who.instance_id {
@@ -874,17 +875,17 @@ impl<T> Classic<T> {
                 who.member_id.clone()
             }
         };
-        self.take_out(&member_id, Change::Left, step);
+        self.evict(&member_id, Change::Left, step);
         Ok(())
     }
 
-    fn take_out(&mut self, member_id: &str, why: Change, step: &mut Step<T>) {
+    fn evict(&mut self, member_id: &str, why: Change, step: &mut Step<T>) {
         let Some(mut member) = self.members.remove(member_id) else {
             return;
         };
         self.rebalances.note(member_id, why);
         if let Some(token) = member.take_waiting() {
-            step.answer(token, Err(ErrorCode::UnknownMemberId));
+            step.respond(token, Err(ErrorCode::UnknownMemberId));
         }
         if let Some(instance) = &member.instance_id {
             self.statics.remove(instance);
@@ -913,14 +914,14 @@ impl<T> Classic<T> {
             Phase::Empty | Phase::Stable => None,
         };
         let members = self.members.values().filter_map(Member::expires);
-        let promised = self.promised.values().copied();
-        members.chain(promised).chain(phase).min()
+        let pending_ids = self.pending_ids.values().copied();
+        members.chain(pending_ids).chain(phase).min()
     }
 
     /// Expires members and pending ids, and ends rebalance phases that have timed out.
     pub(crate) fn tick(&mut self, now: Now, settings: &Settings, step: &mut Step<T>) {
         let at = now.monotonic;
-        self.promised.retain(|_, until| *until > at);
+        self.pending_ids.retain(|_, until| *until > at);
         let late_to_sync = match &mut self.phase {
             Phase::Completing { until, .. } => until.take_if(|until| *until <= at).is_some(),
             _ => false,
@@ -931,7 +932,7 @@ impl<T> Classic<T> {
             .filter_map(|(id, member)| {
                 let expired = member.expires().is_some_and(|until| until <= at);
                 let why = match (expired, late_to_sync && !member.is_syncing()) {
-                    (true, _) => Change::NotHeardOf,
+                    (true, _) => Change::SessionExpired,
                     (false, true) => Change::DidNotSync,
                     (false, false) => return None,
                 };
@@ -939,7 +940,7 @@ impl<T> Classic<T> {
             })
             .collect();
         for (id, why) in &dead {
-            self.take_out(id, *why, step);
+            self.evict(id, *why, step);
         }
         if dead.is_empty() {
             self.complete_if_due(now, step);
@@ -1016,6 +1017,6 @@ fn member_of<T>(join: Join, waiting: Waiting<T>, now: Now) -> Member<T> {
         assignment: Bytes::new(),
         waiting,
         deadline: now.monotonic + join.session_timeout,
-        commits_over: 0,
+        commit_connection: 0,
     }
 }

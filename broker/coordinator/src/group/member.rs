@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kuorum_protocol::Monotonic;
 
-use super::{ELSEWHERE, from_millis, to_millis};
+use super::{UNKNOWN_CONNECTION, from_millis, to_millis};
 use crate::records::{MemberValue, Protocol};
 
 /// A member's pending request.
@@ -36,7 +36,7 @@ pub(crate) struct Member<T> {
     /// When the session expires. Ignored while a request is pending.
     pub deadline: Monotonic,
     /// The latest connection on which the member committed offsets.
-    pub commits_over: u64,
+    pub commit_connection: u64,
 }
 
 impl<T> Member<T> {
@@ -84,7 +84,7 @@ impl<T> Member<T> {
         spoken.map_or_else(Bytes::new, |spoken| spoken.metadata.clone())
     }
 
-    pub fn speaks(&self, protocol: &str) -> bool {
+    pub fn supports(&self, protocol: &str) -> bool {
         self.protocols.iter().any(|spoken| spoken.name == protocol)
     }
 
@@ -104,7 +104,7 @@ impl<T> Member<T> {
             assignment: value.assignment.clone(),
             waiting: Waiting::Nothing,
             deadline: now + session_timeout,
-            commits_over: ELSEWHERE,
+            commit_connection: UNKNOWN_CONNECTION,
         }
     }
 

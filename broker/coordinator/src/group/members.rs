@@ -145,10 +145,10 @@ impl<T> Members<T> {
     }
 
     /// The latest connection over which a member has committed.
-    pub(crate) fn commits_over(&mut self, member_id: &str) -> Option<&mut u64> {
+    pub(crate) fn commit_connection(&mut self, member_id: &str) -> Option<&mut u64> {
         match self {
-            Self::Classic(members) => members.commits_over(member_id),
-            Self::Consumer(members) => members.commits_over(member_id),
+            Self::Classic(members) => members.commit_connection(member_id),
+            Self::Consumer(members) => members.commit_connection(member_id),
         }
     }
 

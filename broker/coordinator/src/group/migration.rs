@@ -12,11 +12,11 @@ use kuorum_protocol::error_code::ErrorCode;
 use super::Group;
 use super::classic::{Classic, Join, State};
 use super::consumer::topics::Topics;
-use super::consumer::{Changes, Consumer, Heartbeat, Obstacle, is_fully_assigned};
+use super::consumer::{Changes, Consumer, Heartbeat, MigrationError, is_fully_assigned};
 use super::members::Members;
 use crate::records::consumer::ConsumerRecord;
 use crate::settings::{ConsumerSettings, MigrationPolicy, Settings};
-use crate::step::{Answer, Step, Then, entries};
+use crate::step::{Response, Step, Then, entries};
 use crate::subscription::CONSUMER;
 
 /// The KIP-848 group that replaces a classic one, and the records that create it.
@@ -25,28 +25,28 @@ fn upgraded<T>(
     topics: &dyn Topics,
     now: Now,
     settings: &ConsumerSettings,
-) -> Result<(Consumer, Vec<ConsumerRecord>), Obstacle> {
+) -> Result<(Consumer, Vec<ConsumerRecord>), MigrationError> {
     if classic.is_empty() {
         Ok((Consumer::default(), Vec::new()))
     } else if !settings.migration_policy.allows_upgrade() {
-        Err(Obstacle::Policy)
+        Err(MigrationError::Policy)
     } else if classic.protocol_type() != Some(CONSUMER) {
-        Err(Obstacle::ProtocolType)
+        Err(MigrationError::ProtocolType)
     } else if !settings.mixed_groups {
-        Err(Obstacle::FeatureLevel)
+        Err(MigrationError::FeatureLevel)
     } else if classic.len() > settings.max_size {
-        Err(Obstacle::Size)
+        Err(MigrationError::Size)
     } else {
         Consumer::from_classic(classic, topics, now)
     }
 }
 
 /// Why no classic member may enter a KIP-848 group.
-fn obstacle_to_classic_members(settings: &ConsumerSettings) -> Option<Obstacle> {
+fn obstacle_to_classic_members(settings: &ConsumerSettings) -> Option<MigrationError> {
     if settings.migration_policy == MigrationPolicy::Disabled {
-        Some(Obstacle::Policy)
+        Some(MigrationError::Policy)
     } else {
-        (!settings.mixed_groups).then_some(Obstacle::FeatureLevel)
+        (!settings.mixed_groups).then_some(MigrationError::FeatureLevel)
     }
 }
 
@@ -57,7 +57,7 @@ impl<T> Group<T> {
         topics: &dyn Topics,
         now: Now,
         settings: &ConsumerSettings,
-    ) -> Option<Obstacle> {
+    ) -> Option<MigrationError> {
         match &self.members {
             Members::Classic(classic) => upgraded(classic, topics, now, settings).err(),
             Members::Consumer(members) if members.is_empty() => None,
@@ -78,7 +78,7 @@ impl<T> Group<T> {
         if let Some(members) = self.members.consumer()
             && members.is_empty()
         {
-            step.tell(&self.id, members.forget(), None);
+            step.write_applied(&self.id, members.forget(), None);
             self.members = Members::new(&self.id, now);
         }
         let members = match &mut self.members {
@@ -87,13 +87,20 @@ impl<T> Group<T> {
         };
         let is_refused = obstacle_to_classic_members(&settings.consumer).is_some();
         if is_refused && !members.has_classic_member(&join.member_id) {
-            return step.answer(token, Err(ErrorCode::InconsistentGroupProtocol));
+            return step.respond(token, Err(ErrorCode::InconsistentGroupProtocol));
         }
         match members.classic_join(join, topics, now, &settings.consumer) {
-            Ok((answer, changes)) => {
-                self.record(changes, Some((token, answer)), topics, now, settings, step);
+            Ok((response, changes)) => {
+                self.record(
+                    changes,
+                    Some((token, response)),
+                    topics,
+                    now,
+                    settings,
+                    step,
+                );
             }
-            Err(error) => step.answer(token, Err(error)),
+            Err(error) => step.respond(token, Err(error)),
         }
     }
 
@@ -111,23 +118,23 @@ impl<T> Group<T> {
             Members::Classic(classic) => classic,
             Members::Consumer(members) => {
                 return match members.heartbeat(beat, topics, now, &settings.consumer) {
-                    Ok((standing, changes)) => {
-                        let answer = Some((token, Answer::Stands(standing)));
-                        self.record(changes, answer, topics, now, settings, step);
+                    Ok((reply, changes)) => {
+                        let response = Some((token, Response::Heartbeat(reply)));
+                        self.record(changes, response, topics, now, settings, step);
                     }
-                    Err(error) => step.answer(token, Err(error)),
+                    Err(error) => step.respond(token, Err(error)),
                 };
             }
         };
         let Ok((mut members, records)) = upgraded(classic, topics, now, &settings.consumer) else {
-            return step.answer(token, Err(ErrorCode::GroupIdNotFound));
+            return step.respond(token, Err(ErrorCode::GroupIdNotFound));
         };
-        let (standing, changes) = match members.heartbeat(beat, topics, now, &settings.consumer) {
+        let (reply, changes) = match members.heartbeat(beat, topics, now, &settings.consumer) {
             Ok(decided) => decided,
-            Err(error) => return step.answer(token, Err(error)),
+            Err(error) => return step.respond(token, Err(error)),
         };
         for waiting in classic.take_all_waiting() {
-            step.answer(waiting, Err(ErrorCode::RebalanceInProgress));
+            step.respond(waiting, Err(ErrorCode::RebalanceInProgress));
         }
         // Members with pending requests sent no heartbeats, and this group is restored if the write
         // fails.
@@ -135,8 +142,8 @@ impl<T> Group<T> {
         let previous = replace(&mut self.members, Members::Consumer(members));
         let tombstone = previous.protocol_type().and(previous.tombstone(&self.id));
         let records = entries(&self.id, records.into_iter().chain(changes.records));
-        let then = Then::Tell {
-            answers: vec![(token, Answer::Stands(standing))],
+        let then = Then::Applied {
+            responses: vec![(token, Response::Heartbeat(reply))],
             undo: Vec::new(),
             previous: Some(Box::new(previous)),
         };
@@ -149,7 +156,7 @@ impl<T> Group<T> {
     pub(super) fn record(
         &mut self,
         changes: Changes,
-        answer: Option<(T, Answer)>,
+        response: Option<(T, Response)>,
         topics: &dyn Topics,
         now: Now,
         settings: &Settings,
@@ -162,14 +169,14 @@ impl<T> Group<T> {
         let allowed = policy.allows_downgrade() && members.len() <= settings.max_size;
         let converted = allowed.then(|| members.to_classic(&self.id, topics, now));
         let Some((classic, entry)) = converted.flatten() else {
-            return step.tell(&self.id, changes, answer);
+            return step.write_applied(&self.id, changes, response);
         };
         let is_settled = members.state() == State::Stable;
         let records = changes.records.into_iter().chain(members.tombstones());
         let batch = entries(&self.id, records).chain([entry]).collect();
         let previous = replace(&mut self.members, Members::Classic(classic));
-        let then = Then::Tell {
-            answers: answer.into_iter().collect(),
+        let then = Then::Applied {
+            responses: response.into_iter().collect(),
             undo: changes.undo,
             previous: Some(Box::new(previous)),
         };

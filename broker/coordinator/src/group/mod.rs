@@ -45,7 +45,7 @@ impl Committer {
 
 /// A placeholder connection id for members loaded from another coordinator, whose connections here
 /// may all be stale.
-pub(crate) const ELSEWHERE: u64 = u64::MAX;
+pub(crate) const UNKNOWN_CONNECTION: u64 = u64::MAX;
 
 /// A timeout from a record.
 fn from_millis(millis: i32) -> Duration {
@@ -118,10 +118,10 @@ impl<T> Group<T> {
         step: &mut Step<T>,
     ) {
         if let Err(error) = self.members.may_commit(who, &commits, topics, now) {
-            return step.answer(token, Err(error));
+            return step.respond(token, Err(error));
         }
         let entries = self.committed(commits, topics, now);
-        step.writes.push((entries, Then::Answer(token)));
+        step.writes.push((entries, Then::Response(token)));
     }
 
     /// The records of a commit.
@@ -180,7 +180,7 @@ impl<T> Group<T> {
 
     /// Returns tombstones for all offsets and the classic group record.
     pub(crate) fn forget_all(&self) -> Vec<Entry> {
-        let offsets = self.offsets.places();
+        let offsets = self.offsets.partitions();
         let mut entries =
             self.forget(offsets.map(|(topic, partition, _)| (topic.to_owned(), partition)));
         entries.extend(self.members.tombstone(&self.id));
@@ -199,20 +199,20 @@ impl<T> Group<T> {
         };
         let over: Vec<_> = self
             .offsets
-            .places()
-            .filter(|(topic, _, place)| {
-                let is_over = place.all().all(|offset| {
+            .partitions()
+            .filter(|(topic, _, entry)| {
+                let is_over = entry.all().all(|offset| {
                     if let Some(expires_at) = offset.expires_at {
                         return now >= expires_at;
                     }
                     let since = offset.committed_at;
                     is_over(empty_since.map_or(since, |empty| empty.max(since)))
                 });
-                is_over && !place.is_unstable() && !self.wants(topic)
+                is_over && !entry.is_unstable() && !self.wants(topic)
             })
             .map(|(topic, partition, _)| (topic.to_owned(), partition))
             .collect();
-        if over.len() == self.offsets.places().count() && self.members.is_idle() {
+        if over.len() == self.offsets.partitions().count() && self.members.is_idle() {
             return self.forget_all();
         }
         self.forget(over)

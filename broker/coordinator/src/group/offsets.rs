@@ -24,13 +24,13 @@ pub struct Commit {
 
 /// The committed and pending offsets of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct PartitionOffsets {
     committed: Option<CommittedOffset>,
     /// Each producer's latest offset in an open transaction, in log order.
     staged: Vec<(ProducerId, CommittedOffset)>,
 }
 
-impl Place {
+impl PartitionOffsets {
     /// Iterates over the committed offset and the pending ones.
     pub fn all(&self) -> impl Iterator<Item = &CommittedOffset> {
         let staged = self.staged.iter().map(|(_, value)| value);
@@ -63,14 +63,14 @@ impl Place {
 /// The offsets of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Offsets {
-    topics: BTreeMap<String, BTreeMap<i32, Place>>,
+    topics: BTreeMap<String, BTreeMap<i32, PartitionOffsets>>,
 }
 
 impl Offsets {
     /// Applies a committed record, which supersedes all offsets staged before it.
     pub fn replay(&mut self, topic: String, partition: i32, value: Option<CommittedOffset>) {
         if value.is_some() {
-            *self.place_mut(topic, partition) = Place {
+            *self.partition_mut(topic, partition) = PartitionOffsets {
                 committed: value,
                 staged: Vec::new(),
             };
@@ -90,7 +90,7 @@ impl Offsets {
         partition: i32,
         value: CommittedOffset,
     ) {
-        let staged = &mut self.place_mut(topic, partition).staged;
+        let staged = &mut self.partition_mut(topic, partition).staged;
         staged.retain(|(before, _)| *before != producer);
         staged.push((producer, value));
     }
@@ -98,27 +98,27 @@ impl Offsets {
     /// Commits or discards the offsets that a producer has staged.
     pub(crate) fn end(&mut self, producer: ProducerId, committed: bool) {
         self.topics.retain(|_, partitions| {
-            partitions.retain(|_, place| {
-                place.end(producer, committed);
-                place.all().next().is_some()
+            partitions.retain(|_, entry| {
+                entry.end(producer, committed);
+                entry.all().next().is_some()
             });
             !partitions.is_empty()
         });
     }
 
-    fn place_mut(&mut self, topic: String, partition: i32) -> &mut Place {
+    fn partition_mut(&mut self, topic: String, partition: i32) -> &mut PartitionOffsets {
         let partitions = self.topics.entry(topic).or_default();
         partitions.entry(partition).or_default()
     }
 
     /// Returns a partition's committed and pending offsets, if any.
-    pub fn place(&self, topic: &str, partition: i32) -> Option<&Place> {
+    pub fn partition(&self, topic: &str, partition: i32) -> Option<&PartitionOffsets> {
         self.topics.get(topic)?.get(&partition)
     }
 
     /// What is committed for a partition.
     pub fn get(&self, topic: &str, partition: i32) -> Option<&CommittedOffset> {
-        self.place(topic, partition)?.committed.as_ref()
+        self.partition(topic, partition)?.committed.as_ref()
     }
 
     /// Whether nothing is committed, and nothing staged.
@@ -127,20 +127,20 @@ impl Offsets {
     }
 
     /// Iterates over the partitions that have a committed or pending offset.
-    pub fn places(&self) -> impl Iterator<Item = (&str, i32, &Place)> {
+    pub fn partitions(&self) -> impl Iterator<Item = (&str, i32, &PartitionOffsets)> {
         self.topics.iter().flat_map(|(topic, partitions)| {
             let topic = topic.as_str();
             partitions
                 .iter()
-                .map(move |(partition, place)| (topic, *partition, place))
+                .map(move |(partition, entry)| (topic, *partition, entry))
         })
     }
 
     /// Every committed offset, by topic and partition.
     pub fn iter(&self) -> impl Iterator<Item = (&str, i32, &CommittedOffset)> {
-        let places = self.places();
-        places.filter_map(|(topic, partition, place)| {
-            Some((topic, partition, place.committed.as_ref()?))
+        let partitions = self.partitions();
+        partitions.filter_map(|(topic, partition, entry)| {
+            Some((topic, partition, entry.committed.as_ref()?))
         })
     }
 }

@@ -8,19 +8,19 @@ use std::fmt::Write;
 
 use kuorum_protocol::Timestamp;
 
-use crate::event_limiter::{Ration, Worth};
+use crate::event_limiter::{EventDecision, EventLimiter};
 
 /// How many recent rebalances are tracked.
-pub const REMEMBERED: usize = 10;
+pub const TRACKED_REBALANCES: usize = 10;
 
 /// Maximum number of causes kept per rebalance.
-const MOST_CAUSES: usize = 10;
+const MAX_CAUSES: usize = 10;
 
 /// Maximum length of a rebalance's description, in bytes. Events hold 256 and may add a suffix.
-const WORDS: usize = 200;
+const MAX_DESCRIPTION_BYTES: usize = 200;
 
 /// Maximum characters of a member id in a description.
-const ID_LETTERS: usize = 60;
+const MAX_ID_CHARS: usize = 60;
 
 /// What happened to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,11 +28,11 @@ pub enum Change {
     /// A new member joined.
     Joined,
     /// An existing member rejoined, because its subscription changed or it is the leader.
-    JoinedAgain,
+    Rejoined,
     /// The member left, or an operator removed it.
     Left,
     /// The member's session expired.
-    NotHeardOf,
+    SessionExpired,
     /// The member is alive but did not rejoin in time.
     DidNotRejoin,
     /// The member did not send SyncGroup in time.
@@ -40,26 +40,26 @@ pub enum Change {
     /// The leader's assignment could not be written.
     NotWritten,
     /// KIP-848: the member's subscription changed.
-    ReadsOthers,
+    SubscriptionChanged,
     /// KIP-848: the member did not revoke its partitions in time.
-    GaveNothingBack,
+    DidNotRevoke,
     /// KIP-848: a subscribed topic was created, deleted or given more partitions.
-    IsNotAsBefore,
+    TopicChanged,
 }
 
 impl Change {
-    fn words(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::Joined => "joined",
-            Self::JoinedAgain => "joined again",
+            Self::Rejoined => "rejoined",
             Self::Left => "left",
-            Self::NotHeardOf => "was not heard of",
-            Self::DidNotRejoin => "did not join again in time",
-            Self::DidNotSync => "did not ask for its assignment",
-            Self::NotWritten => "assigned what could not be written",
-            Self::ReadsOthers => "subscribes to other topics",
-            Self::GaveNothingBack => "did not give its partitions back in time",
-            Self::IsNotAsBefore => "is not as before",
+            Self::SessionExpired => "timed out",
+            Self::DidNotRejoin => "did not rejoin in time",
+            Self::DidNotSync => "did not send SyncGroup in time",
+            Self::NotWritten => "sent an assignment that could not be written",
+            Self::SubscriptionChanged => "changed its subscription",
+            Self::DidNotRevoke => "did not revoke its partitions in time",
+            Self::TopicChanged => "changed",
         }
     }
 }
@@ -75,35 +75,35 @@ pub struct Rebalance {
     /// How many more causes there were.
     pub more: usize,
     /// Whether to record the rebalance as a cluster event.
-    pub worth: Worth,
+    pub decision: EventDecision,
 }
 
 impl Rebalance {
-    /// Formats the causes: `reader-1 joined, reader-2 was not heard of`.
+    /// Formats the causes: `reader-1 joined, reader-2 timed out`.
     #[must_use]
     pub fn why(&self) -> String {
         let mut text = String::new();
-        let mut told = 0;
+        let mut listed = 0;
         for (member, change) in &self.causes {
-            let mut id: String = member.chars().take(ID_LETTERS).collect();
+            let mut id: String = member.chars().take(MAX_ID_CHARS).collect();
             if id.len() < member.len() {
                 id.push('…');
             }
-            let comma = if told == 0 { "" } else { ", " };
-            let next = format!("{comma}{id} {}", change.words());
+            let comma = if listed == 0 { "" } else { ", " };
+            let next = format!("{comma}{id} {}", change.description());
             // Leave room for the count of omitted causes.
-            if text.len() + next.len() + 30 > WORDS {
+            if text.len() + next.len() + 30 > MAX_DESCRIPTION_BYTES {
                 break;
             }
             text.push_str(&next);
-            told += 1;
+            listed += 1;
         }
-        let more = self.causes.len() - told + self.more;
-        match (told, more) {
-            (0, 0) => text.push_str("the members share the partitions out anew"),
+        let more = self.causes.len() - listed + self.more;
+        match (listed, more) {
+            (0, 0) => text.push_str("the partitions were reassigned"),
             (_, 0) => {}
             (0, more) => {
-                let _ = write!(text, "{more} changes of members");
+                let _ = write!(text, "{more} membership changes");
             }
             (_, more) => {
                 let _ = write!(text, ", and {more} more");
@@ -115,7 +115,7 @@ impl Rebalance {
     /// Returns the event message, unless it is rate-limited.
     #[must_use]
     pub fn event(&self) -> Option<String> {
-        self.worth.event(|| self.why())
+        self.decision.event(|| self.why())
     }
 }
 
@@ -124,18 +124,18 @@ impl Rebalance {
 pub struct Rebalances {
     causes: Vec<(String, Change)>,
     more: usize,
-    /// Start times of the last [`REMEMBERED`] rebalances that may indicate trouble.
+    /// Start times of the last [`TRACKED_REBALANCES`] rebalances that may indicate trouble.
     began: VecDeque<Timestamp>,
     /// The members that joined in the last rebalance.
     newcomers: Vec<String>,
-    events: Ration,
+    events: EventLimiter,
     count: u64,
 }
 
 impl Rebalances {
     /// Records a cause of the next rebalance.
     pub(crate) fn note(&mut self, member_id: &str, change: Change) {
-        match self.causes.len() < MOST_CAUSES {
+        match self.causes.len() < MAX_CAUSES {
             true => self.causes.push((member_id.to_owned(), change)),
             false => self.more += 1,
         }
@@ -146,8 +146,8 @@ impl Rebalances {
         self.count += 1;
         let causes = std::mem::take(&mut self.causes);
         let more = std::mem::take(&mut self.more);
-        if members > 0 && !(more == 0 && self.is_usual(&causes)) {
-            if self.began.len() == REMEMBERED {
+        if members > 0 && !(more == 0 && self.is_routine(&causes)) {
+            if self.began.len() == TRACKED_REBALANCES {
                 self.began.pop_front();
             }
             self.began.push_back(now);
@@ -158,7 +158,7 @@ impl Rebalances {
             .map(|(id, _)| id.clone())
             .collect();
         Rebalance {
-            worth: self.events.take(now),
+            decision: self.events.take(now),
             generation,
             members,
             causes,
@@ -168,14 +168,14 @@ impl Rebalances {
 
     /// Whether the causes are routine for consumers that start and close cleanly. Each start still
     /// counts once, so that restart loops are detected.
-    fn is_usual(&self, causes: &[(String, Change)]) -> bool {
-        let is_usual = |(id, change): &(String, Change)| match change {
+    fn is_routine(&self, causes: &[(String, Change)]) -> bool {
+        let is_routine = |(id, change): &(String, Change)| match change {
             Change::Left => true,
             // Some clients join a second time as soon as they know the topics' partitions.
-            Change::JoinedAgain => self.newcomers.contains(id),
+            Change::Rejoined => self.newcomers.contains(id),
             _ => false,
         };
-        !causes.is_empty() && causes.iter().all(is_usual)
+        !causes.is_empty() && causes.iter().all(is_routine)
     }
 
     /// Returns the number of rebalances since this coordinator loaded the group.
@@ -184,12 +184,12 @@ impl Rebalances {
         self.count
     }
 
-    /// Returns the start of the oldest of the last [`REMEMBERED`] suspicious rebalances, or `None`
+    /// Returns the start of the oldest of the last [`TRACKED_REBALANCES`] suspicious rebalances, or `None`
     /// if there were fewer.
     #[must_use]
     pub fn tenth_last(&self) -> Option<Timestamp> {
         let first = self.began.front().copied();
-        first.filter(|_| self.began.len() == REMEMBERED)
+        first.filter(|_| self.began.len() == TRACKED_REBALANCES)
     }
 }
 
@@ -201,16 +201,16 @@ mod tests {
 
     #[test]
     fn what_led_to_it_is_said_in_bounded_words() {
-        use Change::{Joined, Left, NotHeardOf};
+        use Change::{Joined, Left, SessionExpired};
         let long = "é".repeat(200);
         type Row<'a> = (&'a [(&'a str, Change)], usize, &'a str);
         let rows: [Row<'_>; 6] = [
-            (&[], 0, "the members share the partitions out anew"),
+            (&[], 0, "the partitions were reassigned"),
             (&[("a", Joined)], 0, "a joined"),
             (
-                &[("a", Left), ("b", NotHeardOf)],
+                &[("a", Left), ("b", SessionExpired)],
                 0,
-                "a left, b was not heard of",
+                "a left, b timed out",
             ),
             (&[("a", Joined)], 7, "a joined, and 7 more"),
             (&[("a", Joined), (&long, Left)], 0, "é… left"),
@@ -225,11 +225,11 @@ mod tests {
                 members: 1,
                 causes: owned.collect(),
                 more,
-                worth: Worth::LastFor(Duration::from_secs(3_600)),
+                decision: EventDecision::LastFor(Duration::from_secs(3_600)),
             };
             let why = rebalance.why();
             assert!(why.ends_with(end), "{why}");
-            assert!(why.len() <= WORDS, "{why}");
+            assert!(why.len() <= MAX_DESCRIPTION_BYTES, "{why}");
             let event = rebalance.event().expect("it is one");
             assert!(
                 event.len() <= 256 && event.ends_with("for 60 min"),
@@ -259,7 +259,7 @@ mod tests {
             for _ in 0..times {
                 rebalances.note("a", Change::Joined);
                 rebalances.begin(1, others + 1, Timestamp(1));
-                rebalances.note("a", Change::JoinedAgain);
+                rebalances.note("a", Change::Rejoined);
                 rebalances.begin(2, others + 1, Timestamp(1));
                 rebalances.note("a", Change::Left);
                 rebalances.begin(3, others, Timestamp(1));
@@ -268,7 +268,7 @@ mod tests {
             assert_eq!(rebalances.count(), 3 * times);
         }
         let mut restless = Rebalances::default();
-        for change in [[Change::Joined; 1].as_slice(), &[Change::JoinedAgain; 10]].concat() {
+        for change in [[Change::Joined; 1].as_slice(), &[Change::Rejoined; 10]].concat() {
             restless.note("a", change);
             restless.begin(1, 1, Timestamp(1));
         }
@@ -278,15 +278,15 @@ mod tests {
     #[test]
     fn the_last_event_for_a_while_says_so() {
         let mut rebalances = Rebalances::default();
-        let told = (0..12).map(|minute| {
+        let listed = (0..12).map(|minute| {
             rebalances.note("a", Change::Joined);
             let began = rebalances.begin(1, 1, Timestamp(minute * 60_000));
             began.event()
         });
-        let told: Vec<_> = told.collect();
-        assert_eq!(told[8].as_deref(), Some("a joined"));
-        let last = "a joined; further ones are not listed for 51 min";
-        assert_eq!(told[9].as_deref(), Some(last));
-        assert_eq!(told[10], None);
+        let listed: Vec<_> = listed.collect();
+        assert_eq!(listed[8].as_deref(), Some("a joined"));
+        let last = "a joined; further events are suppressed for 51 min";
+        assert_eq!(listed[9].as_deref(), Some(last));
+        assert_eq!(listed[10], None);
     }
 }

@@ -99,7 +99,7 @@ pub struct Current {
     pub previous_epoch: i32,
     pub assigned: Partitions,
     /// Partitions pending revocation. No other member receives them until they are revoked.
-    pub to_give_back: Partitions,
+    pub pending_revocation: Partitions,
     /// For each partition of both sets, the epoch in which the member received it (KIP-1251).
     pub assignment_epochs: AssignmentEpochs,
 }
@@ -107,7 +107,7 @@ pub struct Current {
 impl MemberValue {
     /// Whether both subscribe to the same topics.
     #[must_use]
-    pub fn reads_as(&self, other: &Self) -> bool {
+    pub fn has_same_subscription(&self, other: &Self) -> bool {
         (&self.topics, &self.expression) == (&other.topics, &other.expression)
     }
 }
@@ -338,13 +338,13 @@ fn put_current(value: Option<&Current>, out: &mut Encoder) -> Result<(), WireErr
     };
     out.put_i32(current.epoch);
     out.put_i32(current.previous_epoch);
-    out.put_i8(match current.to_give_back.is_empty() {
+    out.put_i8(match current.pending_revocation.is_empty() {
         true => STABLE,
         false => UNREVOKED,
     });
     let epochs = Some(&current.assignment_epochs);
     put_partitions(Some(&current.assigned), epochs, out)?;
-    put_partitions(Some(&current.to_give_back), epochs, out)
+    put_partitions(Some(&current.pending_revocation), epochs, out)
 }
 
 fn get_current(mut input: Decoder) -> Result<Current, WireError> {
@@ -360,7 +360,7 @@ fn get_current(mut input: Decoder) -> Result<Current, WireError> {
         epoch,
         previous_epoch,
         assigned: get_partitions(&mut input, &mut note)?,
-        to_give_back: get_partitions(&mut input, &mut note)?,
+        pending_revocation: get_partitions(&mut input, &mut note)?,
         assignment_epochs,
     })
 }
@@ -427,8 +427,8 @@ fn get_partitions(
             }
             Ok(tag == ASSIGNMENT_EPOCHS)
         })?;
-        for (place, partition) in partitions.into_iter().enumerate() {
-            note((topic, partition), epochs.get(place).copied());
+        for (index, partition) in partitions.into_iter().enumerate() {
+            note((topic, partition), epochs.get(index).copied());
             all.entry(topic).or_default().insert(partition);
         }
     }

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use kuorum_protocol::Now;
 use kuorum_protocol::error_code::ErrorCode;
 
-use super::{GroupDescription, MemberDescription, Shard, tell};
+use super::{GroupDescription, MemberDescription, Shard, respond_all};
 use crate::assignor::Assignor;
 use crate::group::classic::State;
 use crate::group::consumer::topics::Topics;
-use crate::group::consumer::{Consumer, Heartbeat, JOINS, Member, Obstacle, is_blank};
+use crate::group::consumer::{Consumer, Heartbeat, JOIN_EPOCH, Member, MigrationError, is_blank};
 use crate::group::members::{Kind, Members};
 use crate::records::consumer::{ConsumerRecord, MemberValue, Partitions};
 use crate::settings::Settings;
-use crate::step::{Answer, Effects, Then};
+use crate::step::{Effects, Response, Then};
 use crate::subscription;
 
 /// A group of KIP-848 and who is in it.
@@ -62,7 +62,7 @@ impl<T> Shard<T> {
         now: Now,
         fx: &mut Effects<T>,
     ) {
-        let now = self.awake(now);
+        let now = self.session_clock(now);
         let members = self.groups.get(group).map(|group| &group.members);
         let assignors = &self.settings.consumer.assignors;
         let is_offered = |name: &str| assignors.iter().any(|known| known.name() == name);
@@ -75,12 +75,12 @@ impl<T> Shard<T> {
             {
                 Some(ErrorCode::UnsupportedAssignor)
             }
-            _ if beat.epoch == JOINS => None,
+            _ if beat.epoch == JOIN_EPOCH => None,
             Some(Members::Consumer(_)) => None,
             _ => Some(ErrorCode::GroupIdNotFound),
         };
         if let Some(error) = refused {
-            return fx.answers.push((token, Err(error)));
+            return fx.responses.push((token, Err(error)));
         }
         self.group(group, now);
         let topics = Arc::clone(&self.topics);
@@ -90,27 +90,27 @@ impl<T> Shard<T> {
     }
 
     /// Why a member of the other protocol cannot join this group now.
-    pub fn migration_obstacle(&self, group: &str, now: Now) -> Option<Obstacle> {
+    pub fn migration_obstacle(&self, group: &str, now: Now) -> Option<MigrationError> {
         let group = self.groups.get(group)?;
         group.migration_obstacle(&*self.topics, now, &self.settings.consumer)
     }
 
     /// Sends responses once the group's pending writes, on which they depend, are committed.
-    pub(super) fn tell_in_order(
+    pub(super) fn respond_in_order(
         &mut self,
         group: &str,
-        answers: Vec<(T, Answer)>,
+        responses: Vec<(T, Response)>,
         fx: &mut Effects<T>,
     ) {
         let of_group = self.pending.iter_mut().rev();
         let mut of_group = of_group.filter(|pending| pending.group == group);
         let last = of_group.find_map(|pending| match &mut pending.then {
-            Then::Tell { answers, .. } => Some(answers),
+            Then::Applied { responses, .. } => Some(responses),
             _ => None,
         });
         match last {
-            Some(waiting) => waiting.extend(answers),
-            None => tell(answers, fx),
+            Some(waiting) => waiting.extend(responses),
+            None => respond_all(responses, fx),
         }
     }
 
@@ -129,7 +129,7 @@ impl<T> Shard<T> {
     }
 
     /// Rolls back a change whose write failed.
-    pub(super) fn take_back(
+    pub(super) fn roll_back(
         &mut self,
         id: &str,
         undo: Vec<ConsumerRecord>,
@@ -143,7 +143,7 @@ impl<T> Shard<T> {
             *members = Members::Consumer(Consumer::default());
         }
         if let Some(consumer) = members.consumer() {
-            consumer.take_back(undo, now.monotonic);
+            consumer.roll_back(undo, now.monotonic);
         }
         self.schedule(id);
         self.forget_if_idle(id);

@@ -8,17 +8,17 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::wire::WireError;
 use kuorum_protocol::{Now, ProducerId};
 
-use super::{Pending, Shard, refuse, tell};
+use super::{Pending, Shard, refuse, respond_all};
 use crate::group::classic::Classic;
 use crate::group::members::{Kind, Members};
 use crate::group::rebalance_history::Rebalance;
 use crate::machine::Machine;
 use crate::records::Entry;
-use crate::step::{Answer, Effects, Then};
+use crate::step::{Effects, Response, Then};
 
 impl<T> Machine for Shard<T> {
     type Token = T;
-    type Answer = Answer;
+    type Response = Response;
     type Event = (String, Rebalance);
 
     fn replay(&mut self, key: &Bytes, value: Option<&Bytes>, now: Now) -> Result<(), WireError> {
@@ -67,7 +67,7 @@ impl<T> Machine for Shard<T> {
 
     /// Starts the members' sessions.
     fn loaded(&mut self, now: Now, _: &mut Effects<T>) {
-        let now = self.awake(now);
+        let now = self.session_clock(now);
         let ids: Vec<_> = self.groups.keys().cloned().collect();
         for id in ids {
             if let Some(group) = self.groups.get_mut(&id) {
@@ -84,8 +84,8 @@ impl<T> Machine for Shard<T> {
         now: Now,
         fx: &mut Effects<T>,
     ) {
-        let now = self.awake(now);
-        let Some(place) = self.pending.iter().position(|write| write.number == number) else {
+        let now = self.session_clock(now);
+        let Some(index) = self.pending.iter().position(|write| write.number == number) else {
             return;
         };
         let Pending {
@@ -94,7 +94,10 @@ impl<T> Machine for Shard<T> {
             producer,
             then,
             ..
-        } = self.pending.remove(place).expect("it was found there");
+        } = self
+            .pending
+            .remove(index)
+            .expect("the entry was just found");
         let assigned = match (&then, &entries[..]) {
             (Then::Assign { .. }, [Entry::Group { value, .. }]) => value.clone(),
             _ => None,
@@ -114,33 +117,33 @@ impl<T> Machine for Shard<T> {
                 });
             }
             (
-                Then::Tell {
-                    answers,
+                Then::Applied {
+                    responses,
                     undo,
                     previous,
                 },
                 Err(error),
             ) => {
-                self.take_back(&group, undo, previous, now);
-                let tokens = answers.into_iter().map(|(token, _)| token);
-                fx.answers.extend(tokens.map(|token| (token, Err(error))));
+                self.roll_back(&group, undo, previous, now);
+                let tokens = responses.into_iter().map(|(token, _)| token);
+                fx.responses.extend(tokens.map(|token| (token, Err(error))));
             }
             (then, Err(error)) => refuse(then, error, fx),
-            (Then::Answer(token), Ok(())) => fx.answers.push((token, Ok(Answer::Done))),
+            (Then::Response(token), Ok(())) => fx.responses.push((token, Ok(Response::Done))),
             (Then::Find { token, wanted }, Ok(())) => {
                 let found = self.find_offsets(&group, &wanted);
-                fx.answers.push((token, found.map(Answer::Offsets)));
+                fx.responses.push((token, found.map(Response::Offsets)));
             }
             (Then::Return { token, joined }, Ok(())) => {
-                fx.answers.push((token, Ok(Answer::Joined(joined))));
+                fx.responses.push((token, Ok(Response::Joined(joined))));
             }
-            (Then::Tell { answers, .. }, Ok(())) => tell(answers, fx),
+            (Then::Applied { responses, .. }, Ok(())) => respond_all(responses, fx),
             (Then::Nothing, Ok(())) => {}
         }
     }
 
     fn tick(&mut self, now: Now, fx: &mut Effects<T>) {
-        let now = self.awake(now);
+        let now = self.session_clock(now);
         // Timers set during this tick wait for the next one, so that no group starves the others.
         let mut due = Vec::new();
         while let Some(Reverse((at, _))) = self.timers.peek()
@@ -174,7 +177,7 @@ impl<T> Machine for Shard<T> {
         for mut group in self.groups.into_values() {
             let waiting = group.members.classic().map(Classic::take_all_waiting);
             for token in waiting.into_iter().flatten() {
-                fx.answers.push((token, Err(ErrorCode::NotCoordinator)));
+                fx.responses.push((token, Err(ErrorCode::NotCoordinator)));
             }
         }
     }
@@ -186,8 +189,8 @@ impl<T> Machine for Shard<T> {
 
 /// A write that is pending when the coordinator resigns may never be committed (KAFKA-20634).
 #[cfg_attr(feature = "mutations", without(
-    AnswerOutlivesCoordinator if let Then::Answer(token) = then
-        => fx.answers.push((token, Ok(Answer::Done)))
+    AnswerOutlivesCoordinator if let Then::Response(token) = then
+        => fx.responses.push((token, Ok(Response::Done)))
 ))]
 fn abandon<T>(then: Then<T>, fx: &mut Effects<T>) {
     refuse(then, ErrorCode::NotCoordinator, fx);

@@ -12,12 +12,12 @@ use kuorum_protocol::{Now, Timestamp};
 
 use super::Shard;
 use crate::group::offsets::Commit;
-use crate::group::{Committer, ELSEWHERE};
+use crate::group::{Committer, UNKNOWN_CONNECTION};
 use crate::records::{CommittedOffset, Entry};
-use crate::step::{Answer, Effects, FoundOffsets, OffsetsWanted, Then};
+use crate::step::{Effects, FoundOffsets, OffsetsQuery, Response, Then};
 
 /// Maximum tombstones per batch when offsets expire.
-const EXPIRED_AT_ONCE: usize = 1000;
+const EXPIRY_BATCH_SIZE: usize = 1000;
 
 impl<T> Shard<T> {
     /// Commits offsets.
@@ -30,21 +30,21 @@ impl<T> Shard<T> {
         now: Now,
         fx: &mut Effects<T>,
     ) {
-        let now = self.awake(now);
+        let now = self.session_clock(now);
         let refused = if !self.groups.contains_key(group) && who.generation >= 0 {
             Some(match who.classic_only {
                 true => ErrorCode::IllegalGeneration,
                 false => ErrorCode::GroupIdNotFound,
             })
-        } else if self.is_given_up(group, who)
-            && commits.iter().any(|commit| self.goes_back(group, commit))
+        } else if self.is_superseded(group, who)
+            && commits.iter().any(|commit| self.rewinds(group, commit))
         {
             Some(ErrorCode::RequestTimedOut)
         } else {
             None
         };
         if let Some(error) = refused {
-            return fx.answers.push((token, Err(error)));
+            return fx.responses.push((token, Err(error)));
         }
         self.group(group, now);
         let topics = Arc::clone(&self.topics);
@@ -56,14 +56,14 @@ impl<T> Shard<T> {
     /// Whether the member has since committed on a newer connection, which makes this request
     /// stale. After a coordinator change that is unknown, so the first request counts as stale and
     /// a retry succeeds.
-    fn is_given_up(&mut self, group: &str, who: &Committer) -> bool {
+    fn is_superseded(&mut self, group: &str, who: &Committer) -> bool {
         let group = self.groups.get_mut(group);
-        let Some(newest) = group.and_then(|group| group.members.commits_over(&who.member_id))
+        let Some(newest) = group.and_then(|group| group.members.commit_connection(&who.member_id))
         else {
             return false;
         };
         let known = std::mem::replace(newest, who.connection);
-        if known != ELSEWHERE {
+        if known != UNKNOWN_CONNECTION {
             *newest = known.max(who.connection);
         }
         Self::uses_older_connection(who, known)
@@ -75,7 +75,7 @@ impl<T> Shard<T> {
     }
 
     /// Whether the commit is below the group's committed or pending offset.
-    fn goes_back(&self, group: &str, commit: &Commit) -> bool {
+    fn rewinds(&self, group: &str, commit: &Commit) -> bool {
         let pending = self.pending.iter();
         let pending = pending.filter(|write| write.group == group && write.producer.is_none());
         let pending = pending.flat_map(|write| &write.entries);
@@ -99,12 +99,12 @@ impl<T> Shard<T> {
     /// has committed.
     #[cfg_attr(feature = "mutations", without(
         OffsetsUnconfirmed
-            => fx.answers.push((token, self.find_offsets(group, &wanted).map(Answer::Offsets)))
+            => fx.responses.push((token, self.find_offsets(group, &wanted).map(Response::Offsets)))
     ))]
     pub fn fetch_offsets(
         &mut self,
         group: &str,
-        wanted: OffsetsWanted,
+        wanted: OffsetsQuery,
         token: T,
         fx: &mut Effects<T>,
     ) {
@@ -114,14 +114,14 @@ impl<T> Shard<T> {
             let then = Then::Find { token, wanted };
             return self.write(group, vec![Entry::nothing()], None, then, fx);
         }
-        fx.answers.push((token, found.map(Answer::Offsets)));
+        fx.responses.push((token, found.map(Response::Offsets)));
     }
 
     /// Looks up offsets in the local state, without confirming leadership.
     pub(super) fn find_offsets(
         &self,
         group: &str,
-        wanted: &OffsetsWanted,
+        wanted: &OffsetsQuery,
     ) -> Result<FoundOffsets, ErrorCode> {
         self.may_fetch_offsets(group, wanted.member_id.as_deref(), wanted.member_epoch)?;
         let mut found = FoundOffsets::default();
@@ -191,7 +191,7 @@ impl<T> Shard<T> {
             None => Err(ErrorCode::GroupIdNotFound),
         };
         if let Err(error) = allowed {
-            fx.answers.push((token, Err(error)));
+            fx.responses.push((token, Err(error)));
             return Err(error);
         }
         let deleted = self.act(group, fx, |group, _, step| {
@@ -204,10 +204,11 @@ impl<T> Shard<T> {
                 .iter()
                 .zip(&results)
                 .filter(|(_, result)| result.is_ok());
-            let there = free
-                .filter(|((topic, partition), _)| group.offsets.place(topic, *partition).is_some());
+            let there = free.filter(|((topic, partition), _)| {
+                group.offsets.partition(topic, *partition).is_some()
+            });
             let entries = group.forget(there.map(|(which, _)| which.clone()));
-            step.writes.push((entries, Then::Answer(token)));
+            step.writes.push((entries, Then::Response(token)));
             group.is_kept = true;
             results
         });
@@ -228,8 +229,8 @@ impl<T> Shard<T> {
             let group = &self.groups[&id];
             let gone: Vec<_> = group
                 .offsets
-                .places()
-                .filter(|(topic, _, place)| !place.all().any(|offset| is_there(topic, offset)))
+                .partitions()
+                .filter(|(topic, _, entry)| !entry.all().any(|offset| is_there(topic, offset)))
                 .map(|(topic, partition, _)| (topic.to_owned(), partition))
                 .collect();
             let entries = group.forget(gone);
@@ -241,7 +242,7 @@ impl<T> Shard<T> {
     }
 
     fn write_in_parts(&mut self, id: &str, entries: &[Entry], fx: &mut Effects<T>) {
-        for part in entries.chunks(EXPIRED_AT_ONCE) {
+        for part in entries.chunks(EXPIRY_BATCH_SIZE) {
             self.write(id, part.to_vec(), None, Then::Nothing, fx);
         }
     }
@@ -251,13 +252,14 @@ impl<T> Shard<T> {
         for id in ids {
             let group = &self.groups[&id];
             let entries = group.expired(now, self.settings.offsets_retention);
-            let is_all = group.members.is_idle() && entries.len() >= group.offsets.places().count();
+            let is_all =
+                group.members.is_idle() && entries.len() >= group.offsets.partitions().count();
             self.write_in_parts(&id, &entries, fx);
             self.act(&id, fx, |group, _, step| {
                 group.is_kept = false;
                 if is_all && let Some(members) = group.members.consumer() {
                     let changes = members.forget();
-                    step.tell(&group.id, changes, None);
+                    step.write_applied(&group.id, changes, None);
                 }
             });
         }

@@ -9,7 +9,7 @@ use kuorum_protocol::error_code::ErrorCode;
 
 use super::Shard;
 use crate::group::Committer;
-use crate::group::offsets::{Commit, Place};
+use crate::group::offsets::{Commit, PartitionOffsets};
 use crate::step::{Effects, Then};
 use crate::transaction::Producer;
 
@@ -18,7 +18,7 @@ impl<T> Shard<T> {
     /// member that was removed from the group.
     #[allow(
         clippy::too_many_arguments,
-        reason = "who, where, in which transaction, what"
+        reason = "each argument is a separate part of the request"
     )]
     pub fn commit_in_transaction(
         &mut self,
@@ -30,7 +30,7 @@ impl<T> Shard<T> {
         now: Now,
         fx: &mut Effects<T>,
     ) {
-        let now = self.awake(now);
+        let now = self.session_clock(now);
         let refused = if group.is_empty() {
             Some(ErrorCode::InvalidGroupId)
         } else if !self.groups.contains_key(group) && who.generation >= 0 {
@@ -39,7 +39,7 @@ impl<T> Shard<T> {
             None
         };
         if let Some(error) = refused {
-            return fx.answers.push((token, Err(error)));
+            return fx.responses.push((token, Err(error)));
         }
         self.group(group, now);
         let topics = Arc::clone(&self.topics);
@@ -50,8 +50,8 @@ impl<T> Shard<T> {
             Ok(group.committed(commits, &*topics, now))
         });
         match entries.expect("the group is there") {
-            Ok(entries) => self.write(group, entries, Some(producer), Then::Answer(token), fx),
-            Err(error) => fx.answers.push((token, Err(error))),
+            Ok(entries) => self.write(group, entries, Some(producer), Then::Response(token), fx),
+            Err(error) => fx.responses.push((token, Err(error))),
         }
     }
 
@@ -59,7 +59,7 @@ impl<T> Shard<T> {
     #[cfg_attr(feature = "mutations", without(UnstableOffsetsTold => false))]
     pub fn is_unstable(&self, group: &str, topic: &str, partition: i32) -> bool {
         let group = self.groups.get(group);
-        let place = group.and_then(|group| group.offsets.place(topic, partition));
-        place.is_some_and(Place::is_unstable)
+        let entry = group.and_then(|group| group.offsets.partition(topic, partition));
+        entry.is_some_and(PartitionOffsets::is_unstable)
     }
 }

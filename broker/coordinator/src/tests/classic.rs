@@ -4,7 +4,7 @@ use bytes::Bytes;
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::world::{GROUP, World, member, sync, who};
-use crate::{Answer, Effects, Join, Leaving, Settings, State, Sync};
+use crate::{Effects, Join, Leaving, Response, Settings, State, Sync};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -50,7 +50,7 @@ fn a_new_member_comes_back_with_the_id_it_was_given() {
         ..member("a")
     };
     let first = world.join(join.clone());
-    let Some(Ok(Answer::JoinAs(member_id))) = world.outcome(first) else {
+    let Some(Ok(Response::MemberIdRequired(member_id))) = world.outcome(first) else {
         panic!("it was not given an id");
     };
     assert_eq!(member_id, "app-a");
@@ -447,8 +447,8 @@ fn a_rebalance_tells_what_led_to_it() {
     let left = format!("{} left", ids[1]);
     assert_eq!(told(&world), (generation + 1, 1, left));
     world.pass(60 * SECOND);
-    let silent = format!("{} did not ask for its assignment", ids[0]);
-    let expired = format!("{} was not heard of", ids[0]);
+    let silent = format!("{} did not send SyncGroup in time", ids[0]);
+    let expired = format!("{} timed out", ids[0]);
     let (generation_now, members, why) = told(&world);
     assert_eq!((generation_now, members), (generation + 2, 0));
     assert!(why == silent || why == expired, "{why}");

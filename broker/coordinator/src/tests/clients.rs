@@ -9,9 +9,9 @@ use kuorum_protocol::error_code::ErrorCode;
 
 use super::consumer::of;
 use super::world::{GROUP, World, member, who};
-use crate::group::consumer::{JOINS, LEAVES, LEAVES_FOR_A_MOMENT};
+use crate::group::consumer::{JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::subscription::{self, Subscription};
-use crate::{Answer, Committer, Heartbeat, Join, Joined, Protocol, Sync};
+use crate::{Committer, Heartbeat, Join, Joined, Protocol, Response, Sync};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Style {
@@ -104,8 +104,8 @@ impl Client {
     pub fn close(&self, world: &mut World) {
         let epoch = match (self.style, &self.instance_id) {
             _ if self.member_id.is_empty() => return,
-            (Style::Consumer, None) => LEAVES,
-            (Style::Consumer, Some(_)) => LEAVES_FOR_A_MOMENT,
+            (Style::Consumer, None) => LEAVE_EPOCH,
+            (Style::Consumer, Some(_)) => STATIC_LEAVE_EPOCH,
             (_, None) => return drop(world.leave(&self.member_id)),
             (_, Some(_)) => return,
         };
@@ -120,7 +120,7 @@ impl Client {
     fn lose_partitions(&mut self) {
         self.owned.clear();
         self.told.clear();
-        self.epoch = JOINS;
+        self.epoch = JOIN_EPOCH;
         self.fenced += 1;
     }
 
@@ -128,9 +128,9 @@ impl Client {
         if self.member_id.is_empty() {
             self.member_id = unique;
         }
-        let is_full = self.epoch == JOINS || self.unsure;
+        let is_full = self.epoch == JOIN_EPOCH || self.unsure;
         let (topic, _) = topic(world);
-        let answer = world.stand(Heartbeat {
+        let response = world.stand(Heartbeat {
             member_id: self.member_id.clone(),
             instance_id: self.instance_id.clone(),
             epoch: self.epoch,
@@ -140,7 +140,7 @@ impl Client {
             ..Heartbeat::default()
         });
         self.unsure = !is_heard;
-        match answer {
+        match response {
             _ if !is_heard => {}
             Ok(standing) => {
                 self.epoch = standing.epoch;
@@ -169,7 +169,7 @@ impl Client {
             Next::Await(token) => match world.outcome(token) {
                 None => self.next = Next::Await(token),
                 Some(_) if !is_heard => {}
-                Some(Ok(answer)) => self.receive(answer),
+                Some(Ok(response)) => self.receive(response),
                 Some(Err(error)) => self.fail(error),
             },
         }
@@ -230,14 +230,14 @@ impl Client {
         })
     }
 
-    fn receive(&mut self, answer: Answer) {
-        match answer {
-            Answer::JoinAs(id) => self.member_id = id,
-            Answer::Joined(joined) => {
+    fn receive(&mut self, response: Response) {
+        match response {
+            Response::MemberIdRequired(id) => self.member_id = id,
+            Response::Joined(joined) => {
                 (self.member_id, self.epoch) = (joined.member_id.clone(), joined.generation);
                 self.next = Next::Sync(joined);
             }
-            Answer::Synced(synced) => {
+            Response::Synced(synced) => {
                 assert_eq!(synced.protocol, self.protocol, "fatal for the Java client");
                 let mut assigned = subscription::assigned(&synced.assignment).unwrap();
                 self.told = assigned.remove("t").into_iter().flatten().collect();

@@ -8,7 +8,7 @@ use kuorum_protocol::error_code::ErrorCode::{
 
 use super::consumer::{has, joins, of, stays, world};
 use super::world::{GROUP, World, member, sync, who};
-use crate::group::consumer::{LEAVES, LEAVES_FOR_A_MOMENT};
+use crate::group::consumer::{LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::{Committer, Effects, Heartbeat, Join};
 
 /// The member id, instance id and generation of a request, and the responses to OffsetCommit v8,
@@ -39,14 +39,14 @@ fn check(group: impl Fn() -> World, rows: &[Row<'_>]) {
             .shard
             .may_fetch_offsets(GROUP, Some(member_id), generation);
         let staged = world.stage(1, &committer(false), 7);
-        let answers = [
+        let responses = [
             commit(true),
             commit(false),
             code(&mut world, staged),
             fetched.err().unwrap_or(Accepted),
         ];
         let request = (member_id, instance_id, generation);
-        assert_eq!(answers, expected, "{request:?}");
+        assert_eq!(responses, expected, "{request:?}");
     }
 }
 
@@ -121,7 +121,7 @@ fn an_empty_consumer_group_accepts_commits_without_an_epoch() {
         let (mut world, _) = world();
         let a = world.stand(joins("a")).unwrap();
         let leaves = Heartbeat {
-            epoch: LEAVES,
+            epoch: LEAVE_EPOCH,
             ..stays(&a)
         };
         world.stand(leaves).unwrap();
@@ -190,7 +190,7 @@ fn a_member_that_joins_and_leaves_does_not_fail_the_commits_of_others() {
     let b = world.stand(other).unwrap();
     let second = world.stand(stays(&first)).unwrap();
     let leaves = Heartbeat {
-        epoch: LEAVES,
+        epoch: LEAVE_EPOCH,
         ..stays(&b)
     };
     world.stand(leaves).unwrap();
@@ -250,7 +250,7 @@ fn a_static_member_that_has_left_commits_nothing() {
     };
     let a = world.stand(named(joins("a"))).unwrap();
     let leaves = Heartbeat {
-        epoch: LEAVES_FOR_A_MOMENT,
+        epoch: STATIC_LEAVE_EPOCH,
         ..named(stays(&a))
     };
     world.stand(leaves).unwrap();

@@ -8,10 +8,10 @@ use kuorum_protocol::error_code::ErrorCode;
 
 use super::world::{GROUP, World, member, who};
 use crate::assignor::{Assignor, Subscriber};
-use crate::group::consumer::{JOINS, LEAVES, LEAVES_FOR_A_MOMENT};
+use crate::group::consumer::{JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::{
-    Answer, ConsumerSettings, GroupOverrides, Heartbeat, Kind, Machine, Partitions, Settings,
-    Standing, State, subscription,
+    ConsumerSettings, GroupOverrides, Heartbeat, HeartbeatResponse, Kind, Machine, Partitions,
+    Response, Settings, State, subscription,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ pub fn of(topic: TopicId, partitions: impl IntoIterator<Item = i32>) -> Partitio
 pub fn joins(id: &str) -> Heartbeat {
     Heartbeat {
         member_id: id.to_owned(),
-        epoch: JOINS,
+        epoch: JOIN_EPOCH,
         client_id: "app".to_owned(),
         client_host: "/127.0.0.1".to_owned(),
         rebalance_timeout_ms: Some(60_000),
@@ -42,7 +42,7 @@ pub fn joins(id: &str) -> Heartbeat {
     }
 }
 
-pub fn stays(standing: &Standing) -> Heartbeat {
+pub fn stays(standing: &HeartbeatResponse) -> Heartbeat {
     Heartbeat {
         member_id: standing.member_id.clone(),
         epoch: standing.epoch,
@@ -52,7 +52,7 @@ pub fn stays(standing: &Standing) -> Heartbeat {
     }
 }
 
-pub fn has(standing: &Standing, owned: Partitions) -> Heartbeat {
+pub fn has(standing: &HeartbeatResponse, owned: Partitions) -> Heartbeat {
     Heartbeat {
         owned: Some(owned),
         ..stays(standing)
@@ -60,7 +60,7 @@ pub fn has(standing: &Standing, owned: Partitions) -> Heartbeat {
 }
 
 /// Two members with two partitions each.
-fn two(world: &mut World, topic: TopicId) -> (Standing, Standing) {
+fn two(world: &mut World, topic: TopicId) -> (HeartbeatResponse, HeartbeatResponse) {
     let a = world.stand(joins("a")).unwrap();
     assert_eq!(a.assignment, Some(of(topic, 0..4)));
     let b = world.stand(joins("b")).unwrap();
@@ -116,7 +116,7 @@ fn who_may_not_speak_is_told_why() {
     for (said, expected) in [
         (beat("a", e), Ok(())),
         (beat("nobody", e), Err(ErrorCode::UnknownMemberId)),
-        (beat("nobody", LEAVES), Err(ErrorCode::UnknownMemberId)),
+        (beat("nobody", LEAVE_EPOCH), Err(ErrorCode::UnknownMemberId)),
         (beat("a", e + 1), Err(ErrorCode::FencedMemberEpoch)),
         (beat("a", e - 1), Err(ErrorCode::FencedMemberEpoch)),
         (
@@ -155,7 +155,7 @@ fn who_may_not_speak_is_told_why() {
     }
     for (id, epoch, expected) in [
         ("a", e, Ok(())),
-        ("a", JOINS, Err(ErrorCode::StaleMemberEpoch)),
+        ("a", JOIN_EPOCH, Err(ErrorCode::StaleMemberEpoch)),
         ("a", e + 1, Err(ErrorCode::StaleMemberEpoch)),
         ("nobody", e, Err(ErrorCode::UnknownMemberId)),
         ("", -1, Err(ErrorCode::UnknownMemberId)),
@@ -215,14 +215,14 @@ fn what_cannot_be_understood_is_said_in_words() {
         ),
         (
             Heartbeat {
-                epoch: LEAVES,
+                epoch: LEAVE_EPOCH,
                 ..ok.clone()
             },
             true,
         ),
         (
             Heartbeat {
-                epoch: LEAVES_FOR_A_MOMENT,
+                epoch: STATIC_LEAVE_EPOCH,
                 ..ok.clone()
             },
             false,
@@ -309,7 +309,7 @@ fn a_new_assignment_tells_what_led_to_it() {
     world.topic("t", 1, 6);
     let b = world.stand(stays(&b)).unwrap();
     let leaves = Heartbeat {
-        epoch: LEAVES,
+        epoch: LEAVE_EPOCH,
         ..stays(&a)
     };
     world.stand(leaves).unwrap();
@@ -320,9 +320,9 @@ fn a_new_assignment_tells_what_led_to_it() {
     let expected = [
         (1, "a joined"),
         (2, "b joined"),
-        (2, "a topic is not as before"),
+        (2, "a topic changed"),
         (1, "a left"),
-        (0, "b was not heard of"),
+        (0, "b timed out"),
     ];
     assert_eq!(
         told,
@@ -351,12 +351,12 @@ fn a_static_member_finds_its_partitions_again() {
     assert_eq!(world.stand(stranger), Err(ErrorCode::FencedInstanceId));
 
     let pause = Heartbeat {
-        epoch: LEAVES_FOR_A_MOMENT,
+        epoch: STATIC_LEAVE_EPOCH,
         ..instance(stays(&a))
     };
     assert_eq!(
         world.stand(pause.clone()).unwrap().epoch,
-        LEAVES_FOR_A_MOMENT
+        STATIC_LEAVE_EPOCH
     );
     world.pass(10 * SECOND);
     world.fail_over();
@@ -446,7 +446,10 @@ fn nobody_hears_of_what_is_not_committed() {
     assert_eq!((world.outcome(b), world.outcome(again)), (None, None));
     world.settle(Ok(()));
     let heard = world.outcome(b);
-    assert!(matches!(heard, Some(Ok(Answer::Stands(_)))), "{heard:?}");
+    assert!(
+        matches!(heard, Some(Ok(Response::Heartbeat(_)))),
+        "{heard:?}"
+    );
     assert_eq!(world.outcome(again), heard);
 
     let before = world.shard.describe_consumer(GROUP);
@@ -489,10 +492,10 @@ fn a_group_is_full_empty_and_deleted_like_any_other() {
     assert_eq!(subscribed, Some(["t".to_owned()].into()));
     assert!(!described.members[0].assignment.is_empty());
     let leaves = Heartbeat {
-        epoch: LEAVES,
+        epoch: LEAVE_EPOCH,
         ..stays(&a)
     };
-    assert_eq!(world.stand(leaves).unwrap().epoch, LEAVES);
+    assert_eq!(world.stand(leaves).unwrap().epoch, LEAVE_EPOCH);
     assert_eq!(world.committed(), Some(5));
     assert_eq!(delete(&mut world), Ok(()));
     assert!(world.shard.is_empty());
@@ -506,7 +509,7 @@ fn an_empty_group_and_its_offsets_expire_after_the_retention() {
     let a = world.stand(joins("a")).unwrap();
     world.commit(&who("a", a.epoch), 5);
     let leaves = Heartbeat {
-        epoch: LEAVES,
+        epoch: LEAVE_EPOCH,
         ..stays(&a)
     };
     world.stand(leaves).unwrap();

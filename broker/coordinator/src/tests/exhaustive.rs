@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::world::{World, member, sync, who};
-use crate::{Answer, Join};
+use crate::{Join, Response};
 
 /// What can happen next.
 #[derive(Clone, Copy, Debug)]
@@ -110,13 +110,13 @@ impl Run {
             };
             client.waits = None;
             match outcome {
-                Ok(Answer::Joined(joined)) => {
+                Ok(Response::Joined(joined)) => {
                     client.all = joined.members.into_iter().map(|(id, _, _)| id).collect();
                     client.all.sort_by_key(|id| *id != joined.member_id);
                     client.member_id = joined.member_id;
                     client.generation = joined.generation;
                 }
-                Ok(Answer::Synced(synced)) => {
+                Ok(Response::Synced(synced)) => {
                     let assignment = synced.assignment.to_vec();
                     self.told.push((client.generation, assignment.clone()));
                     client.assigned = Some(assignment);

@@ -10,10 +10,10 @@ use super::clients::{Client, Style, metadata};
 use super::consumer::{joins, stays, world};
 use super::consumer_orders::{Event, Run};
 use super::world::{GROUP, World, member, sync, who};
-use crate::group::consumer::LEAVES;
+use crate::group::consumer::LEAVE_EPOCH;
 use crate::{
-    Answer, Committer, Heartbeat, Join, Kind, MigrationPolicy, Obstacle, Protocol, State, Sync,
-    subscription,
+    Committer, Heartbeat, Join, Kind, MigrationError, MigrationPolicy, Protocol, Response, State,
+    Sync, subscription,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -141,7 +141,7 @@ fn a_downgrade_waits_until_the_classic_members_share_an_epoch() {
     (0..3).for_each(|_| run.step(Event::Beat(0)));
     assert!(run.clients[0].epoch > run.clients[1].epoch);
     let leaves = Heartbeat {
-        epoch: LEAVES,
+        epoch: LEAVE_EPOCH,
         ..stays(&passing)
     };
     run.world.stand(leaves).unwrap();
@@ -176,8 +176,8 @@ fn an_upgrade_tells_waiting_members_to_join_again() {
 
 #[test]
 fn the_policy_and_the_feature_level_decide_which_conversions_happen() {
+    use MigrationError::{FeatureLevel, Policy};
     use MigrationPolicy::{Bidirectional, Disabled, Downgrade, Upgrade};
-    use Obstacle::{FeatureLevel, Policy};
     // The error for a KIP-848 member that joins a classic group, the error for a classic member
     // that joins a KIP-848 group, and that group's type after its KIP-848 member has left.
     for (policy, level_allows, upgrade, entry, after) in [
@@ -221,7 +221,7 @@ fn the_policy_and_the_feature_level_decide_which_conversions_happen() {
 #[test]
 fn a_group_that_cannot_be_upgraded_is_left_alone() {
     use ErrorCode::{GroupIdNotFound, GroupMaxSizeReached};
-    use Obstacle::{CustomAssignor, Malformed, ProtocolType};
+    use MigrationError::{CustomAssignor, Malformed, ProtocolType};
     let connect = Join {
         protocol_type: "connect".to_owned(),
         ..member("c")
@@ -259,7 +259,7 @@ fn a_conversion_that_cannot_be_written_is_undone() {
     let (mut world, _) = world();
     classic_member(&mut world, member("c"), &all_four());
     let leaves = Heartbeat {
-        epoch: LEAVES,
+        epoch: LEAVE_EPOCH,
         ..joins("a")
     };
     for (request, then) in [(joins("a"), Kind::Consumer), (leaves, Kind::Classic)] {
@@ -366,11 +366,14 @@ fn joins_to_a_mixed_group_are_validated() {
     ] {
         let mut world = mixed();
         let token = world.join(join.clone());
-        let answer = world.outcome(token).unwrap().map(|answer| match answer {
-            Answer::Joined(joined) if joined.leader.is_empty() => joined.member_id,
-            other => panic!("{other:?}"),
-        });
-        assert_eq!(answer, expected.map(str::to_owned), "{join:?}");
+        let response = world
+            .outcome(token)
+            .unwrap()
+            .map(|response| match response {
+                Response::Joined(joined) if joined.leader.is_empty() => joined.member_id,
+                other => panic!("{other:?}"),
+            });
+        assert_eq!(response, expected.map(str::to_owned), "{join:?}");
     }
 }
 
@@ -378,8 +381,8 @@ fn joins_to_a_mixed_group_are_validated() {
 fn a_classic_member_expires_by_its_own_timeouts() {
     // Its session is 10 s, and its rebalance timeout 60 s.
     for (sends_heartbeats, seconds, why) in [
-        (false, 10, "one-c was not heard of"),
-        (true, 60, "one-c did not join again in time"),
+        (false, 10, "one-c timed out"),
+        (true, 60, "one-c did not rejoin in time"),
     ] {
         let mut world = mixed();
         for _ in 0..seconds {

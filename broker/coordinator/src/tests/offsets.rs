@@ -4,7 +4,7 @@ use std::time::Duration;
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::world::{GROUP, World, commit, member, who};
-use crate::{Answer, Commit, Effects, Join, Machine, OffsetsWanted, Settings, State};
+use crate::{Commit, Effects, Join, Machine, OffsetsQuery, Response, Settings, State};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -23,7 +23,7 @@ fn what_is_committed_is_seen_when_it_is_in_the_log_and_survives_a_failover() {
     let commit = world.commit(&outsider, 5);
     assert_eq!((world.outcome(commit), world.committed()), (None, None));
     world.settle(Ok(()));
-    assert_eq!(world.outcome(commit), Some(Ok(Answer::Done)));
+    assert_eq!(world.outcome(commit), Some(Ok(Response::Done)));
     assert_eq!(world.committed(), Some(5));
     let before = world.shard.offset(GROUP, "t", 0).cloned();
     world.fail_over();
@@ -70,10 +70,10 @@ fn who_begins_at_an_offset_hears_it_from_who_still_coordinates() {
         let asked = world.ask_offset(stable);
         let heard = |world: &mut World| {
             Some(match world.outcome(asked)? {
-                Ok(Answer::Offsets(found)) if found.is_unstable("t", 0) => {
+                Ok(Response::Offsets(found)) if found.is_unstable("t", 0) => {
                     Err(UnstableOffsetCommit)
                 }
-                Ok(Answer::Offsets(found)) => {
+                Ok(Response::Offsets(found)) => {
                     let (_, offset) = &found.topics[0].1[0];
                     Ok(offset.as_ref().expect("something is committed").offset.0)
                 }
@@ -105,7 +105,7 @@ fn only_partitions_in_an_open_transaction_are_unstable() {
         world.take(fx);
         world.stage(1, &outsider, 6);
         world.held = Some(Vec::new());
-        let wanted = OffsetsWanted {
+        let wanted = OffsetsQuery {
             member_id: None,
             member_epoch: -1,
             topics,
@@ -116,7 +116,7 @@ fn only_partitions_in_an_open_transaction_are_unstable() {
         world.take(fx);
         assert_eq!(world.outcome(99), None, "the replicas confirm partition 1");
         world.settle(Ok(()));
-        let Some(Ok(Answer::Offsets(found))) = world.outcome(99) else {
+        let Some(Ok(Response::Offsets(found))) = world.outcome(99) else {
             panic!("no offsets");
         };
         let partitions = found.topics[0].1.iter().map(|(partition, offset)| {
@@ -133,7 +133,7 @@ fn a_commit_of_the_generation_that_ends_is_taken_and_one_between_two_is_not() {
     let (generation, ids) = world.stable(2);
     let late = world.join(member("late"));
     let commit = world.commit(&who(&ids[0], generation), 1);
-    assert_eq!(world.outcome(commit), Some(Ok(Answer::Done)));
+    assert_eq!(world.outcome(commit), Some(Ok(Response::Done)));
     for id in &ids {
         world.join(Join {
             member_id: id.clone(),
@@ -235,7 +235,7 @@ fn offsets_are_deleted_of_topics_that_nobody_in_the_group_reads() {
         results,
         Ok(vec![Err(ErrorCode::GroupSubscribedToTopic), Ok(())])
     );
-    assert_eq!(world.outcome(0), Some(Ok(Answer::Done)));
+    assert_eq!(world.outcome(0), Some(Ok(Response::Done)));
     world.leave(&ids[0]);
     let mut fx = Effects::default();
     let results = world.shard.delete_offsets(GROUP, &which, 0, &mut fx);
@@ -300,6 +300,6 @@ fn a_group_can_be_deleted_after_its_last_offset() {
     let mut fx = Effects::default();
     world.shard.delete(GROUP, 99, &mut fx);
     world.take(fx);
-    assert_eq!(world.outcome(99), Some(Ok(Answer::Done)));
+    assert_eq!(world.outcome(99), Some(Ok(Response::Done)));
     assert!(world.shard.is_empty());
 }

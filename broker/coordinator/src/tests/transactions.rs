@@ -8,7 +8,7 @@ use kuorum_protocol::{Offset, ProducerId};
 
 use super::world::{GROUP, Logged, World, member, who};
 use crate::records::Entry;
-use crate::{Answer, Committer, Effects, Join, Machine, Settings};
+use crate::{Committer, Effects, Join, Machine, Response, Settings};
 
 /// What can happen to the offset of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,14 +145,14 @@ fn a_member_that_its_group_has_given_up_commits_in_no_transaction() {
     ];
     for (who, refused) in rows {
         let asked = world.stage(1, &who, 5);
-        let expected = refused.map_or(Ok(Answer::Done), Err);
+        let expected = refused.map_or(Ok(Response::Done), Err);
         assert_eq!(world.outcome(asked), Some(expected), "{who:?}");
     }
     // The next generation begins only when every member has rejoined. Until then they own their
     // partitions.
     world.join(member("late"));
     let during = world.stage(1, &of(&ids[0], generation), 6);
-    assert_eq!(world.outcome(during), Some(Ok(Answer::Done)));
+    assert_eq!(world.outcome(during), Some(Ok(Response::Done)));
     for id in &ids {
         world.join(Join {
             member_id: id.clone(),

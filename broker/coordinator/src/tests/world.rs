@@ -13,8 +13,8 @@ use kuorum_protocol::{
 use crate::group::consumer::topics::Topics;
 use crate::transaction::Producer;
 use crate::{
-    Answer, Commit, Committer, Effects, Heartbeat, Join, Joined, Leaving, Machine, OffsetsWanted,
-    Outcome, Protocol, Rebalance, Settings, Shard, Standing, Sync, Synced, Write,
+    Commit, Committer, Effects, Heartbeat, HeartbeatResponse, Join, Joined, Leaving, Machine,
+    OffsetsQuery, Outcome, Protocol, Rebalance, Response, Settings, Shard, Sync, Synced, Write,
 };
 
 pub const GROUP: &str = "g";
@@ -53,7 +53,7 @@ pub struct World {
     pub now: Now,
     /// What was written, in order, whether committed yet or not.
     pub log: Vec<Logged>,
-    pub answers: Vec<(u32, Outcome)>,
+    pub responses: Vec<(u32, Outcome)>,
     pub rebalances: Vec<Rebalance>,
     /// Writes that wait while `held`.
     pub held: Option<Vec<Write>>,
@@ -79,7 +79,7 @@ impl World {
             settings,
             now,
             log: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             rebalances: Vec::new(),
             held: None,
             topics: Cluster::default(),
@@ -91,7 +91,7 @@ impl World {
     pub fn take(&mut self, fx: Effects<u32>) {
         let mut todo = vec![fx];
         while let Some(fx) = todo.pop() {
-            self.answers.extend(fx.answers);
+            self.responses.extend(fx.responses);
             let rebalances = fx.events.into_iter().map(|(_, told)| told);
             self.rebalances.extend(rebalances);
             for write in fx.writes {
@@ -158,7 +158,7 @@ impl World {
         shard.loaded(self.now, &mut fx);
         std::mem::replace(&mut self.shard, shard).resign(&mut fx);
         self.learn();
-        self.answers.extend(fx.answers);
+        self.responses.extend(fx.responses);
     }
 
     fn token(&mut self) -> u32 {
@@ -194,10 +194,10 @@ impl World {
     }
 
     /// The same, for a heartbeat whose response is immediate.
-    pub fn stand(&mut self, beat: Heartbeat) -> Result<Standing, ErrorCode> {
+    pub fn stand(&mut self, beat: Heartbeat) -> Result<HeartbeatResponse, ErrorCode> {
         let token = self.beat(beat);
         match self.outcome(token) {
-            Some(Ok(Answer::Stands(standing))) => Ok(standing),
+            Some(Ok(Response::Heartbeat(standing))) => Ok(standing),
             Some(Err(error)) => Err(error),
             other => panic!("request {token} heard {other:?}"),
         }
@@ -273,7 +273,7 @@ impl World {
     pub fn ask_offset(&mut self, stable: bool) -> u32 {
         let token = self.token();
         let mut fx = Effects::default();
-        let wanted = OffsetsWanted {
+        let wanted = OffsetsQuery {
             member_id: None,
             member_epoch: -1,
             topics: Some(vec![("t".to_owned(), vec![0])]),
@@ -298,20 +298,23 @@ impl World {
 
     /// Returns a request's response, if it has completed.
     pub fn outcome(&mut self, token: u32) -> Option<Outcome> {
-        let place = self.answers.iter().position(|(known, _)| *known == token)?;
-        Some(self.answers.remove(place).1)
+        let place = self
+            .responses
+            .iter()
+            .position(|(known, _)| *known == token)?;
+        Some(self.responses.remove(place).1)
     }
 
     pub fn joined(&mut self, token: u32) -> Joined {
         match self.outcome(token) {
-            Some(Ok(Answer::Joined(joined))) => joined,
+            Some(Ok(Response::Joined(joined))) => joined,
             other => panic!("request {token} heard {other:?}"),
         }
     }
 
     pub fn synced(&mut self, token: u32) -> Synced {
         match self.outcome(token) {
-            Some(Ok(Answer::Synced(synced))) => synced,
+            Some(Ok(Response::Synced(synced))) => synced,
             other => panic!("request {token} heard {other:?}"),
         }
     }
@@ -335,7 +338,7 @@ impl World {
         for _ in 0..=count {
             for token in std::mem::take(&mut waiting) {
                 match self.outcome(token) {
-                    Some(Ok(Answer::Joined(member))) => joined.push(member),
+                    Some(Ok(Response::Joined(member))) => joined.push(member),
                     None => waiting.push(token),
                     other => panic!("{other:?}"),
                 }

@@ -10,9 +10,9 @@ use super::{
 };
 
 /// A request to the transaction coordinator. `fresh` is an unused producer id; without one the
-/// result may be [`Answer::NeedsId`].
+/// result may be [`Response::NeedsId`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum Request {
     Init(Init),
     Add(Add),
     End(End),
@@ -20,7 +20,7 @@ pub enum Ask {
     Abort,
 }
 
-impl Ask {
+impl Request {
     /// Returns the producer id and epoch in the request, if any.
     pub(super) fn producer(&self) -> Option<Producer> {
         match self {
@@ -32,7 +32,7 @@ impl Ask {
     }
 }
 
-impl Ask {
+impl Request {
     /// Validates the request without consulting coordinator state.
     ///
     /// # Errors
@@ -48,7 +48,7 @@ impl Ask {
     }
 
     /// Supplies an unused producer id.
-    pub fn give(&mut self, id: ProducerId) {
+    pub fn set_fresh_id(&mut self, id: ProducerId) {
         match self {
             Self::Init(init) => init.fresh = Some(id),
             Self::End(end) => end.fresh = Some(id),
@@ -85,7 +85,7 @@ pub struct End {
 
 /// A successful response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     /// The producer id and epoch to use from now on.
     Producer(Producer),
     /// The partitions are part of the transaction.
@@ -100,9 +100,9 @@ const JUST_ENDED_MS: std::ops::Range<i64> = 0..1000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
-    Answer(Result<Answer, ErrorCode>),
+    Response(Result<Response, ErrorCode>),
     /// Write this state, then respond.
-    Record(Transaction, Answer),
+    Record(Transaction, Response),
     /// Write this state, then process the request again.
     RecordFirst(Transaction),
     /// Wait for the previous operation to finish.
@@ -111,29 +111,31 @@ pub(super) enum Decision {
 
 impl Decision {
     fn refuse(error: ErrorCode) -> Self {
-        Self::Answer(Err(error))
+        Self::Response(Err(error))
     }
 }
 
-pub(super) fn decide(known: Option<&Transaction>, ask: &Ask, now: Timestamp) -> Decision {
-    match (known, ask) {
-        (None, Ask::Init(init)) => match init.fresh {
+pub(super) fn decide(known: Option<&Transaction>, request: &Request, now: Timestamp) -> Decision {
+    match (known, request) {
+        (None, Request::Init(init)) => match init.fresh {
             Some(id) => begin(id, init.timeout_ms, now),
-            None => Decision::Answer(Ok(Answer::NeedsId)),
+            None => Decision::Response(Ok(Response::NeedsId)),
         },
-        (None, Ask::Abort) => Decision::refuse(ErrorCode::TransactionalIdNotFound),
+        (None, Request::Abort) => Decision::refuse(ErrorCode::TransactionalIdNotFound),
         (None, _) => Decision::refuse(ErrorCode::InvalidProducerIdMapping),
-        (Some(known), _) if ask.producer().is_some_and(|it| known.is_next(it)) => Decision::Wait,
-        (Some(known), Ask::Init(init)) => known.init(init, now),
-        (Some(known), Ask::Add(add)) => known.add(add, now),
-        (Some(known), Ask::End(end)) if end.version < RAISES_EPOCHS => known.end(end, now),
-        (Some(known), Ask::End(end)) => known.end_and_raise(end, now),
-        (Some(known), Ask::Abort) if known.state == State::Ongoing => {
-            let next = known.fence(false, now);
-            let answer = Answer::Producer(next.producer);
-            Decision::Record(next, answer)
+        (Some(known), _) if request.producer().is_some_and(|it| known.is_next(it)) => {
+            Decision::Wait
         }
-        (Some(_), Ask::Abort) => Decision::refuse(ErrorCode::InvalidTxnState),
+        (Some(known), Request::Init(init)) => known.init(init, now),
+        (Some(known), Request::Add(add)) => known.add(add, now),
+        (Some(known), Request::End(end)) if end.version < RAISES_EPOCHS => known.end(end, now),
+        (Some(known), Request::End(end)) => known.end_and_raise(end, now),
+        (Some(known), Request::Abort) if known.state == State::Ongoing => {
+            let next = known.fence(false, now);
+            let response = Response::Producer(next.producer);
+            Decision::Record(next, response)
+        }
+        (Some(_), Request::Abort) => Decision::refuse(ErrorCode::InvalidTxnState),
     }
 }
 
@@ -154,7 +156,7 @@ fn begin(id: ProducerId, timeout_ms: i32, now: Timestamp) -> Decision {
         updated_at: now,
         version: 0,
     };
-    Decision::Record(new, Answer::Producer(producer))
+    Decision::Record(new, Response::Producer(producer))
 }
 
 impl Transaction {
@@ -207,7 +209,7 @@ impl Transaction {
             // A retry after a lost response: keep the epoch.
         } else if current.epoch >= LAST_EPOCH {
             let Some(id) = init.fresh else {
-                return Decision::Answer(Ok(Answer::NeedsId));
+                return Decision::Response(Ok(Response::NeedsId));
             };
             next.previous_id = current.id;
             next.producer = Producer {
@@ -217,8 +219,8 @@ impl Transaction {
         } else {
             next.producer.epoch.0 += 1;
         }
-        let answer = Answer::Producer(next.producer);
-        Decision::Record(next, answer)
+        let response = Response::Producer(next.producer);
+        Decision::Record(next, response)
     }
 
     fn add(&self, add: &Add, now: Timestamp) -> Decision {
@@ -229,7 +231,7 @@ impl Transaction {
         match self.state {
             State::PrepareCommit | State::PrepareAbort => return Decision::Wait,
             State::Ongoing if self.has_all(&add.partitions) => {
-                return Decision::Answer(Ok(Answer::Added));
+                return Decision::Response(Ok(Response::Added));
             }
             State::Ongoing => {}
             State::Empty | State::CompleteCommit | State::CompleteAbort => next.started_at = now,
@@ -241,7 +243,7 @@ impl Transaction {
         next.state = State::Ongoing;
         next.updated_at = now;
         next.version = add.version;
-        Decision::Record(next, Answer::Added)
+        Decision::Record(next, Response::Added)
     }
 
     fn has_all(&self, partitions: &Partitions) -> bool {
@@ -324,11 +326,11 @@ impl Transaction {
             return Decision::Wait;
         }
         if self.producer.epoch <= LAST_EPOCH {
-            return Decision::Answer(Ok(Answer::Producer(self.producer)));
+            return Decision::Response(Ok(Response::Producer(self.producer)));
         }
         // A timeout used up the epochs of this producer id.
         let Some(id) = end.fresh else {
-            return Decision::Answer(Ok(Answer::NeedsId));
+            return Decision::Response(Ok(Response::NeedsId));
         };
         let producer = Producer {
             id,
@@ -338,7 +340,7 @@ impl Transaction {
             producer,
             ..self.clone()
         };
-        Decision::Record(next, Answer::Producer(producer))
+        Decision::Record(next, Response::Producer(producer))
     }
 
     /// Moves the transaction to `PrepareCommit` or `PrepareAbort`.
@@ -357,14 +359,14 @@ impl Transaction {
             if self.producer.epoch >= LAST_EPOCH {
                 match end.fresh {
                     Some(id) => next.next_id = id,
-                    None => return Decision::Answer(Ok(Answer::NeedsId)),
+                    None => return Decision::Response(Ok(Response::NeedsId)),
                 }
             }
             next.last_epoch = self.producer.epoch;
             next.producer.epoch = raised(self.producer.epoch);
         }
-        let answer = Answer::Producer(next.complete(now).producer);
-        Decision::Record(next, answer)
+        let response = Response::Producer(next.complete(now).producer);
+        Decision::Record(next, response)
     }
 
     /// Whether EndTxn bumps the epoch, so that a delayed one cannot end the next transaction
@@ -379,7 +381,7 @@ impl Transaction {
     pub(super) fn fence(&self, goes_on: bool, now: Timestamp) -> Self {
         let mut next = self.clone();
         next.state = State::PrepareAbort;
-        next.shut_out_producer();
+        next.fence_producer();
         next.last_epoch = match goes_on {
             true => self.producer.epoch,
             false => NO_EPOCH,
@@ -391,7 +393,7 @@ impl Transaction {
 
     /// Bumps the epoch, so that the producer's in-flight requests are rejected (KAFKA-6119).
     #[cfg_attr(feature = "mutations", without(LateProducersGoOn => {}))]
-    fn shut_out_producer(&mut self) {
+    fn fence_producer(&mut self) {
         self.producer.epoch = raised(self.producer.epoch);
     }
 

@@ -1,7 +1,7 @@
 //! Events that a transaction shard emits.
 
 use super::{Partitions, Producer};
-use crate::event_limiter::Worth;
+use crate::event_limiter::EventDecision;
 
 /// An event for the shard's caller to act on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,14 +17,14 @@ pub enum Event {
 pub struct Fenced {
     pub id: String,
     pub producer: Producer,
-    pub why: Why,
+    pub reason: FenceReason,
     /// Whether to record this as a cluster event.
-    pub worth: Worth,
+    pub decision: EventDecision,
 }
 
 /// Why a producer was fenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum FenceReason {
     /// The transaction was aborted after this timeout, in milliseconds. The producer may continue
     /// in the next epoch.
     TimedOut(i32),
@@ -33,20 +33,20 @@ pub enum Why {
     /// An operator aborted the transaction.
     Aborted,
     /// The producer sent a request after it had lost its transactional id.
-    Late,
+    StaleRequest,
 }
 
-impl Why {
+impl FenceReason {
     /// Returns a human-readable reason.
     #[must_use]
-    pub fn words(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
-            Self::TimedOut(_) => "transaction.timeout.ms of its producer was over",
+            Self::TimedOut(_) => "the transaction exceeded its producer's transaction.timeout.ms",
             Self::TakenOver => {
-                "another producer began with the same transactional.id, and what this one had not ended was aborted"
+                "another producer started with the same transactional.id, and the open transaction was aborted"
             }
-            Self::Aborted => "an operator had its transaction aborted",
-            Self::Late => "it asked for something after it had lost its transactional.id",
+            Self::Aborted => "an operator aborted its transaction",
+            Self::StaleRequest => "it sent a request after it had lost its transactional.id",
         }
     }
 }

@@ -30,7 +30,7 @@ impl Filter {
     }
 
     /// Whether an id is wanted.
-    pub fn takes(&self, id: &str, known: &Transaction, now: Timestamp) -> bool {
+    pub fn matches(&self, id: &str, known: &Transaction, now: Timestamp) -> bool {
         let age = Duration::from_millis(now.millis_since(known.started_at).max(0).cast_unsigned());
         (self.states.is_empty() || self.states.contains(&known.state))
             && (self.producers.is_empty() || self.producers.contains(&known.producer.id))

@@ -18,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use kuorum_protocol::{PartitionIndex, ProducerEpoch, ProducerId, Timestamp};
 
 pub use crate::machine::TransactionalProducer as Producer;
-pub use decide::{Add, Answer, Ask, End, Init};
-pub use events::{Event, Fenced, Markers, Why};
+pub use decide::{Add, End, Init, Request, Response};
+pub use events::{Event, FenceReason, Fenced, Markers};
 pub use filter::Filter;
 pub use settings::Settings;
 pub use shard::{Effects, Shard};

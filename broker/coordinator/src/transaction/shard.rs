@@ -13,27 +13,27 @@ use kuorum_protocol::{Monotonic, Now, PartitionIndex, Timestamp};
 
 use super::decide::{Decision, decide};
 use super::{
-    Answer, Ask, Event, Fenced, Markers, Partitions, Producer, Settings, State, Transaction, Why,
-    records,
+    Event, FenceReason, Fenced, Markers, Partitions, Producer, Request, Response, Settings, State,
+    Transaction, records,
 };
-use crate::event_limiter::Ration;
+use crate::event_limiter::EventLimiter;
 use crate::machine::{self, Machine, Write};
 
 /// How long a request waits for the previous operation before it fails with
 /// CONCURRENT_TRANSACTIONS. A client's retry would take longer.
-const PATIENCE: Duration = Duration::from_millis(100);
+const MAX_WAIT: Duration = Duration::from_millis(100);
 
 /// Maximum tombstones per batch when ids expire.
-const EXPIRED_AT_ONCE: usize = 1000;
+const EXPIRY_BATCH_SIZE: usize = 1000;
 
 /// The output of one or more calls.
-pub type Effects<T> = machine::Effects<T, Answer, Event>;
+pub type Effects<T> = machine::Effects<T, Response, Event>;
 
 /// Requests that wait for the previous operation. Those that add partitions for the same producer
 /// are merged.
 #[derive(Clone, Debug)]
 struct Waiting<T> {
-    ask: Ask,
+    request: Request,
     tokens: Vec<T>,
     until: Monotonic,
 }
@@ -41,11 +41,11 @@ struct Waiting<T> {
 /// What follows when a write is committed.
 #[derive(Clone, Debug)]
 enum Then<T> {
-    Answer(Vec<T>, Answer),
+    Response(Vec<T>, Response),
     /// Process this request again, now that the blocking transaction is being aborted.
-    AskAgain(Waiting<T>),
+    Retry(Waiting<T>),
     /// Report the producer as fenced, and respond to any abort requests.
-    Fence(Why, Vec<T>),
+    Fence(FenceReason, Vec<T>),
     Nothing,
 }
 
@@ -59,25 +59,25 @@ struct Pending<T> {
 
 /// The state of one transactional id.
 #[derive(Clone, Debug)]
-struct Place<T> {
+struct IdState<T> {
     /// The committed state. `None` before the first record and after a tombstone.
     known: Option<Transaction>,
     is_being_written: bool,
     waiting: Vec<Waiting<T>>,
     /// Partitions whose marker is not written yet.
-    unmarked: Partitions,
+    awaiting_marker: Partitions,
     /// Rate limit for this id's cluster events.
-    events: Ration,
+    events: EventLimiter,
 }
 
-impl<T> Default for Place<T> {
+impl<T> Default for IdState<T> {
     fn default() -> Self {
         Self {
             known: None,
             is_being_written: false,
             waiting: Vec::new(),
-            unmarked: Partitions::new(),
-            events: Ration::default(),
+            awaiting_marker: Partitions::new(),
+            events: EventLimiter::default(),
         }
     }
 }
@@ -87,11 +87,11 @@ impl<T> Default for Place<T> {
 #[derive(Clone, Debug)]
 pub struct Shard<T> {
     settings: Settings,
-    places: BTreeMap<String, Place<T>>,
+    ids: BTreeMap<String, IdState<T>>,
     pending: VecDeque<Pending<T>>,
     next_write: u64,
     /// Ids with waiting requests.
-    crowded: BTreeSet<String>,
+    with_waiters: BTreeSet<String>,
     /// Ids whose markers are all written, but whose completion record failed.
     unfinished: BTreeSet<String>,
     next_abort: Monotonic,
@@ -105,69 +105,69 @@ impl<T> Shard<T> {
             next_abort: now.monotonic + settings.abort_interval,
             next_expiry: now.monotonic + settings.expiry_interval,
             settings,
-            places: BTreeMap::new(),
+            ids: BTreeMap::new(),
             pending: VecDeque::new(),
             next_write: 0,
-            crowded: BTreeSet::new(),
+            with_waiters: BTreeSet::new(),
             unfinished: BTreeSet::new(),
         }
     }
 
-    /// Handles a request that has passed [`Ask::check`].
-    pub fn ask(&mut self, id: &str, ask: Ask, token: T, now: Now, fx: &mut Effects<T>) {
+    /// Handles a request that has passed [`Request::check`].
+    pub fn request(&mut self, id: &str, request: Request, token: T, now: Now, fx: &mut Effects<T>) {
         let waiting = Waiting {
-            ask,
+            request,
             tokens: vec![token],
-            until: now.monotonic + PATIENCE,
+            until: now.monotonic + MAX_WAIT,
         };
-        self.take_up(id, waiting, now, fx);
+        self.process(id, waiting, now, fx);
     }
 
-    fn take_up(&mut self, id: &str, waiting: Waiting<T>, now: Now, fx: &mut Effects<T>) {
-        let place = self.places.get(id);
-        let decision = match place {
-            Some(place) if place.is_being_written => Decision::Wait,
-            place => {
-                let known = place.and_then(|place| place.known.as_ref());
-                decide(known, &waiting.ask, now.wall)
+    fn process(&mut self, id: &str, waiting: Waiting<T>, now: Now, fx: &mut Effects<T>) {
+        let entry = self.ids.get(id);
+        let decision = match entry {
+            Some(entry) if entry.is_being_written => Decision::Wait,
+            entry => {
+                let known = entry.and_then(|entry| entry.known.as_ref());
+                decide(known, &waiting.request, now.wall)
             }
         };
         match decision {
-            Decision::Answer(outcome) => {
+            Decision::Response(outcome) => {
                 if outcome == Err(ErrorCode::ProducerFenced)
-                    && let Some(producer) = waiting.ask.producer()
+                    && let Some(producer) = waiting.request.producer()
                     && !self.get(id).is_some_and(|known| known.is_of(producer))
                 {
-                    self.tell_fenced(id, producer, Why::Late, now.wall, fx);
+                    self.report_fenced(id, producer, FenceReason::StaleRequest, now.wall, fx);
                 }
                 let tokens = waiting.tokens.into_iter();
-                fx.answers.extend(tokens.map(|token| (token, outcome)));
+                fx.responses.extend(tokens.map(|token| (token, outcome)));
             }
-            Decision::Record(next, answer) => {
-                let then = match waiting.ask {
-                    Ask::Abort => Then::Fence(Why::Aborted, waiting.tokens),
-                    _ => Then::Answer(waiting.tokens, answer),
+            Decision::Record(next, response) => {
+                let then = match waiting.request {
+                    Request::Abort => Then::Fence(FenceReason::Aborted, waiting.tokens),
+                    _ => Then::Response(waiting.tokens, response),
                 };
                 self.write(vec![(id.to_owned(), Some(next))], then, fx);
             }
             Decision::RecordFirst(next) => {
-                let then = Then::AskAgain(waiting);
+                let then = Then::Retry(waiting);
                 self.write(vec![(id.to_owned(), Some(next))], then, fx);
             }
-            Decision::Wait => self.let_wait(id, waiting),
+            Decision::Wait => self.enqueue(id, waiting),
         }
     }
 
-    fn let_wait(&mut self, id: &str, waiting: Waiting<T>) {
-        self.crowded.insert(id.to_owned());
-        let place = self.places.entry(id.to_owned()).or_default();
-        let Ask::Add(add) = &waiting.ask else {
-            return place.waiting.push(waiting);
+    fn enqueue(&mut self, id: &str, waiting: Waiting<T>) {
+        self.with_waiters.insert(id.to_owned());
+        let entry = self.ids.entry(id.to_owned()).or_default();
+        let Request::Add(add) = &waiting.request else {
+            return entry.waiting.push(waiting);
         };
         // Partition leaders send these concurrently when a transaction begins, so merge them into
         // one write.
-        for other in &mut place.waiting {
-            if let Ask::Add(known) = &mut other.ask
+        for other in &mut entry.waiting {
+            if let Request::Add(known) = &mut other.request
                 && (known.producer, known.version) == (add.producer, add.version)
             {
                 for (topic, partitions) in &add.partitions {
@@ -177,7 +177,7 @@ impl<T> Shard<T> {
                 return other.tokens.extend(waiting.tokens);
             }
         }
-        place.waiting.push(waiting);
+        entry.waiting.push(waiting);
     }
 
     fn write(
@@ -194,8 +194,8 @@ impl<T> Shard<T> {
             return refuse(then, ErrorCode::InvalidRequest, fx);
         };
         for (id, _) in &changes {
-            let place = self.places.entry(id.clone()).or_default();
-            place.is_being_written = true;
+            let entry = self.ids.entry(id.clone()).or_default();
+            entry.is_being_written = true;
         }
         let number = self.next_write;
         self.next_write += 1;
@@ -220,91 +220,93 @@ impl<T> Shard<T> {
         fx: &mut Effects<T>,
     ) {
         match (then, changes) {
-            (Then::Answer(tokens, answer), _) => {
+            (Then::Response(tokens, response), _) => {
                 let tokens = tokens.into_iter();
-                fx.answers.extend(tokens.map(|token| (token, Ok(answer))));
+                fx.responses
+                    .extend(tokens.map(|token| (token, Ok(response))));
             }
-            (Then::AskAgain(waiting), [(id, aborted), ..]) => {
+            (Then::Retry(waiting), [(id, aborted), ..]) => {
                 // A producer that bumps its own epoch is not reported as fenced.
-                if waiting.ask.producer().is_none()
+                if waiting.request.producer().is_none()
                     && let Some(aborted) = aborted
                 {
-                    self.tell_fenced(id, aborted.fenced(), Why::TakenOver, now, fx);
+                    self.report_fenced(id, aborted.fenced(), FenceReason::TakenOver, now, fx);
                 }
                 // Queue it ahead of later requests, which it may be about to fence.
-                self.crowded.insert(id.clone());
-                let place = self.places.entry(id.clone()).or_default();
-                place.waiting.insert(0, waiting);
+                self.with_waiters.insert(id.clone());
+                let entry = self.ids.entry(id.clone()).or_default();
+                entry.waiting.insert(0, waiting);
             }
-            (Then::Fence(why, tokens), [(id, Some(aborted)), ..]) => {
-                self.tell_fenced(id, aborted.fenced(), why, now, fx);
-                let answer = Answer::Producer(aborted.producer);
+            (Then::Fence(reason, tokens), [(id, Some(aborted)), ..]) => {
+                self.report_fenced(id, aborted.fenced(), reason, now, fx);
+                let response = Response::Producer(aborted.producer);
                 let tokens = tokens.into_iter();
-                fx.answers.extend(tokens.map(|token| (token, Ok(answer))));
+                fx.responses
+                    .extend(tokens.map(|token| (token, Ok(response))));
             }
             _ => {}
         }
     }
 
-    fn tell_fenced(
+    fn report_fenced(
         &mut self,
         id: &str,
         producer: Producer,
-        why: Why,
+        reason: FenceReason,
         now: Timestamp,
         fx: &mut Effects<T>,
     ) {
-        if let Some(place) = self.places.get_mut(id) {
+        if let Some(entry) = self.ids.get_mut(id) {
             fx.events.push(Event::Fenced(Fenced {
                 id: id.to_owned(),
                 producer,
-                why,
-                worth: place.events.take(now),
+                reason,
+                decision: entry.events.take(now),
             }));
         }
     }
 
     /// Resumes processing for an id after its write was committed or rejected.
     fn settle(&mut self, id: &str, is_written: bool, now: Now, fx: &mut Effects<T>) {
-        let Some(place) = self.places.get_mut(id) else {
+        let Some(entry) = self.ids.get_mut(id) else {
             return;
         };
-        place.is_being_written = false;
-        let is_prepared = place
+        entry.is_being_written = false;
+        let is_prepared = entry
             .known
             .as_ref()
             .is_some_and(|known| known.state.is_prepared());
         if is_prepared && is_written {
-            self.tell_partitions(id, now, fx);
+            self.request_markers(id, now, fx);
         } else if is_prepared {
             self.unfinished.insert(id.to_owned());
         }
-        let place = self.places.get_mut(id);
-        for waiting in place.map_or_else(Vec::new, |place| std::mem::take(&mut place.waiting)) {
-            self.take_up(id, waiting, now, fx);
+        let entry = self.ids.get_mut(id);
+        for waiting in entry.map_or_else(Vec::new, |entry| std::mem::take(&mut entry.waiting)) {
+            self.process(id, waiting, now, fx);
         }
         self.forget_if_unknown(id);
     }
 
     fn forget_if_unknown(&mut self, id: &str) {
-        let is_unknown = |place: &Place<T>| {
-            place.known.is_none() && !place.is_being_written && place.waiting.is_empty()
+        let is_unknown = |entry: &IdState<T>| {
+            entry.known.is_none() && !entry.is_being_written && entry.waiting.is_empty()
         };
-        if self.places.get(id).is_some_and(is_unknown) {
-            self.places.remove(id);
+        if self.ids.get(id).is_some_and(is_unknown) {
+            self.ids.remove(id);
         }
     }
 
     /// Requests markers for every partition of a transaction whose outcome is committed.
-    fn tell_partitions(&mut self, id: &str, now: Now, fx: &mut Effects<T>) {
-        let Some(place) = self.places.get_mut(id) else {
+    fn request_markers(&mut self, id: &str, now: Now, fx: &mut Effects<T>) {
+        let Some(entry) = self.ids.get_mut(id) else {
             return;
         };
-        let Some(known) = &place.known else {
+        let Some(known) = &entry.known else {
             return;
         };
-        place.unmarked.clone_from(&known.partitions);
-        if !place.unmarked.is_empty() {
+        entry.awaiting_marker.clone_from(&known.partitions);
+        if !entry.awaiting_marker.is_empty() {
             fx.events.push(Event::Decided(Markers {
                 id: id.to_owned(),
                 producer: known.producer,
@@ -325,65 +327,65 @@ impl<T> Shard<T> {
         now: Now,
         fx: &mut Effects<T>,
     ) {
-        let Some(place) = self.places.get_mut(id) else {
+        let Some(entry) = self.ids.get_mut(id) else {
             return;
         };
         let is_of = |known: &Transaction| known.producer == producer && known.state.is_prepared();
-        if !place.known.as_ref().is_some_and(is_of) {
+        if !entry.known.as_ref().is_some_and(is_of) {
             return;
         }
-        let Some(partitions) = place.unmarked.get_mut(topic) else {
+        let Some(partitions) = entry.awaiting_marker.get_mut(topic) else {
             return;
         };
         partitions.remove(&partition);
         if partitions.is_empty() {
-            place.unmarked.remove(topic);
+            entry.awaiting_marker.remove(topic);
         }
         self.finish(id, now, fx);
     }
 
     /// Completes the transaction once all markers are written.
     fn finish(&mut self, id: &str, now: Now, fx: &mut Effects<T>) {
-        let Some(place) = self.places.get_mut(id) else {
+        let Some(entry) = self.ids.get_mut(id) else {
             return;
         };
-        let known = place.known.as_ref().filter(|known| {
-            known.state.is_prepared() && place.unmarked.is_empty() && !place.is_being_written
+        let known = entry.known.as_ref().filter(|known| {
+            known.state.is_prepared() && entry.awaiting_marker.is_empty() && !entry.is_being_written
         });
         let Some(complete) = known.map(|known| known.complete(now.wall)) else {
             return;
         };
         // The next transaction often waits already. Opening it here saves a replicated write.
-        let first = place.waiting.first().map(|waiting| &waiting.ask);
-        let add = first.filter(|ask| matches!(ask, Ask::Add(_)));
+        let first = entry.waiting.first().map(|waiting| &waiting.request);
+        let add = first.filter(|request| matches!(request, Request::Add(_)));
         let opening = add.map(|add| decide(Some(&complete), add, now.wall));
         let mut changes = vec![(id.to_owned(), Some(complete))];
         let mut then = Then::Nothing;
-        if let Some(Decision::Record(next, answer)) = opening {
+        if let Some(Decision::Record(next, response)) = opening {
             changes.push((id.to_owned(), Some(next)));
-            then = Then::Answer(place.waiting.remove(0).tokens, answer);
+            then = Then::Response(entry.waiting.remove(0).tokens, response);
         }
         self.write(changes, then, fx);
     }
 
     /// Fails requests that have waited too long with CONCURRENT_TRANSACTIONS.
-    fn tell_the_patient(&mut self, now: Monotonic, fx: &mut Effects<T>) {
-        let places = &mut self.places;
-        self.crowded.retain(|id| {
-            let Some(place) = places.get_mut(id) else {
+    fn expire_waiters(&mut self, now: Monotonic, fx: &mut Effects<T>) {
+        let ids = &mut self.ids;
+        self.with_waiters.retain(|id| {
+            let Some(entry) = ids.get_mut(id) else {
                 return false;
             };
-            for waiting in place.waiting.extract_if(.., |waiting| waiting.until <= now) {
+            for waiting in entry.waiting.extract_if(.., |waiting| waiting.until <= now) {
                 let tokens = waiting.tokens.into_iter();
                 let late = tokens.map(|token| (token, Err(ErrorCode::ConcurrentTransactions)));
-                fx.answers.extend(late);
+                fx.responses.extend(late);
             }
-            !place.waiting.is_empty()
+            !entry.waiting.is_empty()
         });
     }
 
     /// Aborts transactions that have exceeded their timeout.
-    fn abort_late(&mut self, now: Timestamp, fx: &mut Effects<T>) {
+    fn abort_timed_out(&mut self, now: Timestamp, fx: &mut Effects<T>) {
         let is_late = |known: &Transaction| {
             let age = now.millis_since(known.started_at);
             known.state == State::Ongoing && age > i64::from(known.timeout_ms)
@@ -391,8 +393,8 @@ impl<T> Shard<T> {
         for (id, known) in self.settled(is_late) {
             // No other producer has claimed the id, so this one may continue (KIP-588).
             let next = known.fence(true, now);
-            let why = Why::TimedOut(next.timeout_ms);
-            self.write(vec![(id, Some(next))], Then::Fence(why, Vec::new()), fx);
+            let reason = FenceReason::TimedOut(next.timeout_ms);
+            self.write(vec![(id, Some(next))], Then::Fence(reason, Vec::new()), fx);
         }
     }
 
@@ -408,7 +410,7 @@ impl<T> Shard<T> {
             .into_iter()
             .map(|(id, _)| id)
             .collect();
-        for ids in ids.chunks(EXPIRED_AT_ONCE) {
+        for ids in ids.chunks(EXPIRY_BATCH_SIZE) {
             let changes = ids.iter().map(|id| (id.clone(), None));
             self.write(changes.collect(), Then::Nothing, fx);
         }
@@ -416,9 +418,9 @@ impl<T> Shard<T> {
 
     /// Returns the matching transactions that have no write in flight.
     fn settled(&self, is_wanted: impl Fn(&Transaction) -> bool) -> Vec<(String, Transaction)> {
-        let places = self.places.iter();
-        let settled = places.filter(|(_, place)| !place.is_being_written);
-        let known = settled.filter_map(|(id, place)| Some((id, place.known.as_ref()?)));
+        let ids = self.ids.iter();
+        let settled = ids.filter(|(_, entry)| !entry.is_being_written);
+        let known = settled.filter_map(|(id, entry)| Some((id, entry.known.as_ref()?)));
         let wanted = known.filter(|(_, known)| is_wanted(known));
         wanted
             .map(|(id, known)| (id.clone(), known.clone()))
@@ -429,7 +431,7 @@ impl<T> Shard<T> {
     ///
     /// # Errors
     /// TRANSACTION_ABORTABLE if it is not; CONCURRENT_TRANSACTIONS if the transaction is ending;
-    /// what [`Ask::Add`] hears of a producer that does not have the id.
+    /// what [`Request::Add`] hears of a producer that does not have the id.
     pub fn verify(
         &self,
         id: &str,
@@ -448,28 +450,28 @@ impl<T> Shard<T> {
 
     /// Returns the committed state of an id.
     pub fn get(&self, id: &str) -> Option<&Transaction> {
-        self.places.get(id)?.known.as_ref()
+        self.ids.get(id)?.known.as_ref()
     }
 
     /// Iterates over all ids and their committed states.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Transaction)> {
-        let places = self.places.iter();
-        places.filter_map(|(id, place)| Some((id.as_str(), place.known.as_ref()?)))
+        let ids = self.ids.iter();
+        ids.filter_map(|(id, entry)| Some((id.as_str(), entry.known.as_ref()?)))
     }
 }
 
 impl<T> Machine for Shard<T> {
     type Token = T;
-    type Answer = Answer;
+    type Response = Response;
     type Event = Event;
 
     fn replay(&mut self, key: &Bytes, value: Option<&Bytes>, _: Now) -> Result<(), WireError> {
         match records::decode(key, value)? {
             Some((id, Some(known))) => {
-                self.places.entry(id).or_default().known = Some(known);
+                self.ids.entry(id).or_default().known = Some(known);
             }
             Some((id, None)) => {
-                self.places.remove(&id);
+                self.ids.remove(&id);
             }
             None => {}
         }
@@ -480,7 +482,7 @@ impl<T> Machine for Shard<T> {
     #[cfg_attr(feature = "mutations", without(OutcomesAreToldOnce => {}))]
     fn loaded(&mut self, now: Now, fx: &mut Effects<T>) {
         for (id, _) in self.settled(|known| known.state.is_prepared()) {
-            self.tell_partitions(&id, now, fx);
+            self.request_markers(&id, now, fx);
         }
     }
 
@@ -491,10 +493,13 @@ impl<T> Machine for Shard<T> {
         now: Now,
         fx: &mut Effects<T>,
     ) {
-        let Some(place) = self.pending.iter().position(|write| write.number == number) else {
+        let Some(index) = self.pending.iter().position(|write| write.number == number) else {
             return;
         };
-        let Pending { changes, then, .. } = self.pending.remove(place).expect("it was found there");
+        let Pending { changes, then, .. } = self
+            .pending
+            .remove(index)
+            .expect("the entry was just found");
         match result {
             Ok(()) => self.follow(&changes, then, now.wall, fx),
             Err(error) => refuse(then, error, fx),
@@ -504,7 +509,7 @@ impl<T> Machine for Shard<T> {
         latest.extend(changes);
         for (id, next) in latest {
             if result.is_ok() {
-                self.places.entry(id.clone()).or_default().known = next;
+                self.ids.entry(id.clone()).or_default().known = next;
             }
             self.settle(&id, result.is_ok(), now, fx);
         }
@@ -514,10 +519,10 @@ impl<T> Machine for Shard<T> {
         for id in std::mem::take(&mut self.unfinished) {
             self.finish(&id, now, fx);
         }
-        self.tell_the_patient(now.monotonic, fx);
+        self.expire_waiters(now.monotonic, fx);
         if self.next_abort <= now.monotonic {
             self.next_abort = now.monotonic + self.settings.abort_interval;
-            self.abort_late(now.wall, fx);
+            self.abort_timed_out(now.wall, fx);
         }
         if self.next_expiry <= now.monotonic {
             self.next_expiry = now.monotonic + self.settings.expiry_interval;
@@ -529,23 +534,23 @@ impl<T> Machine for Shard<T> {
         for write in self.pending {
             refuse(write.then, ErrorCode::NotCoordinator, fx);
         }
-        let waiting = self.places.into_values().flat_map(|place| place.waiting);
+        let waiting = self.ids.into_values().flat_map(|entry| entry.waiting);
         for waiting in waiting {
-            refuse(Then::AskAgain(waiting), ErrorCode::NotCoordinator, fx);
+            refuse(Then::Retry(waiting), ErrorCode::NotCoordinator, fx);
         }
     }
 
     fn len(&self) -> usize {
-        self.places.len()
+        self.ids.len()
     }
 }
 
 fn refuse<T>(then: Then<T>, error: ErrorCode, fx: &mut Effects<T>) {
     let tokens = match then {
-        Then::Answer(tokens, _) | Then::Fence(_, tokens) => tokens,
-        Then::AskAgain(waiting) => waiting.tokens,
+        Then::Response(tokens, _) | Then::Fence(_, tokens) => tokens,
+        Then::Retry(waiting) => waiting.tokens,
         Then::Nothing => Vec::new(),
     };
     let tokens = tokens.into_iter();
-    fx.answers.extend(tokens.map(|token| (token, Err(error))));
+    fx.responses.extend(tokens.map(|token| (token, Err(error))));
 }

@@ -12,8 +12,8 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Monotonic, Now, ProducerEpoch, ProducerId, Timestamp};
 
 use super::{
-    Add, Answer, Ask, Effects, End, Event, Init, Markers, Partitions, Producer, Settings, Shard,
-    State, Transaction, Why,
+    Add, Effects, End, Event, FenceReason, Init, Markers, Partitions, Producer, Request, Response,
+    Settings, Shard, State, Transaction,
 };
 use crate::machine::{Machine, Write};
 
@@ -33,24 +33,24 @@ fn partitions(of: &[(&str, &[i32])]) -> Partitions {
         .collect()
 }
 
-fn init(expected: Option<Producer>) -> Ask {
-    Ask::Init(Init {
+fn init(expected: Option<Producer>) -> Request {
+    Request::Init(Init {
         timeout_ms: 60_000,
         expected,
         fresh: Some(ProducerId(99)),
     })
 }
 
-fn add(producer: Producer, partitions: Partitions) -> Ask {
-    Ask::Add(Add {
+fn add(producer: Producer, partitions: Partitions) -> Request {
+    Request::Add(Add {
         producer,
         partitions,
         version: 2,
     })
 }
 
-fn end(producer: Producer, is_commit: bool, version: i16) -> Ask {
-    Ask::End(End {
+fn end(producer: Producer, is_commit: bool, version: i16) -> Request {
+    Request::End(End {
         producer,
         is_commit,
         version,
@@ -63,7 +63,7 @@ struct World {
     shard: Shard<u32>,
     now: Now,
     log: Vec<(Bytes, Option<Bytes>)>,
-    answers: Vec<(u32, Result<Answer, ErrorCode>)>,
+    responses: Vec<(u32, Result<Response, ErrorCode>)>,
     events: Vec<Event>,
     held: Option<Vec<Write>>,
     next: u32,
@@ -79,7 +79,7 @@ impl World {
             shard: Shard::new(Settings::default(), now),
             now,
             log: Vec::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             events: Vec::new(),
             held: None,
             next: 0,
@@ -97,7 +97,7 @@ impl World {
     fn take(&mut self, fx: Effects<u32>) {
         let mut todo = vec![fx];
         while let Some(fx) = todo.pop() {
-            self.answers.extend(fx.answers);
+            self.responses.extend(fx.responses);
             self.events.extend(fx.events);
             for write in fx.writes {
                 match &mut self.held {
@@ -126,22 +126,23 @@ impl World {
     }
 
     /// Returns the response, if there is one yet.
-    fn ask(&mut self, ask: Ask) -> Option<Result<Answer, ErrorCode>> {
-        let token = self.ask_later(ask);
-        self.answer(token)
+    fn request(&mut self, request: Request) -> Option<Result<Response, ErrorCode>> {
+        let token = self.ask_later(request);
+        self.response(token)
     }
 
-    fn ask_later(&mut self, ask: Ask) -> u32 {
+    fn ask_later(&mut self, request: Request) -> u32 {
         self.next += 1;
         let mut fx = Effects::default();
-        self.shard.ask(ID, ask, self.next, self.now, &mut fx);
+        self.shard
+            .request(ID, request, self.next, self.now, &mut fx);
         self.take(fx);
         self.next
     }
 
-    fn answer(&self, token: u32) -> Option<Result<Answer, ErrorCode>> {
-        let found = self.answers.iter().find(|(to, _)| *to == token);
-        found.map(|(_, answer)| *answer)
+    fn response(&self, token: u32) -> Option<Result<Response, ErrorCode>> {
+        let found = self.responses.iter().find(|(to, _)| *to == token);
+        found.map(|(_, response)| *response)
     }
 
     /// The previous shard receives no further requests.
@@ -180,10 +181,10 @@ impl World {
     }
 
     /// The producers that were fenced.
-    fn fenced(&self) -> Vec<(Producer, Why)> {
+    fn fenced(&self) -> Vec<(Producer, FenceReason)> {
         let events = self.events.iter();
         let fenced = events.filter_map(|event| match event {
-            Event::Fenced(fenced) => Some((fenced.producer, fenced.why)),
+            Event::Fenced(fenced) => Some((fenced.producer, fenced.reason)),
             Event::Decided(_) => None,
         });
         fenced.collect()

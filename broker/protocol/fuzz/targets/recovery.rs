@@ -6,7 +6,7 @@
 
 use kuorum_protocol::record::{BatchBuilder, Codec, batches};
 use kuorum_protocol::{LeaderEpoch, Now, Offset, Timestamp};
-use kuorum_storage::{Dir, DirFile, Known, Log, LogConfig, SimDir};
+use kuorum_storage::{Dir, DirFile, CheckpointedState, Log, LogConfig, SimDir};
 use libfuzzer_sys::fuzz_target;
 
 /// Takes the test's choices from the fuzzer's input.
@@ -27,12 +27,12 @@ fn config(plan: &Plan) -> LogConfig {
     }
 }
 
-fn write(dir: &SimDir, plan: &Plan) -> Known {
-    let (mut log, _) = Log::open(dir.clone(), config(plan), Known::default(), Now::default())
+fn write(dir: &SimDir, plan: &Plan) -> CheckpointedState {
+    let (mut log, _) = Log::open(dir.clone(), config(plan), CheckpointedState::default(), Now::default())
         .expect("an empty directory opens");
-    let mut known = Known {
+    let mut known = CheckpointedState {
         clean: plan.clean,
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     for number in 0..plan.batches {
         let builder = (0..=plan.records).fold(BatchBuilder::new(Codec::None), |batch, record| {
@@ -124,7 +124,7 @@ fuzz_target!(|data: &[u8]| {
 
     dir.kill();
     let recovery_point = Offset(known.recovery_point.0.min(end.0));
-    let known = Known {
+    let known = CheckpointedState {
         recovery_point,
         clean: false,
         ..known

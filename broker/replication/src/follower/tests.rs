@@ -65,7 +65,7 @@ fn reconcile(follower: &mut Follower, own: &mut History, leader: &History) -> us
                 let cut = follower.on_epoch_end(&ticket, leader.end_of(epoch), &own.view(), |e| {
                     before.end_of(e)
                 });
-                let Cut::To(to) = cut else {
+                let Truncation::To(to) = cut else {
                     panic!("an answer about epochs always cuts: {cut:?}")
                 };
                 own.cut(to);
@@ -241,7 +241,7 @@ fn a_divergence_in_a_fetch_sends_back_to_truncating() {
     assert_eq!(answer, (LeaderEpoch(2), Offset(25)));
     let before = own.clone();
     let cut = follower.on_diverging(&ticket, answer, &own.view(), |epoch| before.end_of(epoch));
-    assert_eq!(cut, Cut::To(Offset(20)));
+    assert_eq!(cut, Truncation::To(Offset(20)));
     own.cut(Offset(20));
     assert!(follower.is_truncating());
     reconcile(&mut follower, &mut own, &leader);
@@ -259,7 +259,7 @@ fn a_log_of_which_nothing_is_left_begins_anew_after_an_unclean_election() {
             50,
             Some(7),
             (3, 70),
-            Cut::Restart(Offset(0)),
+            Truncation::Restart(Offset(0)),
         ),
         (
             &[(5, 50)],
@@ -267,19 +267,40 @@ fn a_log_of_which_nothing_is_left_begins_anew_after_an_unclean_election() {
             50,
             Some(7),
             (3, 70),
-            Cut::Restart(Offset(0)),
+            Truncation::Restart(Offset(0)),
         ),
-        (&[(5, 50)], 60, 50, Some(5), (3, 70), Cut::To(Offset(50))),
-        (&[(5, 50)], 60, 50, None, (3, 70), Cut::To(Offset(50))),
+        (
+            &[(5, 50)],
+            60,
+            50,
+            Some(5),
+            (3, 70),
+            Truncation::To(Offset(50)),
+        ),
+        (
+            &[(5, 50)],
+            60,
+            50,
+            None,
+            (3, 70),
+            Truncation::To(Offset(50)),
+        ),
         (
             &[(3, 50), (5, 55)],
             60,
             50,
             Some(7),
             (3, 70),
-            Cut::To(Offset(55)),
+            Truncation::To(Offset(55)),
         ),
-        (&[(5, 0)], 60, 0, Some(7), (3, 70), Cut::To(Offset(0))),
+        (
+            &[(5, 0)],
+            60,
+            0,
+            Some(7),
+            (3, 70),
+            Truncation::To(Offset(0)),
+        ),
     ];
     for (row, (epochs, end, log_start, unclean, answer, expected)) in rows.into_iter().enumerate() {
         let own = History::new(epochs, end);
@@ -316,7 +337,7 @@ fn a_log_that_begins_beyond_its_leaders_end_begins_anew() {
     let cut = follower.on_epoch_end(&ticket, answer, &view, |epoch| own.end_of(epoch));
     assert_eq!(
         cut,
-        Cut::Restart(Offset(0)),
+        Truncation::Restart(Offset(0)),
         "what the leader has before 20 is not here either"
     );
     assert!(!follower.is_truncating());
@@ -326,17 +347,24 @@ fn a_log_that_begins_beyond_its_leaders_end_begins_anew() {
 fn an_empty_log_that_was_begun_for_another_leader_begins_at_the_beginning() {
     /// The log's epochs, end and start; the last unclean epoch; whether the replica is counted on;
     /// the expected truncation.
-    type Row = (&'static [(i32, i64)], i64, i64, Option<i32>, bool, Cut);
+    type Row = (
+        &'static [(i32, i64)],
+        i64,
+        i64,
+        Option<i32>,
+        bool,
+        Truncation,
+    );
     let rows: [Row; 6] = [
-        (&[], 50, 50, Some(2), false, Cut::Restart(Offset(0))),
+        (&[], 50, 50, Some(2), false, Truncation::Restart(Offset(0))),
         // It was complete under this history.
-        (&[], 50, 50, Some(2), true, Cut::None),
+        (&[], 50, 50, Some(2), true, Truncation::None),
         // Without an unclean election, the log start offset can be trusted.
-        (&[], 50, 50, None, false, Cut::None),
+        (&[], 50, 50, None, false, Truncation::None),
         // The log has epochs to compare with the leader's.
-        (&[(1, 50)], 50, 50, Some(2), false, Cut::None),
-        (&[(1, 50)], 60, 50, Some(2), false, Cut::None),
-        (&[], 0, 0, Some(2), false, Cut::None),
+        (&[(1, 50)], 50, 50, Some(2), false, Truncation::None),
+        (&[(1, 50)], 60, 50, Some(2), false, Truncation::None),
+        (&[], 0, 0, Some(2), false, Truncation::None),
     ];
     for (row, (epochs, end, log_start, unclean, counted_on, expected)) in
         rows.into_iter().enumerate()
@@ -347,7 +375,11 @@ fn an_empty_log_that_was_begun_for_another_leader_begins_at_the_beginning() {
         };
         let mut follower =
             Follower::new(LEADER, LeaderEpoch(2), 0).after_unclean(unclean.map(LeaderEpoch));
-        assert_eq!(follower.at_first(&view, counted_on), expected, "row {row}");
+        assert_eq!(
+            follower.initial_truncation(&view, counted_on),
+            expected,
+            "row {row}"
+        );
     }
 }
 
@@ -359,11 +391,16 @@ fn out_of_range_rows() {
         (
             "the leader begins after this log ends",
             Some(50),
-            Cut::Restart(Offset(50)),
+            Truncation::Restart(Offset(50)),
             false,
         ),
-        ("the leader is the shorter one", Some(5), Cut::None, true),
-        ("the answer does not tell", None, Cut::None, true),
+        (
+            "the leader is the shorter one",
+            Some(5),
+            Truncation::None,
+            true,
+        ),
+        ("the answer does not tell", None, Truncation::None, true),
     ] {
         let mut follower = Follower::new(LEADER, LeaderEpoch(1), 0);
         follower.on_fetched();

@@ -33,23 +33,23 @@ fn assignment(isr: &[i32], partition_epoch: i32) -> Assignment {
         elr: BTreeSet::new(),
         recovering: false,
         last_unclean_epoch: None,
-        standing: [(1, 101), (2, 102), (3, 103)]
+        registrations: [(1, 101), (2, 102), (3, 103)]
             .into_iter()
             .map(|(id, epoch)| {
-                let standing = Standing {
+                let registrations = Registration {
                     broker_epoch: BrokerEpoch(epoch),
                     may_join: true,
                 };
-                (BrokerId(id), standing)
+                (BrokerId(id), registrations)
             })
             .collect(),
     }
 }
 
-fn terms(min_isr: usize) -> Terms {
-    Terms {
+fn settings(min_isr: usize) -> ReplicationSettings {
+    ReplicationSettings {
         min_insync_replicas: min_isr,
-        ..Terms::default()
+        ..ReplicationSettings::default()
     }
 }
 
@@ -65,7 +65,7 @@ fn leader(isr: &[i32], min_isr: usize) -> Leader {
     Leader::new(
         ME,
         &assignment(isr, 1),
-        terms(min_isr),
+        settings(min_isr),
         ends(10, 10),
         Offset(8),
         1,
@@ -178,11 +178,11 @@ fn high_watermark_rows() {
     ];
     for row in rows {
         let mut leader = leader(row.isr, row.min_isr);
-        let terms = Terms {
+        let settings = ReplicationSettings {
             durability: row.durability,
-            ..terms(row.min_isr)
+            ..settings(row.min_isr)
         };
-        let _ = leader.set_terms(terms, at(0));
+        let _ = leader.set_settings(settings, at(0));
         let _ = leader.on_log(ends(row.ends.0, row.ends.1), at(1));
         for (broker, from) in row.fetches {
             let _ = fetch(&mut leader, BrokerId(*broker), *from, 1);
@@ -202,10 +202,10 @@ fn who_may_join_rows() {
         story: &'static str,
         from: i64,
         broker_epoch: i64,
-        standing: Option<Standing>,
+        registrations: Option<Registration>,
         proposed: bool,
     }
-    let good = Standing {
+    let good = Registration {
         broker_epoch: BrokerEpoch(103),
         may_join: true,
     };
@@ -213,7 +213,7 @@ fn who_may_join_rows() {
         story: "at the start of the epoch, the right incarnation",
         from: 10,
         broker_epoch: 103,
-        standing: Some(good),
+        registrations: Some(good),
         proposed: true,
     };
     let rows = [
@@ -232,7 +232,7 @@ fn who_may_join_rows() {
         },
         Row {
             story: "fenced or shutting down (KIP-841)",
-            standing: Some(Standing {
+            registrations: Some(Registration {
                 may_join: false,
                 ..good
             }),
@@ -252,16 +252,16 @@ fn who_may_join_rows() {
         },
         Row {
             story: "not registered",
-            standing: None,
+            registrations: None,
             proposed: false,
             ..whole
         },
     ];
     for row in rows {
         let mut leader = leader(&[1, 2], 1);
-        match row.standing {
-            Some(standing) => leader.standing.insert(F3, standing),
-            None => leader.standing.remove(&F3),
+        match row.registrations {
+            Some(registrations) => leader.registrations.insert(F3, registrations),
+            None => leader.registrations.remove(&F3),
         };
         let fetch = FollowerFetch {
             broker: F3,
@@ -443,9 +443,9 @@ fn a_new_incarnation_is_not_what_the_old_one_was() {
     let _ = leader.on_log(ends(20, 20), at(1));
     let _ = fetch(&mut leader, F2, 20, 1);
     let mut news = assignment(&[1], 2);
-    news.standing.insert(
+    news.registrations.insert(
         F2,
-        Standing {
+        Registration {
             broker_epoch: BrokerEpoch(202),
             may_join: true,
         },
@@ -566,7 +566,7 @@ proptest! {
 
 #[test]
 fn the_lag_is_the_configured_one() {
-    assert_eq!(Terms::default().replica_lag_time_max, LAG);
+    assert_eq!(ReplicationSettings::default().replica_lag_time_max, LAG);
 }
 
 /// Added replicas are tracked from their first fetch, and removed ones count until they have left.
@@ -589,11 +589,11 @@ fn the_replica_set_changes_under_a_leader_that_stays() {
     let mut moving = assignment(&[1, 2, 3], 8);
     moving.replicas = vec![ME, F4, F2, F3];
     moving.removing = brokers(&[2, 3]);
-    let standing = Standing {
+    let registrations = Registration {
         broker_epoch: BrokerEpoch(104),
         may_join: true,
     };
-    moving.standing.insert(F4, standing);
+    moving.registrations.insert(F4, registrations);
     let _ = leader.on_metadata(&moving, at(2));
     assert_eq!(leader.min_isr(), 2);
     let behind = fetch(&mut leader, F4, 0, 2);
@@ -664,8 +664,8 @@ fn the_high_watermark_waits_while_somebody_else_may_lead() {
     );
     assert_eq!(leader.completion(Offset(20)), None);
     // The new minimum arrives and is reverted. Only the second update makes replica 2 ineligible.
-    let _ = leader.set_terms(terms(2), at(42));
-    let _ = leader.set_terms(terms(1), at(43));
+    let _ = leader.set_settings(settings(2), at(42));
+    let _ = leader.set_settings(settings(1), at(43));
     assert_eq!(leader.high_watermark(), Offset(10));
     let step = leader.on_metadata(&assignment(&[1], 3), at(44));
     assert!(step.high_watermark_advanced);
@@ -680,7 +680,17 @@ fn recovered_is_said_before_anybody_joins() {
         recovering: true,
         ..assignment(&[1], 1)
     };
-    let fresh = || Leader::new(ME, &recovering, terms(1), ends(10, 10), Offset(8), 1, at(0));
+    let fresh = || {
+        Leader::new(
+            ME,
+            &recovering,
+            settings(1),
+            ends(10, 10),
+            Offset(8),
+            1,
+            at(0),
+        )
+    };
     let is_declaration = |proposal: &IsrProposal| {
         proposal.new_isr == [(ME, BrokerEpoch(101))]
             && proposal.leader_recovery_state == LeaderRecoveryState::Recovered

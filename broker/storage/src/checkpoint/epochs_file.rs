@@ -22,10 +22,10 @@ const EVERYTHING: Offset = Offset(i64::MAX);
 pub(crate) struct EpochsFile {
     known: LeaderEpochs,
     /// The file is accurate for offsets below this.
-    true_below: Offset,
+    accurate_below: Offset,
     /// The recovery point that the log was opened with. A damaged log may end below it, and
     /// recovery would then trust the file for records appended since.
-    believed_below: Offset,
+    trusted_below: Offset,
 }
 
 impl EpochsFile {
@@ -33,8 +33,8 @@ impl EpochsFile {
     pub(crate) fn new(known: LeaderEpochs, is_written: bool, recovery_point: Offset) -> Self {
         Self {
             known,
-            true_below: if is_written { EVERYTHING } else { Offset::ZERO },
-            believed_below: recovery_point,
+            accurate_below: if is_written { EVERYTHING } else { Offset::ZERO },
+            trusted_below: recovery_point,
         }
     }
 
@@ -45,14 +45,14 @@ impl EpochsFile {
     /// Records that `epoch` starts at `start`.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) {
         if self.known.assign(epoch, start) {
-            self.true_below = self.true_below.min(start);
+            self.accurate_below = self.accurate_below.min(start);
         }
     }
 
     /// Removes the epochs that start at or after `end`.
     pub(crate) fn truncate_from_end(&mut self, end: Offset) {
         if self.known.truncate_from_end(end) {
-            self.true_below = self.true_below.min(end);
+            self.accurate_below = self.accurate_below.min(end);
         }
     }
 
@@ -68,9 +68,9 @@ impl EpochsFile {
 
     /// Writes the file if it is out of date below `end`, so that the recovery point can move there.
     pub(crate) fn write_below<D: Dir>(&mut self, dir: &D, end: Offset) -> io::Result<()> {
-        if self.true_below < end {
+        if self.accurate_below < end {
             write_atomically(dir, EPOCHS, self.known.to_text().as_bytes())?;
-            self.true_below = EVERYTHING;
+            self.accurate_below = EVERYTHING;
         }
         Ok(())
     }
@@ -78,6 +78,6 @@ impl EpochsFile {
     /// Handles a flush up to `end`. Writes the file if it is out of date for flushed offsets below
     /// the old recovery point, since recovery would trust it there.
     pub(crate) fn flushed<D: Dir>(&mut self, dir: &D, end: Offset) -> io::Result<()> {
-        self.write_below(dir, end.min(self.believed_below))
+        self.write_below(dir, end.min(self.trusted_below))
     }
 }

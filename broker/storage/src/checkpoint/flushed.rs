@@ -15,29 +15,37 @@ pub(crate) struct Flushed {
     /// The offset below which all records are durable.
     pub(crate) end: Offset,
     /// The highest offset that a checkpoint may claim is flushed.
-    told: Offset,
+    checkpoint_limit: Offset,
     /// The truncation floor. Nothing at or above it counts as flushed, regardless of checkpoints.
     floor: Option<Offset>,
 }
 
 impl Flushed {
     /// Creates the state of a log that is durable up to `end`, with checkpoints that claim up to
-    /// `told`.
-    pub(crate) fn new(end: Offset, told: Offset, floor: Option<Offset>) -> Self {
-        let told = told.max(end);
-        Self { end, told, floor }
+    /// `checkpoint_limit`.
+    pub(crate) fn new(end: Offset, checkpoint_limit: Offset, floor: Option<Offset>) -> Self {
+        let checkpoint_limit = checkpoint_limit.max(end);
+        Self {
+            end,
+            checkpoint_limit,
+            floor,
+        }
     }
 
     /// Sets the flushed end, which may move in either direction.
     pub(crate) fn set(&mut self, end: Offset) {
         self.end = end;
-        self.told = self.told.max(end);
+        self.checkpoint_limit = self.checkpoint_limit.max(end);
     }
 
     /// Durably lowers the truncation floor to `end` if a checkpoint may claim that later offsets
     /// are flushed.
     pub(crate) fn lower_floor<D: Dir>(&mut self, dir: &D, end: Offset) -> io::Result<()> {
-        if end < self.floor.map_or(self.told, |floor| floor.min(self.told)) {
+        if end
+            < self.floor.map_or(self.checkpoint_limit, |floor| {
+                floor.min(self.checkpoint_limit)
+            })
+        {
             FLOOR.write(dir, end)?;
             self.floor = Some(end);
         }
@@ -46,7 +54,7 @@ impl Flushed {
 
     /// Records that the checkpoints are up to date, and removes the truncation floor.
     pub(crate) fn checkpointed<D: Dir>(&mut self, dir: &D) -> io::Result<()> {
-        self.told = self.end;
+        self.checkpoint_limit = self.end;
         match self.floor.take() {
             Some(_) => FLOOR.remove(dir),
             None => Ok(()),

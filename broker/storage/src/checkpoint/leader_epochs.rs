@@ -171,7 +171,7 @@ impl LeaderEpochs {
 
 /// Returns the epoch in `possible` that differs from `epoch` in a single bit, if there is exactly
 /// one.
-pub(crate) fn before_a_flip(
+pub(crate) fn epoch_before_bit_flip(
     epoch: LeaderEpoch,
     possible: RangeInclusive<LeaderEpoch>,
 ) -> Option<LeaderEpoch> {

@@ -10,7 +10,7 @@ use std::ops::Range;
 use kuorum_protocol::Offset;
 
 /// The most offset ranges in [`Survivors`], which uses one bit for each.
-const STRETCHES_MOST: i64 = 1 << 25;
+const MAX_RANGES: i64 = 1 << 25;
 /// The size of one entry, including the hash table's control byte.
 const ENTRY_BYTES: usize = size_of::<(Hashed, Offset)>() + 1;
 
@@ -25,15 +25,15 @@ impl Hash for Hashed {
 
 /// An identity hasher for values that are already hashes.
 #[derive(Debug, Default)]
-struct Ready(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for Ready {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
 
     fn write(&mut self, _: &[u8]) {
-        unreachable!("only a hash is hashed");
+        unreachable!("only a u64 hash is written");
     }
 
     fn write_u64(&mut self, hash: u64) {
@@ -44,23 +44,23 @@ impl Hasher for Ready {
 #[derive(Debug)]
 pub(super) struct Keys {
     hashers: [RandomState; 2],
-    last: HashMap<Hashed, Offset, BuildHasherDefault<Ready>>,
-    most: usize,
+    last: HashMap<Hashed, Offset, BuildHasherDefault<IdentityHasher>>,
+    max_keys: usize,
 }
 
 impl Keys {
     /// Creates a map with capacity for `wanted` keys, or as many as fit into `bytes`.
     pub(super) fn new(bytes: usize, wanted: usize) -> Self {
         // The table has a power-of-two bucket count and a load factor of 7/8.
-        let places = (bytes / ENTRY_BYTES).max(16);
-        let most = (1 << places.ilog2()) / 8 * 7;
+        let slots = (bytes / ENTRY_BYTES).max(16);
+        let max_keys = (1 << slots.ilog2()) / 8 * 7;
         Self {
             hashers: [RandomState::new(), RandomState::new()],
             last: HashMap::with_capacity_and_hasher(
-                wanted.min(most),
+                wanted.min(max_keys),
                 BuildHasherDefault::default(),
             ),
-            most,
+            max_keys,
         }
     }
 
@@ -72,7 +72,7 @@ impl Keys {
     /// Records `offset` as the latest for `key`. Returns `false` if the key is new and the map is
     /// full.
     pub(super) fn note(&mut self, key: Hashed, offset: Offset) -> bool {
-        if self.last.len() >= self.most && !self.last.contains_key(&key) {
+        if self.last.len() >= self.max_keys && !self.last.contains_key(&key) {
             return false;
         }
         self.last.insert(key, offset);
@@ -88,16 +88,16 @@ impl Keys {
     /// have been recorded.
     pub(super) fn survivors(&self, noted: Range<Offset>) -> Survivors {
         let offsets = noted.end.0 - noted.start.0;
-        let width = offsets / STRETCHES_MOST + 1;
-        let mut stretches = vec![0; (offsets / width / 64 + 1) as usize];
+        let width = offsets / MAX_RANGES + 1;
+        let mut ranges = vec![0; (offsets / width / 64 + 1) as usize];
         for offset in self.last.values().filter(|last| noted.contains(last)) {
             let stretch = (offset.0 - noted.start.0) / width;
-            stretches[(stretch / 64) as usize] |= 1 << (stretch % 64);
+            ranges[(stretch / 64) as usize] |= 1 << (stretch % 64);
         }
         Survivors {
             noted,
             width,
-            stretches,
+            ranges,
         }
     }
 }
@@ -108,7 +108,7 @@ pub(super) struct Survivors {
     noted: Range<Offset>,
     width: i64,
     /// One bit per range.
-    stretches: Vec<u64>,
+    ranges: Vec<u64>,
 }
 
 impl Survivors {
@@ -127,7 +127,7 @@ impl Survivors {
     }
 
     fn holds(&self, stretch: i64) -> bool {
-        self.stretches[(stretch / 64) as usize] & (1 << (stretch % 64)) != 0
+        self.ranges[(stretch / 64) as usize] & (1 << (stretch % 64)) != 0
     }
 }
 
@@ -140,7 +140,7 @@ mod tests {
         let mut keys = Keys::new(0, 2);
         keys.note(keys.hashed(b"a"), Offset(110));
         keys.note(keys.hashed(b"a"), Offset(150));
-        for end in [200, 10 * STRETCHES_MOST] {
+        for end in [200, 10 * MAX_RANGES] {
             let survivors = keys.survivors(Offset(100)..Offset(end));
             for (first, last, none) in [
                 (100, 130, true),
@@ -167,8 +167,8 @@ mod tests {
             (200, 163, Some(false)),
             (200, 164, Some(true)),
             (200, 200, None),
-            (100 + STRETCHES_MOST, 164, None),
-            (100 + STRETCHES_MOST, 165, None),
+            (100 + MAX_RANGES, 164, None),
+            (100 + MAX_RANGES, 165, None),
         ] {
             let survivors = keys.survivors(Offset(100)..Offset(end));
             let said = survivors.is_last(Offset(offset));

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use kuorum_protocol::record::{
     BatchMut, BatchView, Codec, EndMarker, RawRecord, RecordError, Retained, batches, filler,
-    for_each_record, is_filler, retain, without_records,
+    for_each_record, retain, without_records,
 };
 use kuorum_protocol::{LeaderEpoch, Offset, Timestamp};
 use thiserror::Error;
@@ -30,8 +30,8 @@ use crate::segment::scan::{Scan, Step};
 use crate::segment::{CLEANED, INDEX, LOG, Segment, SegmentError, TIME_INDEX, file_name};
 pub use horizon::HorizonScan;
 use keys::{Keys, Survivors};
-pub use plan::Dirt;
-use transactions::Fates;
+pub use plan::DirtyBytes;
+use transactions::TransactionOutcomes;
 
 /// The number of bytes buffered before each write.
 const RUN_BYTES: usize = 1024 * 1024;
@@ -66,7 +66,7 @@ pub struct Compaction<D: Dir> {
     pub(crate) config: LogConfig,
     pub(crate) history: u64,
     pub(crate) epochs: LeaderEpochs,
-    pub(crate) fates: Fates,
+    pub(crate) outcomes: TransactionOutcomes,
     /// The aborted transaction indexes that cover the sources.
     pub(crate) aborted: Vec<IndexExtent<D::File>>,
     pub(crate) sources: VecDeque<Source<D>>,
@@ -80,7 +80,7 @@ pub struct Compaction<D: Dir> {
     /// Whether the sources are only the compacted segments with expired tombstones, rather than a
     /// prefix of the log.
     pub(crate) is_expiry_only: bool,
-    pub(crate) tombstones_may_go: bool,
+    pub(crate) may_remove_tombstones: bool,
 }
 
 /// A compaction round whose key map is built, ready to rewrite segments.
@@ -103,7 +103,7 @@ pub struct Compacted<D: Dir> {
     /// The base offsets of the sources.
     pub(crate) bases: Vec<Offset>,
     /// The offsets of the transaction markers that were removed.
-    pub(crate) gone_markers: Vec<Offset>,
+    pub(crate) removed_markers: Vec<Offset>,
     pub(crate) history: u64,
 }
 
@@ -117,7 +117,7 @@ impl<D: Dir> Compaction<D> {
     /// Returns whether the topic's settings call for compaction now.
     #[must_use]
     pub fn is_due(&self) -> bool {
-        self.is_due || (self.has_expired && self.tombstones_may_go)
+        self.is_due || (self.has_expired && self.may_remove_tombstones)
     }
 
     /// Keeps all tombstones, however old. An offline replica may still have the records that they
@@ -125,7 +125,7 @@ impl<D: Dir> Compaction<D> {
     #[must_use]
     pub fn with_all_tombstones(self) -> Self {
         Self {
-            tombstones_may_go: false,
+            may_remove_tombstones: false,
             ..self
         }
     }
@@ -140,7 +140,7 @@ impl<D: Dir> Compaction<D> {
         memory: usize,
         mut pace: impl FnMut(u64) -> io::Result<()>,
     ) -> Result<Rewriting<D>, CompactionError> {
-        self.learn_fates()?;
+        self.load_outcomes()?;
         let end = self.sources.back().map_or(self.cleaned, |last| last.next);
         let records = usize::try_from(end.0 - self.cleaned.0).unwrap_or(0);
         let mut keys = Keys::new(memory, records);
@@ -157,7 +157,7 @@ impl<D: Dir> Compaction<D> {
                     Step::Batch(batch) => batch,
                 };
                 pace(batch.size() as u64)?;
-                let counts = !batch.is_control() && !self.fates.is_aborted(&batch);
+                let counts = !batch.is_control() && !self.outcomes.is_aborted(&batch);
                 if batch.next_offset() > self.cleaned && counts {
                     let looked = for_each_record(&batch, |offset, record| {
                         found.extend(record.key.map(|key| (keys.hashed(key), offset)));
@@ -172,7 +172,7 @@ impl<D: Dir> Compaction<D> {
                 let this = self.gap_of(&batch);
                 let whole = whole.get_or_insert(this);
                 whole.next = this.next;
-                is_plain &= whole.epoch == this.epoch && self.may_go_unread(&batch);
+                is_plain &= whole.epoch == this.epoch && self.can_drop_unread(&batch);
             }
             plain.extend(whole.filter(|_| is_plain).map(|gap| (source.base, gap)));
         }
@@ -199,18 +199,18 @@ impl<D: Dir> Compaction<D> {
     }
 
     /// Returns whether a batch can be dropped entirely once all its records are superseded.
-    fn may_go_unread(&self, header: &BatchView<'_>) -> bool {
-        !header.is_control() && !self.fates.is_last_of_its_producer(header)
+    fn can_drop_unread(&self, header: &BatchView<'_>) -> bool {
+        !header.is_control() && !self.outcomes.is_last_of_its_producer(header)
     }
 
-    fn learn_fates(&mut self) -> Result<(), CompactionError> {
+    fn load_outcomes(&mut self) -> Result<(), CompactionError> {
         let (first, last) = (self.sources.front(), self.sources.back());
         let Some((first, last)) = first.zip(last) else {
             return Ok(());
         };
         let files = self.aborted.iter().map(|it| (&*it.file, it.count));
         match aborted_between(files, first.base, last.next) {
-            Ok(aborted) => self.fates.learn(&aborted),
+            Ok(aborted) => self.outcomes.learn(&aborted),
             Err(SegmentError::Corrupt(offset)) => return Err(CompactionError::Damaged(offset)),
             Err(SegmentError::Io(error)) => return Err(error.into()),
         }
@@ -282,7 +282,7 @@ impl<D: Dir> Rewriting<D> {
             segment,
             run: Vec::new(),
             gap: None,
-            gone_markers: Vec::new(),
+            removed_markers: Vec::new(),
             written: first.written,
             config,
         };
@@ -301,7 +301,7 @@ impl<D: Dir> Rewriting<D> {
         Ok(Compacted {
             segment: output.segment,
             bases,
-            gone_markers: output.gone_markers,
+            removed_markers: output.removed_markers,
             history,
         })
     }
@@ -341,42 +341,45 @@ impl<D: Dir> Rewriting<D> {
             pace(batch.size() as u64)?;
             let gap @ Gap { epoch, .. } = self.round.gap_of(&batch);
             let stays = match batch.is_control() {
-                true => self.what_stays_of_marker(&batch)?,
-                false => self.what_stays(&batch)?,
+                true => self.retained_part_of_marker(&batch)?,
+                false => self.retained_part(&batch)?,
             };
             match stays {
                 Retained::Unchanged => output.push(batch.as_bytes(), epoch)?,
                 Retained::Rewritten(bytes) => output.push(&bytes, epoch)?,
-                Retained::Nothing if self.round.fates.is_last_of_its_producer(&batch) => {
+                Retained::Nothing if self.round.outcomes.is_last_of_its_producer(&batch) => {
                     output.push(&without_records(&batch), epoch)?;
                 }
                 Retained::Nothing => {
                     if batch.is_control() {
-                        output.gone_markers.push(gap.base);
+                        output.removed_markers.push(gap.base);
                     }
                     output.skip(gap);
                     continue;
                 }
             }
-            self.round.fates.stays(&batch);
+            self.round.outcomes.stays(&batch);
         }
     }
 
     /// Returns whether the header alone shows that the whole batch can be dropped.
     fn is_overwritten(&self, header: &BatchView<'_>) -> bool {
         let (first, last) = (header.base_offset(), header.last_offset());
-        self.survivors.none_within(first, last) && self.round.may_go_unread(header)
+        self.survivors.none_within(first, last) && self.round.can_drop_unread(header)
     }
 
     /// Decides whether to keep a marker. Once none of its transaction's records remain, it expires
     /// like a tombstone.
-    fn what_stays_of_marker(&mut self, batch: &BatchView<'_>) -> Result<Retained, CompactionError> {
-        let is_needed = self.round.fates.is_needed(batch) || batch.base_offset() >= self.until;
+    fn retained_part_of_marker(
+        &mut self,
+        batch: &BatchView<'_>,
+    ) -> Result<Retained, CompactionError> {
+        let is_needed = self.round.outcomes.is_needed(batch) || batch.base_offset() >= self.until;
         // Records of its transaction may lie in a segment that an expiry round does not read.
         if is_needed || self.round.is_expiry_only || EndMarker::of(batch).is_none() {
             return Ok(Retained::Unchanged);
         }
-        if self.is_over(batch) {
+        if self.is_past_horizon(batch) {
             return Ok(Retained::Nothing);
         }
         retain(batch, self.horizon(), |_, _| true).map_err(|error| damage(batch, error))
@@ -389,27 +392,27 @@ impl<D: Dir> Rewriting<D> {
     }
 
     /// Returns whether a batch's delete horizon has passed and its tombstones may be removed.
-    fn is_over(&self, batch: &BatchView<'_>) -> bool {
-        let has_horizon = self.round.tombstones_may_go && batch.has_delete_horizon();
+    fn is_past_horizon(&self, batch: &BatchView<'_>) -> bool {
+        let has_horizon = self.round.may_remove_tombstones && batch.has_delete_horizon();
         has_horizon && self.round.now >= batch.base_timestamp()
     }
 
-    fn what_stays(&self, batch: &BatchView<'_>) -> Result<Retained, CompactionError> {
+    fn retained_part(&self, batch: &BatchView<'_>) -> Result<Retained, CompactionError> {
         let is_opaque = matches!(batch.compression(), Codec::Unknown(_));
-        let is_aborted = self.round.fates.is_aborted(batch);
+        let is_aborted = self.round.outcomes.is_aborted(batch);
         if batch.base_offset() >= self.until || (is_opaque && !is_aborted) {
             return Ok(Retained::Unchanged);
         }
         if is_aborted {
             return Ok(Retained::Nothing);
         }
-        let is_over = self.is_over(batch);
+        let is_past_horizon = self.is_past_horizon(batch);
         let stays = |offset: Offset, record: &RawRecord<'_>| {
             // Like Kafka, drop records without a key, since nothing could ever replace them.
             record.key.is_some_and(|key| {
                 let by_key = || self.keys.last(key).is_none_or(|last| offset >= last);
                 let is_last = self.survivors.is_last(offset).unwrap_or_else(by_key);
-                is_last && !(is_over && record.value.is_none())
+                is_last && !(is_past_horizon && record.value.is_none())
             })
         };
         retain(batch, self.horizon(), stays).map_err(|error| damage(batch, error))
@@ -429,7 +432,7 @@ struct Output<D: Dir> {
     /// Batches that are not written yet.
     run: Vec<u8>,
     gap: Option<Gap>,
-    gone_markers: Vec<Offset>,
+    removed_markers: Vec<Offset>,
     written: Timestamp,
     config: LogConfig,
 }

@@ -21,16 +21,16 @@ pub(crate) struct Candidate {
 
 /// The dirty (not yet compacted) part of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Dirt {
+pub struct DirtyBytes {
     pub bytes: u64,
     /// The total size of the segments that can be compacted now, clean or dirty.
-    pub of: u64,
+    pub total: u64,
 }
 
-impl Dirt {
+impl DirtyBytes {
     /// Returns the ratio, from 0 to 1, that is compared with `min.cleanable.dirty.ratio`.
     pub fn ratio(self) -> f64 {
-        match self.of {
+        match self.total {
             0 => 0.0,
             of => self.bytes as f64 / of as f64,
         }
@@ -43,11 +43,11 @@ pub(crate) struct Plan {
     /// The number of segments, counted from the oldest.
     pub(crate) count: usize,
     /// The dirty bytes in those segments. With none, there is nothing new to compact.
-    pub(crate) dirt: Dirt,
+    pub(crate) dirty_bytes: DirtyBytes,
     /// Whether the dirty ratio or `max.compaction.lag.ms` calls for compaction.
     pub(crate) is_due: bool,
     /// Whether a dirty segment has expired tombstones, which a follower can copy from its leader.
-    pub(crate) has_expired_dirt: bool,
+    pub(crate) has_expired_dirty: bool,
 }
 
 /// Plans the compaction of a log that is clean up to `cleaned` and may be compacted up to `until`.
@@ -68,23 +68,23 @@ pub(crate) fn plan(
     let ready = sealed
         .iter()
         .take_while(|segment| segment.end <= until && !(is_dirty(segment) && is_young(segment)));
-    let (mut count, mut dirt, mut oldest) = (0, Dirt::default(), None);
-    let mut has_expired_dirt = false;
+    let (mut count, mut dirty_bytes, mut oldest) = (0, DirtyBytes::default(), None);
+    let mut has_expired_dirty = false;
     for segment in ready {
         count += 1;
-        dirt.of += segment.size;
+        dirty_bytes.total += segment.size;
         if is_dirty(segment) {
-            dirt.bytes += segment.size;
+            dirty_bytes.bytes += segment.size;
             oldest = oldest.into_iter().chain(segment.first).min();
-            has_expired_dirt |= segment.has_expired;
+            has_expired_dirty |= segment.has_expired;
         }
     }
     let is_overdue = oldest.is_some_and(|at| now.millis_since(at) > config.max_compaction_lag_ms);
     Plan {
         count,
-        dirt,
-        has_expired_dirt,
-        is_due: is_overdue || dirt.ratio() * 1e6 > f64::from(config.min_dirty_ppm),
+        dirty_bytes,
+        has_expired_dirty,
+        is_due: is_overdue || dirty_bytes.ratio() * 1e6 > f64::from(config.min_dirty_ppm),
     }
 }
 
@@ -166,7 +166,12 @@ mod tests {
         for (name, config, cleaned, until, expected) in rows {
             let now = Timestamp(5_000);
             let plan = plan(&segments, config, Offset(cleaned), Offset(until), now);
-            let found = (plan.count, plan.dirt.bytes, plan.dirt.of, plan.is_due);
+            let found = (
+                plan.count,
+                plan.dirty_bytes.bytes,
+                plan.dirty_bytes.total,
+                plan.is_due,
+            );
             assert_eq!(found, expected, "{name}");
         }
     }

@@ -13,7 +13,7 @@ use kuorum_protocol::{Monotonic, Now, ProducerEpoch, ProducerId, Sequence};
 
 use super::*;
 use crate::disk::sim_dir::SimDir;
-use crate::log::{Known, Log};
+use crate::log::{CheckpointedState, Log};
 use crate::recovery::Recovery;
 
 /// How long tombstones are retained.
@@ -33,7 +33,7 @@ fn at(millis: i64) -> Now {
     }
 }
 
-fn open(dir: &SimDir, known: Known) -> (Log<SimDir>, Recovery) {
+fn open(dir: &SimDir, known: CheckpointedState) -> (Log<SimDir>, Recovery) {
     let config = LogConfig {
         segment_bytes: 1_500,
         index_interval_bytes: 200,
@@ -155,7 +155,7 @@ fn rewrite(log: &mut Log<SimDir>, mut rewriting: Rewriting<SimDir>) -> bool {
 #[test]
 fn the_last_record_of_each_key_stays_where_it_was() {
     let dir = SimDir::new(1);
-    let (mut log, _) = open(&dir, Known::default());
+    let (mut log, _) = open(&dir, CheckpointedState::default());
     for round in 0..50 {
         let batch = [(Some(1), Some(round)), (Some(round % 20), Some(1))];
         append(&mut log, &batch, None, 1);
@@ -201,7 +201,7 @@ fn the_last_record_of_each_key_stays_where_it_was() {
 #[test]
 fn a_read_that_was_planned_before_is_planned_again() {
     let dir = SimDir::new(1);
-    let (mut log, _) = open(&dir, Known::default());
+    let (mut log, _) = open(&dir, CheckpointedState::default());
     fill(&mut log, 1, 60);
     let end = log.end_offset();
     let plan = log.plan_read(Offset(3), end, 9_999, true).expect("a plan");
@@ -217,7 +217,7 @@ fn a_read_that_was_planned_before_is_planned_again() {
 #[test]
 fn what_a_producer_wrote_last_is_still_known() {
     let dir = SimDir::new(1);
-    let (mut log, _) = open(&dir, Known::default());
+    let (mut log, _) = open(&dir, CheckpointedState::default());
     for sequence in 0..3 {
         append(&mut log, &[(Some(1), Some(1))], Some((9, sequence)), 1);
     }
@@ -229,7 +229,7 @@ fn what_a_producer_wrote_last_is_still_known() {
             dir.subdirectory("t-0").remove(&entry.name).expect("a file");
         }
     }
-    let (log, _) = open(&dir, Known::default());
+    let (log, _) = open(&dir, CheckpointedState::default());
     let producer = log.producers().get(ProducerId(9)).expect("it is known");
     assert_eq!(producer.last_sequence(), Some(Sequence(2)));
 }
@@ -237,7 +237,7 @@ fn what_a_producer_wrote_last_is_still_known() {
 #[test]
 fn keys_that_do_not_fit_wait_for_the_next_round() {
     let dir = SimDir::new(1);
-    let (mut log, _) = open(&dir, Known::default());
+    let (mut log, _) = open(&dir, CheckpointedState::default());
     for round in 0..4 {
         for key in 0..30 {
             append(&mut log, &[(Some(key), Some(round))], None, 1);
@@ -260,16 +260,16 @@ fn keys_that_do_not_fit_wait_for_the_next_round() {
 fn what_comes_after_an_unclean_cut_is_new_again_also_after_a_restart() {
     for restarts in [false, true] {
         let dir = SimDir::new(1);
-        let (mut log, _) = open(&dir, Known::default());
+        let (mut log, _) = open(&dir, CheckpointedState::default());
         append(&mut log, &[(Some(7), Some(1))], None, 1);
         fill(&mut log, 1, 60);
         assert!(compact(&mut log, 1));
         let end = log.end_offset();
-        let known = Known {
+        let known = CheckpointedState {
             recovery_point: end,
             high_watermark: end,
             cleaned: log.cleaned(),
-            ..Known::default()
+            ..CheckpointedState::default()
         };
         // An uncleanly elected leader had only this prefix, and then appended other records.
         assert!(log.cleaned() > Offset(40));

@@ -13,19 +13,19 @@ use crate::producer_state::ProducerStates;
 use crate::producer_state::transactions::EndedTransaction;
 
 /// A producer's current epoch, and the last offset that it wrote in that epoch.
-type Known = (ProducerEpoch, Option<Offset>);
+type LastWrite = (ProducerEpoch, Option<Offset>);
 
 #[derive(Debug)]
-pub(crate) struct Fates {
-    producers: HashMap<ProducerId, Known>,
+pub(crate) struct TransactionOutcomes {
+    producers: HashMap<ProducerId, LastWrite>,
     /// The first offset and marker offset of each producer's aborted transactions, in ascending
     /// order.
     aborted: HashMap<ProducerId, Vec<(Offset, Offset)>>,
     /// The producers whose current transaction has had a batch retained in this round.
-    leaving: HashSet<ProducerId>,
+    retained: HashSet<ProducerId>,
 }
 
-impl Fates {
+impl TransactionOutcomes {
     pub(crate) fn new(producers: &ProducerStates) -> Self {
         let known = producers.iter().map(|(id, producer)| {
             let last = producer.batches.back().map(|batch| batch.last_offset);
@@ -34,7 +34,7 @@ impl Fates {
         Self {
             producers: known.collect(),
             aborted: HashMap::new(),
-            leaving: HashSet::new(),
+            retained: HashSet::new(),
         }
     }
 
@@ -67,7 +67,7 @@ impl Fates {
     /// Records that some of `batch` is retained.
     pub(super) fn stays(&mut self, batch: &BatchView<'_>) {
         if batch.is_transactional() && !batch.is_control() {
-            self.leaving.insert(batch.producer_id());
+            self.retained.insert(batch.producer_id());
         }
     }
 
@@ -76,6 +76,6 @@ impl Fates {
     pub(super) fn is_needed(&mut self, marker: &BatchView<'_>) -> bool {
         let id = marker.producer_id();
         let tells_epoch = self.producers.get(&id) == Some(&(marker.producer_epoch(), None));
-        self.leaving.remove(&id) || tells_epoch
+        self.retained.remove(&id) || tells_epoch
     }
 }

@@ -1,7 +1,7 @@
 //! A type-erased directory, chosen at startup: the real disk in production, or a simulated one.
 //!
 //! Each call is forwarded exactly once. The cost per system call is one dynamic dispatch, plus
-//! tracking the operation in [`Pulse`].
+//! tracking the operation in [`DiskActivity`].
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -12,21 +12,21 @@ use std::sync::Arc;
 
 use kuorum_protocol::Timestamp;
 
-use crate::disk::activity::Pulse;
+use crate::disk::activity::DiskActivity;
 use crate::disk::dir::{Dir, DirFile, Entry};
 
-/// A type-erased directory. It shares its disk's `Pulse` with its subdirectories.
+/// A type-erased directory. It shares its disk's `DiskActivity` with its subdirectories.
 #[derive(Clone, Debug)]
 pub struct AnyDir {
     inner: Arc<dyn Directory>,
-    pulse: Arc<Pulse>,
+    activity: Arc<DiskActivity>,
 }
 
 /// A type-erased open file.
 #[derive(Debug)]
 pub struct AnyFile {
     inner: Box<dyn DirFile>,
-    pulse: Arc<Pulse>,
+    activity: Arc<DiskActivity>,
 }
 
 /// A type-erased lock.
@@ -136,19 +136,19 @@ impl AnyDir {
     pub fn new(dir: impl Dir) -> Self {
         Self {
             inner: Arc::new(dir),
-            pulse: Arc::default(),
+            activity: Arc::default(),
         }
     }
 
     /// Returns the tracker of in-flight operations in this directory and its subdirectories.
-    pub fn pulse(&self) -> &Arc<Pulse> {
-        &self.pulse
+    pub fn activity(&self) -> &Arc<DiskActivity> {
+        &self.activity
     }
 
     fn opened(&self, inner: Box<dyn DirFile>) -> AnyFile {
         AnyFile {
             inner,
-            pulse: Arc::clone(&self.pulse),
+            activity: Arc::clone(&self.activity),
         }
     }
 
@@ -177,34 +177,34 @@ impl Dir for AnyDir {
     fn subdirectory(&self, name: &str) -> Self {
         Self {
             inner: self.inner.subdirectory(name),
-            pulse: Arc::clone(&self.pulse),
+            activity: Arc::clone(&self.activity),
         }
     }
 
     fn create(&self) -> io::Result<bool> {
-        self.pulse.during(|| self.inner.create())
+        self.activity.track(|| self.inner.create())
     }
 
     fn exists(&self) -> io::Result<bool> {
-        self.pulse.during(|| self.inner.exists())
+        self.activity.track(|| self.inner.exists())
     }
 
     fn list(&self) -> io::Result<Vec<Entry>> {
-        self.pulse.during(|| self.inner.list())
+        self.activity.track(|| self.inner.list())
     }
 
     fn open(&self, name: &str) -> io::Result<AnyFile> {
-        let opened = self.pulse.during(|| self.inner.open(name))?;
+        let opened = self.activity.track(|| self.inner.open(name))?;
         Ok(self.opened(opened))
     }
 
     fn create_file(&self, name: &str) -> io::Result<AnyFile> {
-        let opened = self.pulse.during(|| self.inner.create_file(name))?;
+        let opened = self.activity.track(|| self.inner.create_file(name))?;
         Ok(self.opened(opened))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.pulse.during(|| self.inner.remove(name))
+        self.activity.track(|| self.inner.remove(name))
     }
 
     fn remove_all(&self, name: &str) -> io::Result<()> {
@@ -213,27 +213,27 @@ impl Dir for AnyDir {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.pulse.during(|| self.inner.rename(from, to))
+        self.activity.track(|| self.inner.rename(from, to))
     }
 
     fn link(&self, name: &str, to: &Self, as_name: &str) -> io::Result<()> {
-        self.pulse.during(|| self.inner.link(name, to, as_name))
+        self.activity.track(|| self.inner.link(name, to, as_name))
     }
 
     fn sync(&self) -> io::Result<()> {
-        sync_once(|| self.pulse.during_sync(|| self.inner.sync()))
+        sync_once(|| self.activity.track_sync(|| self.inner.sync()))
     }
 
     fn sync_parent(&self) -> io::Result<()> {
-        sync_once(|| self.pulse.during_sync(|| self.inner.sync_parent()))
+        sync_once(|| self.activity.track_sync(|| self.inner.sync_parent()))
     }
 
     fn lock(&self, name: &str) -> io::Result<Option<AnyLock>> {
         self.inner.lock(name)
     }
 
-    fn hangs(&self) -> bool {
-        self.pulse.hangs()
+    fn is_hung(&self) -> bool {
+        self.activity.is_hung()
     }
 
     fn boot_id(&self) -> io::Result<String> {
@@ -247,15 +247,15 @@ impl DirFile for AnyFile {
     }
 
     fn send_at(&self, to: BorrowedFd<'_>, len: usize, at: u64) -> io::Result<usize> {
-        self.pulse.during(|| self.inner.send_at(to, len, at))
+        self.activity.track(|| self.inner.send_at(to, len, at))
     }
 
     fn retire(&self) {
-        self.pulse.during(|| self.inner.retire());
+        self.activity.track(|| self.inner.retire());
     }
 
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
-        self.pulse.during(|| self.inner.read_at(buf, at))
+        self.activity.track(|| self.inner.read_at(buf, at))
     }
 
     fn read_at_once(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
@@ -263,43 +263,43 @@ impl DirFile for AnyFile {
     }
 
     fn read_uncached_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
-        self.pulse.during(|| self.inner.read_uncached_at(buf, at))
+        self.activity.track(|| self.inner.read_uncached_at(buf, at))
     }
 
     fn evict(&self) {
-        self.pulse.during(|| self.inner.evict());
+        self.activity.track(|| self.inner.evict());
     }
 
     fn write_at(&self, buf: &[u8], at: u64) -> io::Result<()> {
-        self.pulse.during(|| self.inner.write_at(buf, at))
+        self.activity.track(|| self.inner.write_at(buf, at))
     }
 
     fn write_hint_at(&self, buf: &[u8], at: u64) -> io::Result<()> {
-        self.pulse.during(|| self.inner.write_hint_at(buf, at))
+        self.activity.track(|| self.inner.write_hint_at(buf, at))
     }
 
     fn len(&self) -> io::Result<u64> {
-        self.pulse.during(|| self.inner.len())
+        self.activity.track(|| self.inner.len())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.pulse.during(|| self.inner.set_len(len))
+        self.activity.track(|| self.inner.set_len(len))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        sync_once(|| self.pulse.during_sync(|| self.inner.sync_data()))
+        sync_once(|| self.activity.track_sync(|| self.inner.sync_data()))
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        self.pulse.during(|| self.inner.allocate(len))
+        self.activity.track(|| self.inner.allocate(len))
     }
 
     fn modified(&self) -> io::Result<Option<Timestamp>> {
-        self.pulse.during(|| self.inner.modified())
+        self.activity.track(|| self.inner.modified())
     }
 
     fn read_up_to(&self, wanted: usize, at: u64) -> io::Result<Vec<u8>> {
-        self.pulse.during(|| self.inner.read_up_to(wanted, at))
+        self.activity.track(|| self.inner.read_up_to(wanted, at))
     }
 
     fn read_up_to_at_once(&self, wanted: usize, at: u64) -> io::Result<Vec<u8>> {

@@ -128,8 +128,8 @@ impl Fault {
     /// Parses one line. Returns `None` if it is malformed.
     #[must_use]
     pub fn parse(line: &str) -> Option<Self> {
-        let mut words = line.split_whitespace();
-        let (operation, path, effect) = (words.next()?, words.next()?, words.next()?);
+        let mut reason = line.split_whitespace();
+        let (operation, path, effect) = (reason.next()?, reason.next()?, reason.next()?);
         let effect = match effect {
             "eio" => Effect::InputOutput,
             "enospc" => Effect::NoSpace,
@@ -139,7 +139,7 @@ impl Fault {
             )),
         };
         let known =
-            matches!(operation, "read" | "write" | "sync" | "any") && words.next().is_none();
+            matches!(operation, "read" | "write" | "sync" | "any") && reason.next().is_none();
         known.then(|| Self {
             operation: operation.to_owned(),
             path: path.to_owned(),
@@ -155,7 +155,7 @@ impl Fault {
 
 /// One process's chaos directory, with its journal and injected faults.
 #[derive(Debug)]
-struct Laboratory {
+struct ChaosState {
     home: PathBuf,
     journal: Mutex<Journal>,
     /// Files and directories whose last sync failed.
@@ -169,7 +169,7 @@ struct Journal {
     kept: u64,
 }
 
-impl Laboratory {
+impl ChaosState {
     /// Opens or creates the chaos directory `home`, dropping journal entries that are already
     /// durable.
     fn open(home: &Path) -> io::Result<Self> {
@@ -206,7 +206,7 @@ impl Laboratory {
         })
     }
 
-    fn ordered(&self, operation: &str, path: &Path) -> Option<Effect> {
+    fn configured_faults(&self, operation: &str, path: &Path) -> Option<Effect> {
         let text = fs::read_to_string(self.home.join(FAULTS)).ok()?;
         let mut faults = text.lines().filter_map(Fault::parse);
         let hit = faults.find(|fault| fault.hits(operation, path));
@@ -214,12 +214,12 @@ impl Laboratory {
     }
 
     fn is_disturbed(&self, operation: &str, path: &Path) -> bool {
-        self.ordered(operation, path).is_some()
+        self.configured_faults(operation, path).is_some()
     }
 
     /// Applies the fault, if any, that the `faults` file specifies for an operation.
     fn fault(&self, operation: &str, path: &Path) -> io::Result<Option<Effect>> {
-        match self.ordered(operation, path) {
+        match self.configured_faults(operation, path) {
             Some(Effect::InputOutput) => Err(io::Error::from_raw_os_error(5)),
             Some(Effect::NoSpace) => Err(io::Error::new(
                 io::ErrorKind::StorageFull,
@@ -242,7 +242,7 @@ impl Laboratory {
     ) -> io::Result<R> {
         let mut journal = self.journal.lock();
         let line = line(&mut journal)?;
-        journal.tell(&line)?;
+        journal.append_line(&line)?;
         make()
     }
 
@@ -280,12 +280,14 @@ impl Laboratory {
         }
         let lines = self.journal.lock().lines;
         sync()?;
-        self.journal.lock().tell(&Line::Synced { node, lines })
+        self.journal
+            .lock()
+            .append_line(&Line::Synced { node, lines })
     }
 }
 
 impl Journal {
-    fn tell(&mut self, line: &Line) -> io::Result<()> {
+    fn append_line(&mut self, line: &Line) -> io::Result<()> {
         let mut text = serde_json::to_vec(line)?;
         text.push(b'\n');
         self.file.write_all(&text)?;
@@ -347,7 +349,7 @@ fn remove(path: &Path) -> io::Result<()> {
 #[derive(Clone, Debug)]
 pub struct ChaosDir {
     real: RealDir,
-    laboratory: Option<Arc<Laboratory>>,
+    chaos: Option<Arc<ChaosState>>,
 }
 
 impl ChaosDir {
@@ -357,16 +359,16 @@ impl ChaosDir {
     /// If the chaos directory cannot be opened, since a test without the journal would prove
     /// nothing.
     pub fn new(path: impl Into<PathBuf>) -> Self {
-        static MINE: OnceLock<Option<Arc<Laboratory>>> = OnceLock::new();
-        let laboratory = MINE.get_or_init(|| {
+        static STATE: OnceLock<Option<Arc<ChaosState>>> = OnceLock::new();
+        let chaos = STATE.get_or_init(|| {
             let home = PathBuf::from(std::env::var_os(CHAOS_DIR)?);
-            Some(Arc::new(Laboratory::open(&home).expect(
+            Some(Arc::new(ChaosState::open(&home).expect(
                 "the directory that KUORUM_CHAOS_DIR names can be written",
             )))
         });
         Self {
             real: RealDir::new(path),
-            laboratory: laboratory.clone(),
+            chaos: chaos.clone(),
         }
     }
 
@@ -378,7 +380,7 @@ impl ChaosDir {
     pub fn watched(path: impl Into<PathBuf>, home: &Path) -> io::Result<Self> {
         Ok(Self {
             real: RealDir::new(path),
-            laboratory: Some(Arc::new(Laboratory::open(home)?)),
+            chaos: Some(Arc::new(ChaosState::open(home)?)),
         })
     }
 
@@ -397,7 +399,7 @@ impl ChaosDir {
             node: fs::metadata(&path)?.ino(),
             path,
             real,
-            laboratory: self.laboratory.clone(),
+            chaos: self.chaos.clone(),
         })
     }
 }
@@ -413,12 +415,12 @@ impl Dir for ChaosDir {
     fn subdirectory(&self, name: &str) -> Self {
         Self {
             real: self.real.subdirectory(name),
-            laboratory: self.laboratory.clone(),
+            chaos: self.chaos.clone(),
         }
     }
 
     fn create(&self) -> io::Result<bool> {
-        let Some(laboratory) = &self.laboratory else {
+        let Some(chaos) = &self.chaos else {
             return self.real.create();
         };
         let missing: Vec<&Path> = self
@@ -427,7 +429,7 @@ impl Dir for ChaosDir {
             .take_while(|path| !path.as_os_str().is_empty() && !path.is_dir())
             .collect();
         for path in missing.iter().rev() {
-            laboratory.change(
+            chaos.change(
                 |_| {
                     let parent = path
                         .parent()
@@ -457,8 +459,8 @@ impl Dir for ChaosDir {
 
     fn create_file(&self, name: &str) -> io::Result<ChaosFile> {
         let path = self.as_path().join(name);
-        if let Some(laboratory) = &self.laboratory {
-            laboratory.fault("write", &path)?;
+        if let Some(chaos) = &self.chaos {
+            chaos.fault("write", &path)?;
             // Emptying an existing file changes its contents, not its directory entry.
             match self.open(name) {
                 Ok(file) => {
@@ -470,7 +472,7 @@ impl Dir for ChaosDir {
             }
             let dir = self.node()?;
             let name_of_line = name.to_owned();
-            let real = laboratory.change(
+            let real = chaos.change(
                 |_| {
                     Ok(Line::Created {
                         dir,
@@ -485,7 +487,7 @@ impl Dir for ChaosDir {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let Some(laboratory) = &self.laboratory else {
+        let Some(chaos) = &self.chaos else {
             return self.real.remove(name);
         };
         let path = self.as_path().join(name);
@@ -493,9 +495,9 @@ impl Dir for ChaosDir {
             return self.real.remove(name);
         }
         let dir = self.node()?;
-        laboratory.change(
+        chaos.change(
             |journal| {
-                let kept = laboratory.keep(journal, &path)?;
+                let kept = chaos.keep(journal, &path)?;
                 Ok(Line::Removed {
                     dir,
                     name: name.to_owned(),
@@ -507,34 +509,34 @@ impl Dir for ChaosDir {
     }
 
     fn remove_all(&self, name: &str) -> io::Result<()> {
-        let Some(laboratory) = &self.laboratory else {
+        let Some(chaos) = &self.chaos else {
             return self.real.remove_all(name);
         };
         let dir = self.node()?;
         let path = self.as_path().join(name);
-        let mut journal = laboratory.journal.lock();
+        let mut journal = chaos.journal.lock();
         let kept = journal.next_name();
-        journal.tell(&Line::Removed {
+        journal.append_line(&Line::Removed {
             dir,
             name: name.to_owned(),
             kept: kept.clone(),
         })?;
         // Directories cannot be hard-linked, so move it instead.
-        fs::rename(path, laboratory.home.join(REMOVED).join(kept))
+        fs::rename(path, chaos.home.join(REMOVED).join(kept))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let Some(laboratory) = &self.laboratory else {
+        let Some(chaos) = &self.chaos else {
             return self.real.rename(from, to);
         };
         let source = self.as_path().join(from);
         let node = fs::metadata(&source)?.ino();
         let target = self.as_path().join(to);
         let dir = self.node()?;
-        laboratory.change(
+        chaos.change(
             |journal| {
                 let replaced = match target.is_file() {
-                    true => Some(laboratory.keep(journal, &target)?),
+                    true => Some(chaos.keep(journal, &target)?),
                     false => None,
                 };
                 Ok(Line::Renamed {
@@ -550,11 +552,11 @@ impl Dir for ChaosDir {
     }
 
     fn link(&self, name: &str, to: &Self, as_name: &str) -> io::Result<()> {
-        let Some(laboratory) = &self.laboratory else {
+        let Some(chaos) = &self.chaos else {
             return self.real.link(name, &to.real, as_name);
         };
         let dir = to.node()?;
-        laboratory.change(
+        chaos.change(
             |_| {
                 Ok(Line::Created {
                     dir,
@@ -566,14 +568,14 @@ impl Dir for ChaosDir {
     }
 
     fn sync(&self) -> io::Result<()> {
-        let Some(laboratory) = &self.laboratory else {
+        let Some(chaos) = &self.chaos else {
             return self.real.sync();
         };
-        laboratory.synced(self.as_path(), self.node()?, || self.real.sync())
+        chaos.synced(self.as_path(), self.node()?, || self.real.sync())
     }
 
     fn sync_parent(&self) -> io::Result<()> {
-        let Some(laboratory) = &self.laboratory else {
+        let Some(chaos) = &self.chaos else {
             return self.real.sync_parent();
         };
         let Some(parent) = self.as_path().parent() else {
@@ -584,7 +586,7 @@ impl Dir for ChaosDir {
             false => parent,
         };
         let node = fs::metadata(parent)?.ino();
-        laboratory.synced(parent, node, || self.real.sync_parent())
+        chaos.synced(parent, node, || self.real.sync_parent())
     }
 
     fn lock(&self, name: &str) -> io::Result<Option<RealLock>> {
@@ -593,9 +595,9 @@ impl Dir for ChaosDir {
 
     fn boot_id(&self) -> io::Result<String> {
         let other = self
-            .laboratory
+            .chaos
             .as_ref()
-            .and_then(|laboratory| fs::read_to_string(laboratory.home.join(BOOT_ID)).ok());
+            .and_then(|chaos| fs::read_to_string(chaos.home.join(BOOT_ID)).ok());
         match other {
             Some(id) => Ok(id.trim().to_owned()),
             None => self.real.boot_id(),
@@ -610,7 +612,7 @@ pub struct ChaosFile {
     node: u64,
     /// The path at which it was opened, for matching `faults`.
     path: PathBuf,
-    laboratory: Option<Arc<Laboratory>>,
+    chaos: Option<Arc<ChaosState>>,
 }
 
 impl ChaosFile {
@@ -618,7 +620,7 @@ impl ChaosFile {
     /// none.
     fn save(
         &self,
-        laboratory: &Laboratory,
+        chaos: &ChaosState,
         journal: &mut Journal,
         at: u64,
         len: u64,
@@ -627,7 +629,7 @@ impl ChaosFile {
         let read = self.real.read_full_at(&mut bytes, at)?;
         match read {
             0 => Ok(None),
-            _ => laboratory.save(journal, &bytes[..read]).map(Some),
+            _ => chaos.save(journal, &bytes[..read]).map(Some),
         }
     }
 }
@@ -646,16 +648,16 @@ impl DirFile for ChaosFile {
     }
 
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
-        if let Some(laboratory) = &self.laboratory {
-            laboratory.fault("read", &self.path)?;
+        if let Some(chaos) = &self.chaos {
+            chaos.fault("read", &self.path)?;
         }
         self.real.read_at(buf, at)
     }
 
     /// While a read fault is active, behaves as if nothing were in the page cache.
     fn read_at_once(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
-        match &self.laboratory {
-            Some(laboratory) if laboratory.is_disturbed("read", &self.path) => {
+        match &self.chaos {
+            Some(chaos) if chaos.is_disturbed("read", &self.path) => {
                 Err(io::ErrorKind::WouldBlock.into())
             }
             _ => self.real.read_at_once(buf, at),
@@ -663,15 +665,15 @@ impl DirFile for ChaosFile {
     }
 
     fn write_at(&self, buf: &[u8], at: u64) -> io::Result<()> {
-        let Some(laboratory) = &self.laboratory else {
+        let Some(chaos) = &self.chaos else {
             return self.real.write_at(buf, at);
         };
-        let short = laboratory.fault("write", &self.path)? == Some(Effect::Short);
+        let short = chaos.fault("write", &self.path)? == Some(Effect::Short);
         let bytes = match short {
             true => &buf[..buf.len() / 2],
             false => buf,
         };
-        laboratory.change(
+        chaos.change(
             |journal| {
                 let before = self.real.len()?;
                 Ok(Line::Written {
@@ -680,7 +682,7 @@ impl DirFile for ChaosFile {
                     len: bytes.len() as u64,
                     before,
                     saved: match at < before {
-                        true => self.save(laboratory, journal, at, bytes.len() as u64)?,
+                        true => self.save(chaos, journal, at, bytes.len() as u64)?,
                         false => None,
                     },
                 })
@@ -698,20 +700,18 @@ impl DirFile for ChaosFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        let Some(laboratory) = &self.laboratory else {
+        let Some(chaos) = &self.chaos else {
             return self.real.set_len(len);
         };
-        laboratory.fault("write", &self.path)?;
-        laboratory.change(
+        chaos.fault("write", &self.path)?;
+        chaos.change(
             |journal| {
                 let before = self.real.len()?;
                 let cut = before.saturating_sub(len);
                 Ok(Line::Resized {
                     node: self.node,
                     before,
-                    saved: self
-                        .save(laboratory, journal, len, cut)?
-                        .map(|name| (len, name)),
+                    saved: self.save(chaos, journal, len, cut)?.map(|name| (len, name)),
                 })
             },
             || self.real.set_len(len),
@@ -719,15 +719,15 @@ impl DirFile for ChaosFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let Some(laboratory) = &self.laboratory else {
+        let Some(chaos) = &self.chaos else {
             return self.real.sync_data();
         };
-        laboratory.synced(&self.path, self.node, || self.real.sync_data())
+        chaos.synced(&self.path, self.node, || self.real.sync_data())
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        if let Some(laboratory) = &self.laboratory {
-            laboratory.fault("write", &self.path)?;
+        if let Some(chaos) = &self.chaos {
+            chaos.fault("write", &self.path)?;
         }
         self.real.allocate(len)
     }
@@ -872,10 +872,10 @@ fn undo(
         Line::Removed {
             dir,
             name,
-            kept: place,
+            kept: backup,
         } => match directory(root, *dir)? {
-            Some(dir) if !dir.join(name).exists() && kept(place).exists() => {
-                fs::rename(kept(place), dir.join(name))
+            Some(dir) if !dir.join(name).exists() && kept(backup).exists() => {
+                fs::rename(kept(backup), dir.join(name))
             }
             _ => Ok(()),
         },
@@ -892,8 +892,8 @@ fn undo(
             let moved = fs::metadata(dir.join(to)).is_ok_and(|there| there.ino() == *node);
             if moved {
                 fs::rename(dir.join(to), dir.join(from))?;
-                if let Some(place) = replaced {
-                    fs::rename(kept(place), dir.join(to))?;
+                if let Some(backup) = replaced {
+                    fs::rename(kept(backup), dir.join(to))?;
                 }
             }
             Ok(())
@@ -910,8 +910,8 @@ fn undo(
             let mut written = vec![0; *len as usize];
             let got = file.read_at(&mut written, *at).unwrap_or(0);
             written.truncate(got);
-            if let Some(place) = saved {
-                file.write_all_at(&fs::read(kept(place))?, *at)?;
+            if let Some(backup) = saved {
+                file.write_all_at(&fs::read(kept(backup))?, *at)?;
             }
             if after > *before {
                 file.set_len(*before)?;
@@ -934,8 +934,8 @@ fn undo(
         Line::Resized { before, saved, .. } => {
             let Some(file) = file else { return Ok(()) };
             file.set_len(*before)?;
-            if let Some((at, place)) = saved {
-                file.write_all_at(&fs::read(kept(place))?, *at)?;
+            if let Some((at, backup)) = saved {
+                file.write_all_at(&fs::read(kept(backup))?, *at)?;
             }
             Ok(())
         }

@@ -23,10 +23,10 @@ use crate::disk::open_files::{CachedFile, OpenFiles};
 
 /// Preallocation stops when less than 1/16 of the disk is free, because reserving that space could
 /// make other logs' writes fail.
-const LEFT_TO_DATA: u64 = 16;
+const MIN_FREE_DIVISOR: u64 = 16;
 
 /// The chunk size for non-blocking reads from the page cache.
-const AT_ONCE: usize = 128 * 1024;
+const NONBLOCKING_CHUNK: usize = 128 * 1024;
 
 /// `RWF_DONTCACHE`, from Linux 6.14 on.
 const DONTCACHE: ReadWriteFlags = ReadWriteFlags::from_bits_retain(0x80);
@@ -81,7 +81,7 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
     /// Takes the exclusive lock called `name`. Returns `None` if it is already held.
     fn lock(&self, name: &str) -> io::Result<Option<Self::Lock>>;
     /// Returns whether a watchdog considers the disk hung.
-    fn hangs(&self) -> bool {
+    fn is_hung(&self) -> bool {
         false
     }
     /// Returns the kernel's boot id. The page cache survives for as long as this is unchanged.
@@ -180,7 +180,7 @@ pub trait DirFile: Send + Sync + Debug + 'static {
             let begin = bytes.len();
             // Zero one chunk at a time, so that it is still in the CPU cache when the read
             // overwrites it.
-            bytes.resize(wanted.min(begin + AT_ONCE), 0);
+            bytes.resize(wanted.min(begin + NONBLOCKING_CHUNK), 0);
             let read = match self.read_at_once(&mut bytes[begin..], at + begin as u64) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => None,
                 read => Some(read?),
@@ -224,7 +224,9 @@ impl RealDir {
     }
 
     fn sync_names(&self, path: &Path) -> io::Result<()> {
-        self.files.patiently(|| File::open(path))?.sync_all()
+        self.files
+            .retry_on_shortage(|| File::open(path))?
+            .sync_all()
     }
 }
 
@@ -257,7 +259,7 @@ impl Dir for RealDir {
 
     fn list(&self) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
-        for entry in self.files.patiently(|| fs::read_dir(&self.path))? {
+        for entry in self.files.retry_on_shortage(|| fs::read_dir(&self.path))? {
             let entry = entry?;
             // Kuorum never creates names that are not UTF-8.
             if let Ok(name) = entry.file_name().into_string() {
@@ -291,7 +293,7 @@ impl Dir for RealDir {
 
     fn remove_all(&self, name: &str) -> io::Result<()> {
         let path = self.path.join(name);
-        self.files.patiently(|| fs::remove_dir_all(&path))
+        self.files.retry_on_shortage(|| fs::remove_dir_all(&path))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -319,7 +321,7 @@ impl Dir for RealDir {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
         // Bypass the descriptor cache, because closing the file would release the lock.
-        let file = self.files.patiently(|| options.open(&path))?;
+        let file = self.files.retry_on_shortage(|| options.open(&path))?;
         match file.try_lock() {
             Ok(()) => Ok(Some(RealLock { _file: file })),
             Err(fs::TryLockError::WouldBlock) => Ok(None),
@@ -329,7 +331,7 @@ impl Dir for RealDir {
 
     fn boot_id(&self) -> io::Result<String> {
         let read = || fs::read_to_string("/proc/sys/kernel/random/boot_id");
-        Ok(self.files.patiently(read)?.trim().to_owned())
+        Ok(self.files.retry_on_shortage(read)?.trim().to_owned())
     }
 }
 
@@ -423,7 +425,7 @@ impl DirFile for RealFile {
     fn allocate(&self, len: u64) -> io::Result<()> {
         self.file.with(|file| {
             let space = fstatvfs(file)?;
-            if space.f_bavail < space.f_blocks / LEFT_TO_DATA {
+            if space.f_bavail < space.f_blocks / MIN_FREE_DIVISOR {
                 return Err(Errno::NOSPC.into());
             }
             Ok(fallocate(file, FallocateFlags::KEEP_SIZE, 0, len)?)

@@ -13,7 +13,7 @@ use kuorum_protocol::Offset;
 use crate::disk::dir::DirFile;
 
 /// The smallest range worth sending without a copy.
-pub(crate) const LEAST_RANGE: u64 = 32 * 1024;
+pub(crate) const MIN_RANGE_BYTES: u64 = 32 * 1024;
 
 /// Whole batches in a segment's file.
 #[derive(Clone, Debug)]
@@ -60,7 +60,7 @@ mod tests {
 
     use super::*;
     use crate::disk::dir::RealDir;
-    use crate::{Known, Log, LogConfig};
+    use crate::{CheckpointedState, Log, LogConfig};
 
     fn now() -> Now {
         Now {
@@ -70,9 +70,14 @@ mod tests {
     }
 
     fn open(dir: &RealDir) -> Log<RealDir> {
-        Log::open(dir.clone(), LogConfig::default(), Known::default(), now())
-            .unwrap()
-            .0
+        Log::open(
+            dir.clone(),
+            LogConfig::default(),
+            CheckpointedState::default(),
+            now(),
+        )
+        .unwrap()
+        .0
     }
 
     /// Four batches of one record and about 10 KB each.

@@ -37,8 +37,8 @@ impl DirHealth {
     /// Takes the directory offline permanently, unless the failure is transient. Only the first
     /// failure is kept and logged as an error.
     pub fn fail(&self, failure: &StorageFailure) {
-        if failure.is_passing() {
-            tracing::warn!(target: LOGGER, %failure, "something failed that a disk has no part in");
+        if failure.is_transient() {
+            tracing::warn!(target: LOGGER, %failure, "a transient I/O error occurred; the log directory stays online");
             return;
         }
         let mut known = self.failure.lock();

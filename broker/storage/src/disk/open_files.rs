@@ -21,13 +21,13 @@ use crate::disk::reclaim;
 use crate::error::{Removed, is_removed, is_shortage};
 
 /// Log files may use a quarter of the process's descriptor limit. Connections get half of it.
-const SHARE: u64 = 4;
+const LIMIT_DIVISOR: u64 = 4;
 /// [`OpenFiles::close_unused`] closes files that have been idle for this many sweeps.
 const UNUSED_ROUNDS: u8 = 12;
 /// The most files that one sweep syncs in order to close them, since each sync can be slow.
 const SYNCS_PER_ROUND: usize = 256;
 /// The number of files to close when the system runs out of descriptors.
-const MADE_ROOM: usize = 16;
+const EVICTION_BATCH: usize = 16;
 /// The delay between attempts to get a descriptor when the cache has nothing to close. `PAUSES`
 /// limits the attempts.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -44,9 +44,9 @@ pub struct OpenFiles {
 /// pass.
 #[derive(Debug, Default)]
 struct Ring {
-    places: Vec<Option<Arc<Shared>>>,
+    slots: Vec<Option<Arc<Shared>>>,
     free: Vec<usize>,
-    hand: usize,
+    cursor: usize,
 }
 
 /// The state of a file that its handle shares with the cache.
@@ -68,7 +68,7 @@ struct Shared {
 
 #[derive(Debug)]
 enum State {
-    Open { file: File, place: usize },
+    Open { file: File, slot: usize },
     Closed(Option<Identity>),
 }
 
@@ -99,10 +99,10 @@ impl OpenFiles {
 
     /// Returns the process-wide cache, sized from `RLIMIT_NOFILE` on first use.
     pub fn of_process() -> &'static Arc<Self> {
-        static OURS: OnceLock<Arc<OpenFiles>> = OnceLock::new();
-        OURS.get_or_init(|| {
+        static GLOBAL: OnceLock<Arc<OpenFiles>> = OnceLock::new();
+        GLOBAL.get_or_init(|| {
             let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-            Self::new(usize::try_from(descriptors / SHARE).unwrap_or(usize::MAX))
+            Self::new(usize::try_from(descriptors / LIMIT_DIVISOR).unwrap_or(usize::MAX))
         })
     }
 
@@ -121,8 +121,8 @@ impl OpenFiles {
     pub fn close_unused(&self) {
         let unsynced = {
             let mut ring = self.ring.lock();
-            let all = ring.places.len();
-            ring.go_round(all, usize::MAX, UNUSED_ROUNDS)
+            let all = ring.slots.len();
+            ring.sweep(all, usize::MAX, UNUSED_ROUNDS)
         };
         for file in unsynced.unsynced.iter().take(SYNCS_PER_ROUND) {
             self.sync_and_close(file);
@@ -135,8 +135,8 @@ impl OpenFiles {
         path: PathBuf,
         options: &OpenOptions,
     ) -> io::Result<CachedFile> {
-        self.make_room();
-        let file = self.patiently(|| open_without_atime(&path, options))?;
+        self.evict_idle();
+        let file = self.retry_on_shortage(|| open_without_atime(&path, options))?;
         let shared = Arc::new(Shared {
             path,
             state: RwLock::new(State::Closed(None)),
@@ -146,15 +146,15 @@ impl OpenFiles {
             lost: AtomicI32::new(0),
             retired: OnceLock::new(),
         });
-        let place = self.ring.lock().enter(&shared);
-        *shared.state.write() = State::Open { file, place };
+        let slot = self.ring.lock().insert(&shared);
+        *shared.state.write() = State::Open { file, slot };
         Ok(CachedFile {
             shared,
             files: Arc::clone(self),
         })
     }
 
-    fn make_room(&self) {
+    fn evict_idle(&self) {
         let found = {
             let mut ring = self.ring.lock();
             let excess = (ring.len() + 1).saturating_sub(self.limit);
@@ -162,8 +162,8 @@ impl OpenFiles {
                 return;
             }
             // Sweep twice, because the first pass may find every file recently used.
-            let steps = 2 * ring.places.len();
-            ring.go_round(steps, excess, 1)
+            let steps = 2 * ring.slots.len();
+            ring.sweep(steps, excess, 1)
         };
         if found.closed.is_empty()
             && let Some(file) = found.unsynced.first()
@@ -186,14 +186,17 @@ impl OpenFiles {
 
     /// Runs an operation that needs a descriptor. On a resource shortage, which is not a disk
     /// fault, closes idle files and retries.
-    pub(crate) fn patiently<R>(&self, mut take: impl FnMut() -> io::Result<R>) -> io::Result<R> {
+    pub(crate) fn retry_on_shortage<R>(
+        &self,
+        mut take: impl FnMut() -> io::Result<R>,
+    ) -> io::Result<R> {
         for _ in 0..PAUSES {
             match take() {
                 Err(error) if is_shortage(&error) => {
                     let found = {
                         let mut ring = self.ring.lock();
-                        let all = ring.places.len();
-                        ring.go_round(all, MADE_ROOM, 0)
+                        let all = ring.slots.len();
+                        ring.sweep(all, EVICTION_BATCH, 0)
                     };
                     if found.closed.is_empty() {
                         std::thread::sleep(PAUSE);
@@ -217,33 +220,33 @@ struct Found {
 
 impl Ring {
     fn len(&self) -> usize {
-        self.places.len() - self.free.len()
+        self.slots.len() - self.free.len()
     }
 
-    fn enter(&mut self, file: &Arc<Shared>) -> usize {
-        let place = self.free.pop().unwrap_or_else(|| {
-            self.places.push(None);
-            self.places.len() - 1
+    fn insert(&mut self, file: &Arc<Shared>) -> usize {
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            self.slots.len() - 1
         });
-        self.places[place] = Some(Arc::clone(file));
-        place
+        self.slots[slot] = Some(Arc::clone(file));
+        slot
     }
 
-    fn leave(&mut self, place: usize) {
-        self.places[place] = None;
-        self.free.push(place);
+    fn remove(&mut self, slot: usize) {
+        self.slots[slot] = None;
+        self.free.push(slot);
     }
 
-    /// Advances the hand by `steps`, closing up to `most` files that were idle for the last
+    /// Advances the hand by `steps`, closing up to `max_closed` files that were idle for the last
     /// `rounds` passes.
-    fn go_round(&mut self, steps: usize, most: usize, rounds: u8) -> Found {
+    fn sweep(&mut self, steps: usize, max_closed: usize, rounds: u8) -> Found {
         let mut found = Found::default();
         for _ in 0..steps {
-            if found.closed.len() >= most {
+            if found.closed.len() >= max_closed {
                 break;
             }
-            self.hand = (self.hand + 1) % self.places.len();
-            let Some(file) = self.places[self.hand].clone() else {
+            self.cursor = (self.cursor + 1) % self.slots.len();
+            let Some(file) = self.slots[self.cursor].clone() else {
                 continue;
             };
             let idle = file.idle.load(Ordering::Relaxed);
@@ -263,14 +266,14 @@ impl Ring {
     /// Takes a file's descriptor, unless the file is in use or has unsynced changes.
     fn close(&mut self, file: &Shared) -> Option<File> {
         let mut state = file.state.try_write()?;
-        let State::Open { file: open, place } = &*state else {
+        let State::Open { file: open, slot } = &*state else {
             return None;
         };
         if !file.is_synced() {
             return None;
         }
         let identity = identity(open).ok()?;
-        self.leave(*place);
+        self.remove(*slot);
         match std::mem::replace(&mut *state, State::Closed(Some(identity))) {
             State::Open { file, .. } => Some(file),
             State::Closed(_) => None,
@@ -386,21 +389,24 @@ impl CachedFile {
     }
 
     fn reopen(&self) -> io::Result<RwLockReadGuard<'_, State>> {
-        self.files.make_room();
+        self.files.evict_idle();
         let mut state = self.shared.state.write();
         if let State::Closed(known) = &*state {
             let path: &Path = &self.shared.path;
             let mut options = OpenOptions::new();
             options.read(true).write(true);
-            let file = match self.files.patiently(|| open_without_atime(path, &options)) {
+            let file = match self
+                .files
+                .retry_on_shortage(|| open_without_atime(path, &options))
+            {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(Removed.into()),
                 opened => opened?,
             };
             if *known != Some(identity(&file)?) {
                 return Err(Removed.into());
             }
-            let place = self.files.ring.lock().enter(&self.shared);
-            *state = State::Open { file, place };
+            let slot = self.files.ring.lock().insert(&self.shared);
+            *state = State::Open { file, slot };
         }
         Ok(RwLockWriteGuard::downgrade(state))
     }
@@ -409,12 +415,12 @@ impl CachedFile {
 impl Drop for CachedFile {
     fn drop(&mut self) {
         let state = std::mem::replace(&mut *self.shared.state.write(), State::Closed(None));
-        if let State::Open { place, file } = state {
-            self.files.ring.lock().leave(place);
+        if let State::Open { slot, file } = state {
+            self.files.ring.lock().remove(slot);
             if let Some(device) = self.shared.retired.get()
                 && let Some(directory) = self.shared.path.parent()
             {
-                reclaim::later(file, directory.to_owned(), *device);
+                reclaim::enqueue(file, directory.to_owned(), *device);
             }
         }
     }

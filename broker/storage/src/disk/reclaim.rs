@@ -20,19 +20,19 @@ const LOGGER: &str = "kuorum_storage::reclaim";
 /// Files shrink to multiples of this size. Truncating there drops whole huge pages, and never
 /// zeroes part of one that a socket may still reference.
 pub(crate) const STEP: u64 = 4 * 1024 * 1024;
-const REST: Duration = Duration::from_millis(5);
+const STEP_PAUSE: Duration = Duration::from_millis(5);
 /// The queue capacity. When the queue is full, further files are freed at once.
-const WAITING_MOST: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 
 type Queue = SyncSender<(File, PathBuf)>;
 
 /// Queues a file deleted from `directory` on `device` for gradual freeing. `file` must be its last
 /// descriptor.
-pub(crate) fn later(file: File, directory: PathBuf, device: u64) {
+pub(crate) fn enqueue(file: File, directory: PathBuf, device: u64) {
     // One queue per device, so that a hung disk does not delay freeing space on the others.
     static QUEUES: Mutex<BTreeMap<u64, Queue>> = Mutex::new(BTreeMap::new());
     let start = || {
-        let (sender, files) = sync_channel(WAITING_MOST);
+        let (sender, files) = sync_channel(QUEUE_CAPACITY);
         // If the thread cannot be spawned, the queue is closed and sends fail.
         let _ = thread::Builder::new()
             .name("reclaim".to_owned())
@@ -47,7 +47,7 @@ pub(crate) fn later(file: File, directory: PathBuf, device: u64) {
 fn work(files: Receiver<(File, PathBuf)>) {
     for (file, directory) in files {
         if let Err(cause) = shrink(&file, &directory) {
-            tracing::debug!(target: LOGGER, %cause, "a deleted segment is freed at once");
+            tracing::debug!(target: LOGGER, %cause, "could not shrink a deleted segment gradually; freeing it at once");
         }
     }
 }
@@ -60,7 +60,7 @@ fn shrink(file: &File, directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()?;
     for steps in (0..metadata.len().div_ceil(STEP)).rev() {
         file.set_len(steps * STEP)?;
-        thread::sleep(REST);
+        thread::sleep(STEP_PAUSE);
     }
     Ok(())
 }

@@ -379,7 +379,7 @@ impl SimDir {
     }
 
     /// Clears injected sync and write failures and the disk-full state.
-    pub fn mend(&self) {
+    pub fn clear_faults(&self) {
         let mut disk = self.disk.lock();
         disk.failing_syncs = 0;
         disk.failing_writes = 0;

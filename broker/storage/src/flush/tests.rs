@@ -78,14 +78,14 @@ fn different_handles_are_flushed_at_the_same_time() {
 #[test]
 fn directories_have_threads_of_their_own() {
     let mut flusher = Flusher::new(2, 1, || ()).unwrap();
-    let (hangs, answers) = (Arc::new(Barrier::new(2)), Arc::new(Barrier::new(2)));
-    for (directory, barrier) in [(0, &hangs), (0, &hangs), (1, &answers)] {
+    let (is_hung, answers) = (Arc::new(Barrier::new(2)), Arc::new(Barrier::new(2)));
+    for (directory, barrier) in [(0, &is_hung), (0, &is_hung), (1, &answers)] {
         let target = Arc::new(Together(Arc::clone(barrier)));
         flusher.register(target, directory).submit();
     }
     answers.wait();
-    hangs.wait();
-    hangs.wait();
+    is_hung.wait();
+    is_hung.wait();
     flusher.shutdown();
 }
 

@@ -12,7 +12,7 @@ use super::Log;
 use crate::config::TimestampType;
 use crate::disk::dir::Dir;
 use crate::error::{AppendError, StorageFailure};
-use crate::producer_state::Verdict;
+use crate::producer_state::SequenceCheck;
 use crate::segment::Segment;
 
 /// The result of an append.
@@ -73,7 +73,7 @@ impl<D: Dir> Log<D> {
                 current: epoch,
             });
         }
-        if let Verdict::Duplicate(original) = self.producers.states.check(&view)? {
+        if let SequenceCheck::Duplicate(original) = self.producers.states.check(&view)? {
             let next = original.last_offset.plus(1);
             return Ok(AppendInfo {
                 log_append_time: self.append_time(original.timestamp),
@@ -81,7 +81,7 @@ impl<D: Dir> Log<D> {
                 ..AppendInfo::new(original.first_offset, next, 0)
             });
         }
-        let mut patched = BatchMut::parse(batch).expect("it was parsed a moment ago");
+        let mut patched = BatchMut::parse(batch).expect("the batch was already parsed");
         patched.set_base_offset(end);
         patched.set_leader_epoch(epoch);
         if self.config.timestamp_type == TimestampType::LogAppendTime {
@@ -126,7 +126,7 @@ impl<D: Dir> Log<D> {
                 offset: expected,
                 reason,
             };
-            let batch = batch.map_err(|_| corrupt("no whole batch"))?;
+            let batch = batch.map_err(|_| corrupt("the batch is incomplete"))?;
             if !batch.crc_is_valid() {
                 return Err(corrupt("the CRC does not match"));
             }
@@ -154,7 +154,7 @@ impl<D: Dir> Log<D> {
         if records.is_empty() {
             return Ok(AppendInfo::new(end, end, 0));
         }
-        let first = BatchView::parse(records).expect("every batch was parsed a moment ago");
+        let first = BatchView::parse(records).expect("every batch was already parsed");
         let first_offset = first.base_offset();
         if first_offset < end {
             self.restart_at(first_offset, self.start.at)
@@ -190,7 +190,7 @@ impl<D: Dir> Log<D> {
             offset: self.end_offset(),
             reason,
         };
-        let view = BatchView::parse(bytes).map_err(|_| corrupt("no whole batch"))?;
+        let view = BatchView::parse(bytes).map_err(|_| corrupt("the batch is incomplete"))?;
         if view.size() != bytes.len() || view.last_offset_delta() < 0 {
             return Err(corrupt("not exactly one batch"));
         }
@@ -226,13 +226,13 @@ impl<D: Dir> Log<D> {
     /// segment.
     fn write_run(&mut self, bytes: &[u8]) -> Result<(), StorageFailure> {
         let written = self.try_write_run(bytes);
-        written.map_err(|cause| self.fail_or_pass("append", cause))
+        written.map_err(|cause| self.fail_unless_transient("append", cause))
     }
 
     fn try_write_run(&mut self, bytes: &[u8]) -> io::Result<()> {
         let mut rest = bytes;
         while !rest.is_empty() {
-            let first = BatchView::parse(rest).expect("only sound batches are written");
+            let first = BatchView::parse(rest).expect("only valid batches are written");
             let active = self.segments.active();
             if active.is_full(&first, &self.config, self.wall) {
                 self.roll(first.base_offset())?;
@@ -241,7 +241,7 @@ impl<D: Dir> Log<D> {
             let room = self.config.segment_bytes.saturating_sub(active.size);
             let mut run = first.size();
             for batch in batches(&rest[run..]) {
-                let size = batch.expect("only sound batches are written").size();
+                let size = batch.expect("only valid batches are written").size();
                 if (run + size) as u64 > room {
                     break;
                 }
@@ -250,7 +250,7 @@ impl<D: Dir> Log<D> {
             active.write(&rest[..run], &self.config, self.wall)?;
             self.unsynced.bytes += run as u64;
             for batch in batches(&rest[..run]) {
-                let batch = batch.expect("only sound batches are written");
+                let batch = batch.expect("only valid batches are written");
                 self.index_aborted(&batch)?;
                 self.segments.active_mut().note(
                     &batch,

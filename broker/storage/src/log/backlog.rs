@@ -224,7 +224,7 @@ mod tests {
 
     use super::*;
     use crate::disk::sim_dir::SimDir;
-    use crate::{Known, LogConfig};
+    use crate::{CheckpointedState, LogConfig};
 
     const EPOCH: LeaderEpoch = LeaderEpoch(0);
 
@@ -236,7 +236,7 @@ mod tests {
             ..LogConfig::default()
         };
         let dir = SimDir::new(1).subdirectory("t-0");
-        let opened = Log::open(dir, config, Known::default(), Now::default());
+        let opened = Log::open(dir, config, CheckpointedState::default(), Now::default());
         opened.unwrap().0
     }
 

@@ -9,8 +9,8 @@ use kuorum_protocol::{Offset, Timestamp};
 
 use super::Log;
 use super::producers::remove_snapshots;
-use crate::compaction::plan::{Candidate, Dirt, Plan, plan};
-use crate::compaction::transactions::Fates;
+use crate::compaction::plan::{Candidate, DirtyBytes, Plan, plan};
+use crate::compaction::transactions::TransactionOutcomes;
 use crate::compaction::{Compacted, Compaction, HorizonScan, Rewriting, Source, discard};
 use crate::disk::dir::{Dir, DirFile};
 use crate::error::LogError;
@@ -26,8 +26,10 @@ impl<D: Dir> Log<D> {
 
     /// Returns how much of the currently cleanable range is dirty, or `None` if the topic is not
     /// compacted.
-    pub fn dirt(&self, until: Offset, now: Timestamp) -> Option<Dirt> {
-        self.config.compact.then(|| self.plan(until, now).dirt)
+    pub fn dirty_bytes(&self, until: Offset, now: Timestamp) -> Option<DirtyBytes> {
+        self.config
+            .compact
+            .then(|| self.plan(until, now).dirty_bytes)
     }
 
     fn plan(&self, until: Offset, now: Timestamp) -> Plan {
@@ -65,7 +67,7 @@ impl<D: Dir> Log<D> {
             let base = active.next;
             self.wall = now;
             self.roll(base)
-                .map_err(|cause| self.fail_or_pass("roll", cause))?;
+                .map_err(|cause| self.fail_unless_transient("roll", cause))?;
         }
         Ok(is_due)
     }
@@ -109,10 +111,10 @@ impl<D: Dir> Log<D> {
         let mut sources: Vec<_> = self.segments.iter().take(plan.count).collect();
         let has_expired = sources.iter().any(|it| it.horizon.has_passed(now));
         // Removing a few tombstones does not justify rewriting the whole log.
-        let is_expiry_only = has_expired && !plan.is_due && !plan.has_expired_dirt;
+        let is_expiry_only = has_expired && !plan.is_due && !plan.has_expired_dirty;
         if is_expiry_only {
             sources.retain(|it| it.horizon.has_passed(now));
-        } else if plan.dirt.bytes == 0 {
+        } else if plan.dirty_bytes.bytes == 0 {
             return None;
         }
         let end = self.segments.get(plan.count).base;
@@ -121,7 +123,7 @@ impl<D: Dir> Log<D> {
             config: self.config.clone(),
             history: self.history,
             epochs: self.epochs.known().clone(),
-            fates: Fates::new(&self.producers.states),
+            outcomes: TransactionOutcomes::new(&self.producers.states),
             aborted: self.aborted.extents(self.segments.first().base, end),
             sources: sources
                 .into_iter()
@@ -135,11 +137,11 @@ impl<D: Dir> Log<D> {
                 .collect::<VecDeque<_>>(),
             cleaned: self.cleaned,
             now,
-            dirty: plan.dirt.ratio(),
+            dirty: plan.dirty_bytes.ratio(),
             is_due: plan.is_due,
             has_expired,
             is_expiry_only,
-            tombstones_may_go: true,
+            may_remove_tombstones: true,
         })
     }
 
@@ -150,10 +152,10 @@ impl<D: Dir> Log<D> {
     /// `Storage`.
     pub fn install_compacted(&mut self, compacted: Compacted<D>) -> Result<bool, LogError> {
         self.usable()?;
-        let place = self.segments.position_of(&compacted.bases);
-        match place.filter(|_| compacted.history == self.history) {
-            Some(place) => {
-                let installed = self.try_install(place, compacted);
+        let position = self.segments.position_of(&compacted.bases);
+        match position.filter(|_| compacted.history == self.history) {
+            Some(position) => {
+                let installed = self.try_install(position, compacted);
                 installed.map_err(|cause| self.fail("compact", cause))?;
                 Ok(true)
             }
@@ -174,11 +176,16 @@ impl<D: Dir> Log<D> {
         is_whole
     }
 
-    fn try_install(&mut self, place: usize, compacted: Compacted<D>) -> io::Result<()> {
-        self.let_markers_go(&compacted.gone_markers)?;
+    fn try_install(&mut self, position: usize, compacted: Compacted<D>) -> io::Result<()> {
+        self.forget_markers(&compacted.removed_markers)?;
         let (base, others) = (compacted.segment.base, &compacted.bases[1..]);
         let name = |extension, ending: &str| format!("{}{ending}", file_name(base, extension));
-        for replaced in self.segments.iter().skip(place).take(compacted.bases.len()) {
+        for replaced in self
+            .segments
+            .iter()
+            .skip(position)
+            .take(compacted.bases.len())
+        {
             replaced.log.retire();
         }
         let mut from = CLEANED;
@@ -204,7 +211,8 @@ impl<D: Dir> Log<D> {
         // deleted key would reappear.
         self.dir.sync()?;
         let segment = compacted.segment.renamed(&self.dir)?;
-        self.segments.replace(place, compacted.bases.len(), segment);
+        self.segments
+            .replace(position, compacted.bases.len(), segment);
         // Invalidate reads planned against the old files.
         self.history += 1;
         Ok(())
@@ -213,7 +221,7 @@ impl<D: Dir> Log<D> {
     /// Removes the snapshots and aborted index entries that refer to the transactions of `markers`,
     /// before the markers leave the log. Otherwise a reader would never see an aborted transaction
     /// end, and a replay would leave a snapshot's open transaction open.
-    fn let_markers_go(&mut self, markers: &[Offset]) -> io::Result<()> {
+    fn forget_markers(&mut self, markers: &[Offset]) -> io::Result<()> {
         let Some(last) = markers.last() else {
             return Ok(());
         };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kuorum_protocol::{LeaderEpoch, Offset};
 
 use super::Log;
-use crate::checkpoint::leader_epochs::before_a_flip;
+use crate::checkpoint::leader_epochs::epoch_before_bit_flip;
 use crate::disk::dir::Dir;
 use crate::error::LogError;
 use crate::recovery;
@@ -39,31 +39,32 @@ impl<D: Dir> Log<D> {
         self.usable()?;
         let found = match self.find(disowned.start) {
             Ok(found) => found.map(|(segment, batch)| (Arc::clone(&segment.log), batch)),
-            Err(error) => return Err(self.fail_segment("look for an epoch", error)),
+            Err(error) => return Err(self.fail_segment("look up a leader epoch", error)),
         };
         let mut written_in = None;
         if let Some((file, batch)) = found {
             let is_last = batch.view().next_offset() == self.end_offset();
-            written_in = before_a_flip(disowned.epoch, least..=newest).filter(|_| is_last);
+            written_in = epoch_before_bit_flip(disowned.epoch, least..=newest).filter(|_| is_last);
             let Some(epoch) = written_in else {
                 tracing::error!(
                     dir = self.dir.path(),
                     epoch = disowned.epoch.0,
                     newest = newest.0,
-                    "this log has records of a later leader epoch than the controllers know of. Either their data was replaced by an \
-                     older copy, or a bit has flipped here: then stop this process, move this directory away and start it again, and \
-                     all of it is fetched anew"
+                    "this log has records of a higher leader epoch than the controllers know. Either \
+                     the controllers were restored from an older copy, or this log is corrupt. In the \
+                     latter case, stop this broker, move this directory away and restart; the partition \
+                     is then replicated again"
                 );
                 return Ok(());
             };
             recovery::write_epoch(&self.dir, &*file, &batch, epoch)
-                .map_err(|cause| self.fail("mend an epoch", cause))?;
+                .map_err(|cause| self.fail("repair a leader epoch", cause))?;
         }
         self.epochs.truncate_from_end(disowned.start);
         if let Some(epoch) = written_in {
             self.epochs.assign(epoch, disowned.start);
         }
         let written = self.epochs.write(&self.dir);
-        Ok(written.map_err(|cause| self.fail("write the epochs", cause))?)
+        Ok(written.map_err(|cause| self.fail("write the leader epoch checkpoint", cause))?)
     }
 }

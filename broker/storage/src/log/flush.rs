@@ -10,7 +10,7 @@ use kuorum_protocol::Offset;
 use super::Log;
 use super::producers::remove_old_snapshots;
 use crate::disk::dir::Dir;
-use crate::error::{LogError, is_passing};
+use crate::error::{LogError, is_transient};
 use crate::flush::FlushJob;
 
 /// A log is flushed after this many bytes even if no request waits for it. Otherwise the kernel
@@ -77,7 +77,7 @@ impl<D: Dir> Log<D> {
         };
         match result.and_then(|()| self.epochs.flushed(&self.dir, covered)) {
             Ok(()) => self.flushed.set(covered),
-            Err(cause) if is_passing(&cause) => self.unsynced.put_back(),
+            Err(cause) if is_transient(&cause) => self.unsynced.put_back(),
             Err(cause) => return Err(self.fail("flush", cause).into()),
         }
         self.unsynced.finish();
@@ -94,9 +94,11 @@ impl<D: Dir> Log<D> {
         self.usable()?;
         self.epochs
             .write_below(&self.dir, self.flushed.end)
-            .map_err(|cause| self.fail_or_pass("write the epochs", cause))?;
+            .map_err(|cause| {
+                self.fail_unless_transient("write the leader epoch checkpoint", cause)
+            })?;
         self.write_hints()
-            .map_err(|cause| self.fail_or_pass("write a snapshot", cause))?;
+            .map_err(|cause| self.fail_unless_transient("write a snapshot", cause))?;
         Ok(self.flushed_point())
     }
 
@@ -131,6 +133,6 @@ impl<D: Dir> Log<D> {
             return Ok(());
         }
         let noted = self.flushed.checkpointed(&self.dir);
-        Ok(noted.map_err(|cause| self.fail("remove the floor", cause))?)
+        Ok(noted.map_err(|cause| self.fail("remove the flushed-offset mark", cause))?)
     }
 }

@@ -13,12 +13,12 @@ use crate::checkpoint::leader_epochs::LeaderEpochs;
 use crate::disk::dir::Dir;
 use crate::disk::file_range::FileRange;
 use crate::error::{ReadError, StorageFailure};
-use crate::log::read_plan::{PlannedSegment, ReadPlan, Unconfirmed};
+use crate::log::read_plan::{PlannedSegment, ReadPlan, UnvalidatedRead};
 use crate::segment::SegmentError;
 use crate::segment::extent::{FoundRecords, Wanted};
 
 /// The most corrupt offsets to report per log. Each is reported once.
-pub(super) const TOLD_AT_MOST: usize = 32;
+pub(super) const MAX_REPORTED_CORRUPTIONS: usize = 32;
 
 impl<D: Dir> Log<D> {
     /// Reads about `max_bytes` of whole batches, starting with the one that contains `from` and
@@ -104,7 +104,7 @@ impl<D: Dir> Log<D> {
             segments,
             history: self.history,
             aborted: Vec::new(),
-            may_stay_unread: false,
+            allows_file_range: false,
         }))
     }
 
@@ -132,7 +132,7 @@ impl<D: Dir> Log<D> {
     pub fn finish_read(
         &self,
         plan: &ReadPlan<D>,
-        read: Unconfirmed,
+        read: UnvalidatedRead,
     ) -> Result<Option<FoundRecords>, ReadError> {
         self.usable()?;
         if plan.history != self.history || plan.wanted.from < self.start.at {
@@ -153,12 +153,12 @@ impl<D: Dir> Log<D> {
     fn read_error(&self, what: &'static str, error: SegmentError) -> ReadError {
         match error {
             SegmentError::Corrupt(offset) => {
-                if self.is_news(offset) {
+                if self.is_new_corruption(offset) {
                     tracing::error!(
                         dir = self.dir.path(), %offset,
-                        "a batch on the disk is not what was written, and whoever reads it is refused. If another \
-                         replica is in sync: stop this process, move this directory away and start it again, and \
-                         all of it is fetched anew"
+                        "a batch on disk is corrupt, and reads of it will fail. If another replica is in \
+                         sync, stop this broker, move this directory away and restart; the partition is \
+                         then replicated again"
                     );
                 }
                 ReadError::Corrupt { offset }
@@ -179,9 +179,9 @@ impl<D: Dir> Log<D> {
 
     /// Records corruption at `offset` and returns whether to log it. Readers keep retrying, so each
     /// offset is logged only once.
-    pub(super) fn is_news(&self, offset: Offset) -> bool {
+    pub(super) fn is_new_corruption(&self, offset: Offset) -> bool {
         let mut damaged = self.damaged.lock().unwrap_or_else(PoisonError::into_inner);
-        damaged.len() < TOLD_AT_MOST && damaged.insert(offset)
+        damaged.len() < MAX_REPORTED_CORRUPTIONS && damaged.insert(offset)
     }
 
     /// Finds the first record between the log start and `until` whose timestamp is at least

@@ -53,17 +53,17 @@ pub struct ReadPlan<D: Dir> {
     /// The aborted transaction indexes to consult. Empty unless the read is `read_committed`.
     pub(crate) aborted: Vec<IndexExtent<D::File>>,
     /// Whether the caller accepts a [`FileRange`](crate::FileRange) instead of bytes.
-    pub(crate) may_stay_unread: bool,
+    pub(crate) allows_file_range: bool,
 }
 
 /// A read result that cannot be used until `Log::finish_read` has validated it.
 #[derive(Debug)]
-pub struct Unconfirmed(pub(crate) Result<FoundRecords, SegmentError>);
+pub struct UnvalidatedRead(pub(crate) Result<FoundRecords, SegmentError>);
 
 impl<D: Dir> ReadPlan<D> {
     /// Returns an upper bound on the result's size. Only an oversized first batch can exceed it.
     #[must_use]
-    pub fn most_bytes(&self) -> usize {
+    pub fn size_bound(&self) -> usize {
         let largest = self.segments.iter().map(|it| it.extent.size).max();
         self.wanted.max_bytes.min(largest.unwrap_or(0) as usize)
     }
@@ -71,23 +71,23 @@ impl<D: Dir> ReadPlan<D> {
     /// Allows [`Self::read_at_once`] to return a [`FileRange`](crate::FileRange) instead of reading the batches.
     #[must_use]
     pub fn unread(mut self) -> Self {
-        self.may_stay_unread = true;
+        self.allows_file_range = true;
         self
     }
 
     /// Executes the read. May block on the disk.
     #[must_use]
-    pub fn read(&self) -> Unconfirmed {
-        Unconfirmed(self.read_through(Arc::clone, false))
+    pub fn read(&self) -> UnvalidatedRead {
+        UnvalidatedRead(self.read_through(Arc::clone, false))
     }
 
     /// Executes the read without blocking. Returns `None` unless all the data is in the page cache.
     #[must_use]
-    pub fn read_at_once(&self) -> Option<Unconfirmed> {
+    pub fn read_at_once(&self) -> Option<UnvalidatedRead> {
         let in_memory = |file: &Arc<D::File>| Arc::new(InMemory(Arc::clone(file)));
-        match self.read_through(in_memory, self.may_stay_unread) {
+        match self.read_through(in_memory, self.allows_file_range) {
             Err(SegmentError::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => None,
-            read => Some(Unconfirmed(read)),
+            read => Some(UnvalidatedRead(read)),
         }
     }
 
@@ -95,9 +95,9 @@ impl<D: Dir> ReadPlan<D> {
     fn read_through<F: DirFile>(
         &self,
         access: impl Fn(&Arc<D::File>) -> Arc<F>,
-        may_stay_unread: bool,
+        allows_file_range: bool,
     ) -> Result<FoundRecords, SegmentError> {
-        let mut found = self.read_batches(&access, may_stay_unread)?;
+        let mut found = self.read_batches(&access, allows_file_range)?;
         if self.aborted.is_empty() {
             return Ok(found);
         }
@@ -115,7 +115,7 @@ impl<D: Dir> ReadPlan<D> {
     fn read_batches<F: DirFile>(
         &self,
         access: impl Fn(&Arc<D::File>) -> Arc<F>,
-        may_stay_unread: bool,
+        allows_file_range: bool,
     ) -> Result<FoundRecords, SegmentError> {
         let wanted = &self.wanted;
         let mut skipped = None;
@@ -133,7 +133,7 @@ impl<D: Dir> ReadPlan<D> {
             if skipped.is_some() && first.view().base_offset() >= wanted.until {
                 break;
             }
-            let is_sent = may_stay_unread && segment.log.can_send();
+            let is_sent = allows_file_range && segment.log.can_send();
             let sender = is_sent.then(|| Arc::clone(&segment.log) as _);
             return extent.read(&*log, &first, wanted, &self.epochs, sender);
         }

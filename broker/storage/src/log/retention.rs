@@ -63,7 +63,7 @@ impl<D: Dir> Log<D> {
     /// below it.
     fn settle_start(&mut self, start: Offset, count: usize) -> Result<(), LogError> {
         let settled = self.try_settle_start(start, count);
-        settled.map_err(|cause| self.fail("move the start", cause).into())
+        settled.map_err(|cause| self.fail("advance the log start offset", cause).into())
     }
 
     fn try_settle_start(&mut self, start: Offset, count: usize) -> io::Result<()> {
@@ -100,7 +100,7 @@ impl<D: Dir> Log<D> {
         let expiration = self.config.producer_id_expiration_ms;
         self.producers.states.expire(now.wall, expiration);
         self.roll_expired(now)
-            .map_err(|cause| self.fail_or_pass("roll", cause))?;
+            .map_err(|cause| self.fail_unless_transient("roll", cause))?;
         let candidate = |segment: &Segment<D>| Candidate {
             base: segment.base,
             end: segment.next,

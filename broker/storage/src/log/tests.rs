@@ -6,7 +6,7 @@ use kuorum_protocol::record::{BatchBuilder, BatchMut, BatchView, Codec, batches}
 use kuorum_protocol::{LeaderEpoch, Monotonic, ProducerEpoch, ProducerId, Sequence};
 use proptest::prelude::*;
 
-use super::read::TOLD_AT_MOST;
+use super::read::MAX_REPORTED_CORRUPTIONS;
 use super::*;
 use crate::checkpoint::epochs_file::EPOCHS;
 use crate::checkpoint::mark::{Marked, START};
@@ -60,12 +60,12 @@ fn produced(id: i64, epoch: i16, sequence: i32, records: i32) -> Vec<u8> {
         .to_vec()
 }
 
-fn open(dir: &SimDir, config: LogConfig, known: Known) -> (Log<SimDir>, Recovery) {
+fn open(dir: &SimDir, config: LogConfig, known: CheckpointedState) -> (Log<SimDir>, Recovery) {
     Log::open(dir.subdirectory("t-0"), config, known, now(0)).unwrap()
 }
 
 fn fresh(dir: &SimDir) -> Log<SimDir> {
-    open(dir, small_segments(), Known::default()).0
+    open(dir, small_segments(), CheckpointedState::default()).0
 }
 
 fn flush<D: Dir>(log: &mut Log<D>) -> Offset {
@@ -211,9 +211,9 @@ fn a_flush_covers_what_was_appended_before_it_began() {
     assert_eq!(flush(&mut log), Offset(2));
     assert!(log.begin_flush().is_none(), "nothing is dirty");
     dir.crash();
-    let known = Known {
+    let known = CheckpointedState {
         recovery_point: Offset(2),
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     let (log, recovery) = open(&dir, small_segments(), known);
     assert_eq!((log.end_offset(), recovery.corruption), (Offset(2), None));
@@ -283,7 +283,7 @@ fn a_full_disk_ends_the_log_and_space_and_a_restart_bring_it_back() {
             preallocate: false,
             ..small_segments()
         },
-        Known::default(),
+        CheckpointedState::default(),
     )
     .0;
     append(&mut log, plain(1, 10, 1));
@@ -299,10 +299,10 @@ fn a_full_disk_ends_the_log_and_space_and_a_restart_bring_it_back() {
         "never retried"
     );
     dir.kill();
-    let known = Known {
+    let known = CheckpointedState {
         recovery_point: Offset(1),
         same_boot: true,
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     let (mut log, recovery) = open(&dir, small_segments(), known);
     assert_eq!(recovery.corruption, None);
@@ -315,7 +315,7 @@ fn a_full_segment_has_no_reserved_space_to_give_back() {
         max_message_bytes: 500,
         ..small_segments()
     };
-    let mut log = open(&SimDir::new(1), config, Known::default()).0;
+    let mut log = open(&SimDir::new(1), config, CheckpointedState::default()).0;
     let mut has_reserved = false;
     for size in (0..400).step_by(7) {
         let active = log.segments.active();
@@ -478,10 +478,10 @@ fn duplicates_are_answered_and_gaps_refused_across_roll_restart_and_retention() 
     let end = log.end_offset();
     drop(log);
     dir.crash();
-    let known = Known {
+    let known = CheckpointedState {
         log_start: last,
         recovery_point: end,
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     let (mut log, recovery) = open(&dir, small_segments(), known);
     assert_eq!(recovery.corruption, None);
@@ -530,7 +530,7 @@ fn a_retry_of_old_records_is_recognised_for_as_long_as_any_other() {
                 retention_ms: None,
                 ..small_segments()
             },
-            Known::default(),
+            CheckpointedState::default(),
             now(opened),
         )
         .unwrap();
@@ -571,7 +571,7 @@ fn a_producer_snapshot_of_a_truncated_history_is_never_loaded() {
     append(&mut log, plain(4, 10, 1));
     flush(&mut log);
     dir.kill();
-    let (log, _) = open(&dir, small_segments(), Known::default());
+    let (log, _) = open(&dir, small_segments(), CheckpointedState::default());
     assert!(log.producers().is_empty());
 }
 
@@ -629,7 +629,7 @@ fn with_log_append_time_the_log_says_when() {
         timestamp_type: TimestampType::LogAppendTime,
         ..small_segments()
     };
-    let mut log = open(&dir, config, Known::default()).0;
+    let mut log = open(&dir, config, CheckpointedState::default()).0;
     let mut batch = plain(2, 10, 1);
     let info = log.append_as_leader(&mut batch, EPOCH, now(5_000)).unwrap();
     assert_eq!(info.log_append_time, Timestamp(5_000));
@@ -682,7 +682,7 @@ fn retention_takes_whole_segments_below_the_high_watermark() {
     assert_eq!(append(&mut log, plain(1, 10, 1)).first_offset, end);
 }
 
-fn timeless(records: usize, size: usize) -> Vec<u8> {
+fn untimed_write_at(records: usize, size: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Codec::None);
     for _ in 0..records {
         builder.append(Timestamp::NONE, None, Some(&vec![1; size]), &[]);
@@ -703,22 +703,30 @@ fn records_without_a_time_live_from_when_they_were_written() {
     let seconds = builder(1, 10, 1, 20_000 * 24 * 3_600).build().to_vec();
     let recent = |day: u64| builder(1, 10, 1, (day * DAY) as i64).build().to_vec();
     let rows = [
-        ("no time", vec![(20_000, timeless(1, 10))], 20_006, 20_008),
+        (
+            "no time",
+            vec![(20_000, untimed_write_at(1, 10))],
+            20_006,
+            20_008,
+        ),
         (
             "no time, the last one counts",
-            vec![(20_000, timeless(1, 10)), (20_005, timeless(2, 10))],
+            vec![
+                (20_000, untimed_write_at(1, 10)),
+                (20_005, untimed_write_at(2, 10)),
+            ],
             20_011,
             20_013,
         ),
         (
             "one with a time, then one without",
-            vec![(20_000, recent(20_000)), (20_005, timeless(1, 10))],
+            vec![(20_000, recent(20_000)), (20_005, untimed_write_at(1, 10))],
             20_011,
             20_013,
         ),
         (
             "the other way round",
-            vec![(20_000, timeless(1, 10)), (20_005, recent(20_005))],
+            vec![(20_000, untimed_write_at(1, 10)), (20_005, recent(20_005))],
             20_011,
             20_013,
         ),
@@ -749,16 +757,16 @@ fn records_without_a_time_outlive_restarts_by_what_is_left_of_their_retention() 
     let folder = tempfile::tempdir().unwrap();
     let dir = RealDir::new(folder.path().join("t-0"));
     let open = |at| {
-        let known = Known {
+        let known = CheckpointedState {
             clean: true,
-            ..Known::default()
+            ..CheckpointedState::default()
         };
         Log::open(dir.clone(), small_segments(), known, now(at)).unwrap()
     };
     let (mut log, _) = open(0);
     // Enough for entries in the indexes, which a restart reads instead of the batches.
     for _ in 0..30 {
-        append_when(&mut log, 0, timeless(1, 100));
+        append_when(&mut log, 0, untimed_write_at(1, 100));
     }
     let end = log.end_offset();
     log.close().unwrap();
@@ -797,27 +805,38 @@ fn segments_roll_by_times_that_can_be_compared() {
         ),
         (
             "none has a time",
-            vec![(5_000, timeless(1, 10)), (6_000, timeless(1, 10))],
+            vec![
+                (5_000, untimed_write_at(1, 10)),
+                (6_000, untimed_write_at(1, 10)),
+            ],
             1,
         ),
         (
             "none has a time, and the clock goes on",
-            vec![(5_000, timeless(1, 10)), (6_001, timeless(1, 10))],
+            vec![
+                (5_000, untimed_write_at(1, 10)),
+                (6_001, untimed_write_at(1, 10)),
+            ],
             2,
         ),
         (
             "a time after none",
-            vec![(5_000, timeless(1, 10)), (5_001, at(5_001))],
+            vec![(5_000, untimed_write_at(1, 10)), (5_001, at(5_001))],
             1,
         ),
         (
             "none after a time",
-            vec![(5_000, at(9_000)), (5_001, timeless(1, 10))],
+            vec![(5_000, at(9_000)), (5_001, untimed_write_at(1, 10))],
             1,
         ),
     ];
     for (name, written, segments) in rows {
-        let mut log = open(&SimDir::new(1), config.clone(), Known::default()).0;
+        let mut log = open(
+            &SimDir::new(1),
+            config.clone(),
+            CheckpointedState::default(),
+        )
+        .0;
         for (wall, batch) in written {
             append_when(&mut log, wall, batch);
         }
@@ -829,14 +848,14 @@ fn segments_roll_by_times_that_can_be_compared() {
 fn a_search_by_time_passes_over_records_without_one() {
     let mut log = fresh(&SimDir::new(1));
     for _ in 0..10 {
-        append_when(&mut log, 1, timeless(1, 300));
+        append_when(&mut log, 1, untimed_write_at(1, 300));
     }
     let end = log.end_offset();
     let zero = Timestamp(0);
     assert_eq!(log.offset_for_timestamp(zero, end).unwrap(), None);
     assert_eq!(log.max_timestamp(end).unwrap(), None);
     append_when(&mut log, 1, builder(1, 10, 1, 5).build().to_vec());
-    append_when(&mut log, 1, timeless(1, 300));
+    append_when(&mut log, 1, untimed_write_at(1, 300));
     let found = Some((Timestamp(5), end, EPOCH));
     let end = log.end_offset();
     assert_eq!(log.offset_for_timestamp(zero, end).unwrap(), found);
@@ -857,11 +876,11 @@ fn a_clean_restart_reads_next_to_nothing() {
     let (bytes, producers) = (everything(&log), log.producers().clone());
     let end = log.close().unwrap();
     dir.crash();
-    let known = Known {
+    let known = CheckpointedState {
         recovery_point: end,
         high_watermark: end,
         clean: true,
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     let (log, recovery) = open(&dir, small_segments(), known);
     assert_eq!((log.end_offset(), log.flushed_end()), (end, end));
@@ -877,7 +896,7 @@ fn a_restart_reads_only_what_was_not_known_flushed() {
         index_interval_bytes: 200,
         ..LogConfig::default()
     };
-    let mut log = open(&dir, config.clone(), Known::default()).0;
+    let mut log = open(&dir, config.clone(), CheckpointedState::default()).0;
     for at in 0..400 {
         append(&mut log, produced(9, 0, at, 1));
     }
@@ -890,10 +909,10 @@ fn a_restart_reads_only_what_was_not_known_flushed() {
     let size = log.size_bytes();
     let producers = log.producers().clone();
     dir.kill();
-    let known = Known {
+    let known = CheckpointedState {
         recovery_point: point.offset,
         same_boot: true,
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     let (log, recovery) = open(&dir, config, known);
     assert_eq!(log.end_offset(), Offset(410));
@@ -915,7 +934,7 @@ fn a_torn_tail_is_cut() {
             preallocate: damage % 2 == 0,
             ..small_segments()
         };
-        let mut log = open(&dir, config.clone(), Known::default()).0;
+        let mut log = open(&dir, config.clone(), CheckpointedState::default()).0;
         append(&mut log, plain(2, 20, 1));
         append(&mut log, plain(2, 20, 2));
         let whole = log.size_bytes();
@@ -932,9 +951,9 @@ fn a_torn_tail_is_cut() {
         let (mut log, recovery) = open(
             &dir,
             config,
-            Known {
+            CheckpointedState {
                 same_boot: true,
-                ..Known::default()
+                ..CheckpointedState::default()
             },
         );
         assert_eq!(log.end_offset(), Offset(2), "{damage}");
@@ -951,23 +970,23 @@ fn damage_below_the_flushed_point_is_not_a_torn_tail() {
     let rows = [
         (
             "recovery point",
-            Known {
+            CheckpointedState {
                 recovery_point: Offset(3),
-                ..Known::default()
+                ..CheckpointedState::default()
             },
         ),
         (
             "high watermark",
-            Known {
+            CheckpointedState {
                 high_watermark: Offset(3),
-                ..Known::default()
+                ..CheckpointedState::default()
             },
         ),
         (
             "sound batches follow, and nothing was lost",
-            Known {
+            CheckpointedState {
                 same_boot: true,
-                ..Known::default()
+                ..CheckpointedState::default()
             },
         ),
     ];
@@ -1001,9 +1020,9 @@ fn a_log_that_ends_before_its_start_is_not_what_it_was() {
     let mut log = fresh(&dir);
     append(&mut log, plain(2, 20, 1));
     dir.kill();
-    let known = Known {
+    let known = CheckpointedState {
         log_start: Offset(5),
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     let (log, recovery) = open(&dir, small_segments(), known);
     assert_eq!(recovery.corruption.unwrap().at, Offset(5));
@@ -1036,11 +1055,11 @@ fn a_log_without_its_oldest_segment_is_not_what_it_was() {
             dir.kill();
             let files = dir.subdirectory("t-0");
             files.remove(&name(start.0, "log")).unwrap();
-            let known = Known {
+            let known = CheckpointedState {
                 recovery_point: end,
                 clean,
                 same_boot: true,
-                ..Known::default()
+                ..CheckpointedState::default()
             };
             let (mut log, recovery) = open(&dir, small_segments(), known);
             let row = format!("{name_of_row}, the first {deleted} had been deleted");
@@ -1070,11 +1089,11 @@ fn a_damaged_mark_is_not_one_that_never_was() {
         let segments = log.segments();
         let start = segments[2].base_offset;
         log.advance_start(start).unwrap();
-        let known = Known {
+        let known = CheckpointedState {
             recovery_point: log.end_offset(),
             log_start: start,
             same_boot: true,
-            ..Known::default()
+            ..CheckpointedState::default()
         };
         dir.kill();
         let files = dir.subdirectory("t-0");
@@ -1102,10 +1121,10 @@ fn a_log_of_an_older_version_begins_where_its_first_segment_does() {
     }
     flush(&mut log);
     let segments = log.segments();
-    let known = Known {
+    let known = CheckpointedState {
         recovery_point: log.end_offset(),
         same_boot: true,
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     let files = dir.subdirectory("t-0");
     dir.kill();
@@ -1150,11 +1169,11 @@ fn epochs_that_do_not_cover_the_log_are_learnt_again() {
                 b"0\n2\n0 0\n1 30\n"
             );
             write_atomically(&files, EPOCHS, text.as_bytes()).unwrap();
-            let known = Known {
+            let known = CheckpointedState {
                 recovery_point: end,
                 clean,
                 same_boot: true,
-                ..Known::default()
+                ..CheckpointedState::default()
             };
             let (log, recovery) = open(&dir, small_segments(), known);
             assert_eq!(recovery.corruption, None, "{text:?}");
@@ -1184,11 +1203,11 @@ fn a_flipped_bit_in_one_epoch_costs_nothing() {
         let segment = log.segments.from(Offset(batch))[0].base;
         let end = log.close().unwrap();
         flip_in_epoch(&dir, segment, (batch - segment.0) as u64 * size, bit);
-        let known = Known {
+        let known = CheckpointedState {
             recovery_point: end,
             clean,
             same_boot: true,
-            ..Known::default()
+            ..CheckpointedState::default()
         };
         let (log, recovery) = open(&dir, small_segments(), known);
         let story = format!("batch {batch}, bit {bit}, clean: {clean}");
@@ -1212,7 +1231,7 @@ fn neighbours_tell(file: Option<&str>) {
     let size = plain(1, 100, 1).len() as u64;
     for (batch, bit) in (2..9).flat_map(|batch| [0, 1, 2, 9, 31].map(|bit| (batch, bit))) {
         let dir = SimDir::new(1);
-        let mut log = open(&dir, LogConfig::default(), Known::default()).0;
+        let mut log = open(&dir, LogConfig::default(), CheckpointedState::default()).0;
         for _ in 0..10 {
             log.append_as_leader(&mut plain(1, 100, 1), LeaderEpoch(5), now(1))
                 .unwrap();
@@ -1225,9 +1244,9 @@ fn neighbours_tell(file: Option<&str>) {
             let files = dir.subdirectory("t-0");
             write_atomically(&files, EPOCHS, text.as_bytes()).unwrap();
         }
-        let known = Known {
+        let known = CheckpointedState {
             same_boot: true,
-            ..Known::default()
+            ..CheckpointedState::default()
         };
         let (log, recovery) = open(&dir, LogConfig::default(), known);
         let story = format!("batch {batch}, bit {bit}, file {file:?}");
@@ -1259,7 +1278,7 @@ fn an_epoch_that_nobody_has_led_in_is_disowned() {
         (1, 0, vec![(3, 0)]),
     ] {
         let dir = SimDir::new(1);
-        let mut log = open(&dir, LogConfig::default(), Known::default()).0;
+        let mut log = open(&dir, LogConfig::default(), CheckpointedState::default()).0;
         for at in 0..count {
             let epoch = LeaderEpoch(if at < first { 0 } else { 3 });
             log.append_as_leader(&mut plain(1, 100, 1), epoch, now(1))
@@ -1268,9 +1287,9 @@ fn an_epoch_that_nobody_has_led_in_is_disowned() {
         flush(&mut log);
         drop(log);
         flip_in_epoch(&dir, Offset(0), (count - 1) as u64 * size, 7);
-        let known = Known {
+        let known = CheckpointedState {
             same_boot: true,
-            ..Known::default()
+            ..CheckpointedState::default()
         };
         let (mut log, recovery) = open(&dir, LogConfig::default(), known);
         assert_eq!(recovery.corruption, None);
@@ -1324,12 +1343,12 @@ fn a_batch_that_the_log_begins_in_gets_its_epoch_back_too() {
     let bytes = everything(&log);
     let end = log.close().unwrap();
     flip_in_epoch(&dir, Offset(0), 0, 7);
-    let known = Known {
+    let known = CheckpointedState {
         log_start: Offset(5),
         recovery_point: end,
         clean: true,
         same_boot: true,
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     let log = open(&dir, small_segments(), known).0;
     assert_eq!(everything(&log), bytes);
@@ -1344,7 +1363,7 @@ fn a_log_that_was_deleted_up_to_its_end_is_not_read_whole_at_each_restart() {
         index_interval_bytes: 200,
         ..LogConfig::default()
     };
-    let mut log = open(&dir, config.clone(), Known::default()).0;
+    let mut log = open(&dir, config.clone(), CheckpointedState::default()).0;
     for _ in 0..400 {
         append(&mut log, plain(1, 10, 1));
     }
@@ -1352,11 +1371,11 @@ fn a_log_that_was_deleted_up_to_its_end_is_not_read_whole_at_each_restart() {
     log.advance_start(Offset(400)).unwrap();
     for round in 0..3 {
         let end = log.close().unwrap();
-        let known = Known {
+        let known = CheckpointedState {
             log_start: end,
             recovery_point: end,
             clean: true,
-            ..Known::default()
+            ..CheckpointedState::default()
         };
         let (next, recovery) = open(&dir, config.clone(), known);
         let read = recovery.scanned_bytes;
@@ -1406,9 +1425,9 @@ fn whatever_moves_the_start_may_be_cut_short() {
             } else {
                 dir.crash();
             }
-            let known = Known {
+            let known = CheckpointedState {
                 same_boot: killed,
-                ..Known::default()
+                ..CheckpointedState::default()
             };
             let (mut log, recovery) = open(&dir, small_segments(), known);
             let row = format!("cut short after {steps}, killed: {killed}");
@@ -1457,7 +1476,7 @@ fn a_producer_is_known_whenever_the_power_goes_while_its_batches_are_deleted() {
                 let whole = !dir.is_without_power();
                 drop(log);
                 dir.crash();
-                let (log, recovery) = open(&dir, small_segments(), Known::default());
+                let (log, recovery) = open(&dir, small_segments(), CheckpointedState::default());
                 let row =
                     format!("{how}, all flushed: {all_flushed}, the power goes after {steps}");
                 assert_eq!(recovery.corruption, None, "{row}");
@@ -1479,9 +1498,9 @@ fn a_start_that_was_only_raised_is_settled_by_closing_the_log() {
     append(&mut log, plain(4, 100, 1));
     log.raise_start(Offset(3)).unwrap();
     log.close().unwrap();
-    let known = Known {
+    let known = CheckpointedState {
         clean: true,
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     assert_eq!(
         open(&dir, small_segments(), known).0.start_offset(),
@@ -1508,9 +1527,9 @@ fn a_log_that_begins_anew_in_an_older_epoch_survives_a_kill() {
     patched.set_leader_epoch(EPOCH);
     log.append_as_follower(&batch, EPOCH, now(1)).unwrap();
     dir.kill();
-    let known = Known {
+    let known = CheckpointedState {
         same_boot: true,
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     let (log, recovery) = open(&dir, small_segments(), known);
     assert_eq!(recovery.corruption, None);
@@ -1528,10 +1547,10 @@ fn epochs_that_a_damaged_log_gets_anew_do_not_wait_for_a_checkpoint() {
         append(&mut log, plain(1, 100, 1));
     }
     flush(&mut log);
-    let known = Known {
+    let known = CheckpointedState {
         recovery_point: log.prepare_checkpoint().unwrap().offset,
         same_boot: true,
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     dir.kill();
     dir.subdirectory("t-0").remove(&name(0, "log")).unwrap();
@@ -1555,11 +1574,11 @@ fn a_log_that_begins_anew_below_while_its_checkpoints_are_written_is_not_measure
     let mut log = fresh(&dir);
     log.reset_to(Offset(200)).unwrap();
     let point = log.prepare_checkpoint().unwrap();
-    let known = Known {
+    let known = CheckpointedState {
         log_start: log.start_offset(),
         recovery_point: point.offset,
         same_boot: true,
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     assert_eq!(known.log_start, Offset(200));
     log.reset_to(Offset(0)).unwrap();
@@ -1610,9 +1629,9 @@ fn reset_cut_short(to: i64, killed: bool, raised: bool, told_early: bool, steps:
         true => log.raise_start(segments[2].base_offset.plus(1)).unwrap(),
         false => log.advance_start(Offset(3)).unwrap(),
     };
-    let mut told = Known {
+    let mut told = CheckpointedState {
         same_boot: killed,
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     tell(&mut log, &mut told).unwrap();
     let before = (start, log.end_offset());
@@ -1648,7 +1667,7 @@ fn begin_anew(
     mut log: Log<SimDir>,
     to: Offset,
     told_early: bool,
-    told: &mut Known,
+    told: &mut CheckpointedState,
     least: &mut Offset,
 ) -> Result<(), LogError> {
     log.reset_to(to)?;
@@ -1672,7 +1691,7 @@ fn begin_anew(
 }
 
 /// A round of checkpoints, as a broker writes them.
-fn tell(log: &mut Log<SimDir>, told: &mut Known) -> Result<(), LogError> {
+fn tell(log: &mut Log<SimDir>, told: &mut CheckpointedState) -> Result<(), LogError> {
     let point = log.prepare_checkpoint()?;
     told.recovery_point = point.offset;
     told.high_watermark = point.offset.min(log.end_offset());
@@ -1726,7 +1745,7 @@ fn life_of_deletions(dir: &SimDir, least: &mut Offset) -> Result<(), LogError> {
     let (mut log, _) = Log::open(
         dir.subdirectory("t-0"),
         small_segments(),
-        Known::default(),
+        CheckpointedState::default(),
         now(0),
     )?;
     let fill = |log: &mut Log<SimDir>, count: u8| -> Result<(), LogError> {
@@ -1800,21 +1819,21 @@ fn damage_in_a_flushed_segment_is_not_served() {
         .unwrap()
         .write_at(&[0xff], 400)
         .unwrap();
-    let known = Known {
+    let known = CheckpointedState {
         recovery_point: end,
         clean: true,
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     let (log, recovery) = open(&dir, small_segments(), known);
     assert_eq!(recovery.corruption, None, "it was not read");
     assert!(log.read(Offset(0), end, 1, true).is_ok());
     let error = log.read(Offset(2), end, 1, true).unwrap_err();
     assert!(matches!(error, ReadError::Corrupt { offset: Offset(2) }));
-    assert!(!log.is_news(Offset(2)), "it was told of, once");
-    let told = (10..100).filter(|offset| log.is_news(Offset(*offset)));
+    assert!(!log.is_new_corruption(Offset(2)), "it was told of, once");
+    let told = (10..100).filter(|offset| log.is_new_corruption(Offset(*offset)));
     assert_eq!(
         told.count(),
-        TOLD_AT_MOST - 1,
+        MAX_REPORTED_CORRUPTIONS - 1,
         "what is remembered has a bound"
     );
     let until_damage = log.read(Offset(0), end, 9_999, true).unwrap();
@@ -1856,11 +1875,11 @@ fn indexes_epochs_and_snapshots_are_rebuilt() {
                 } else {
                     files.remove(&victim.name).unwrap();
                 }
-                let known = Known {
+                let known = CheckpointedState {
                     recovery_point: end,
                     clean,
                     same_boot: true,
-                    ..Known::default()
+                    ..CheckpointedState::default()
                 };
                 let (log, recovery) = open(&dir, small_segments(), known);
                 assert_eq!(recovery.corruption, None, "{}", victim.name);
@@ -1900,11 +1919,11 @@ fn a_clean_marker_over_an_older_file_is_tolerated_and_told() {
         .unwrap()
         .set_len(older)
         .unwrap();
-    let known = Known {
+    let known = CheckpointedState {
         recovery_point: end,
         high_watermark: end,
         clean: true,
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     let (log, recovery) = open(&dir, small_segments(), known);
     assert_eq!(log.end_offset(), Offset(1));
@@ -1928,9 +1947,9 @@ fn a_recovery_point_from_before_a_truncation_is_not_believed() {
                 .unwrap();
         }
         dir.crash();
-        let known = Known {
+        let known = CheckpointedState {
             recovery_point: point,
-            ..Known::default()
+            ..CheckpointedState::default()
         };
         let (log, recovery) = open(&dir, small_segments(), known);
         assert_eq!(recovery.corruption, None, "seed {seed}");
@@ -1958,12 +1977,12 @@ fn the_power_may_go_at_any_step() {
                 let _ = Log::open(
                     dir.subdirectory("t-0"),
                     small_segments(),
-                    Known::default(),
+                    CheckpointedState::default(),
                     now(0),
                 );
                 dir.crash();
             }
-            let (log, recovery) = open(&dir, small_segments(), Known::default());
+            let (log, recovery) = open(&dir, small_segments(), CheckpointedState::default());
             assert_eq!(
                 recovery.corruption, None,
                 "power gone after {steps}, then {again:?}"
@@ -1981,7 +2000,7 @@ fn life(dir: &SimDir, flushed: &mut Vec<u8>) -> Result<(), LogError> {
     let (mut log, _) = Log::open(
         dir.subdirectory("t-0"),
         small_segments(),
-        Known::default(),
+        CheckpointedState::default(),
         now(0),
     )?;
     let mut written = Vec::new();
@@ -2092,7 +2111,7 @@ impl Model {
             preallocate: !seed.is_multiple_of(3),
             ..small_segments()
         };
-        let log = Some(open(&dir, config.clone(), Known::default()).0);
+        let log = Some(open(&dir, config.clone(), CheckpointedState::default()).0);
         Self {
             dir,
             log,
@@ -2273,13 +2292,13 @@ impl Model {
 
     fn reopen(&mut self, clean: bool, same_boot: bool) {
         self.job = None;
-        let known = Known {
+        let known = CheckpointedState {
             log_start: self.start_checkpoint,
             recovery_point: self.checkpoint,
             high_watermark: self.start.min(self.durable),
             clean,
             same_boot,
-            ..Known::default()
+            ..CheckpointedState::default()
         };
         let (log, recovery) = open(&self.dir, self.config.clone(), known);
         assert_eq!(recovery.corruption, None);
@@ -2535,10 +2554,10 @@ fn a_batch_whose_place_was_changed_is_refused_and_not_passed_over() {
             .open("00000000000000000000.log")
             .unwrap();
         file.write_at(bytes, field).unwrap();
-        let known = Known {
+        let known = CheckpointedState {
             recovery_point: end,
             same_boot: true,
-            ..Known::default()
+            ..CheckpointedState::default()
         };
         let (log, recovery) = open(&dir, small_segments(), known);
         assert_eq!(recovery.corruption, None, "it was not read");

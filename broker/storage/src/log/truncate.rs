@@ -11,7 +11,7 @@ use super::Log;
 use super::producers::{Producers, remove_snapshots};
 use crate::disk::dir::{Dir, DirFile};
 use crate::error::LogError;
-use crate::salvage::{self, Aside, Bounds, Cause, Item, Source};
+use crate::salvage::{self, Bounds, Cause, Item, SalvageOutcome, Source};
 use crate::segment::scan::BatchHeader;
 use crate::segment::{Segment, SegmentError};
 
@@ -56,13 +56,13 @@ impl<D: Dir> Log<D> {
     /// # Errors
     /// `Corrupt` if the truncation point cannot be found, or `Storage` if the log's own data cannot
     /// be synced.
-    pub fn set_aside(
+    pub fn salvage(
         &mut self,
         from: Offset,
         cause: &Cause<'_>,
         into: &D,
         bounds: Bounds<'_>,
-    ) -> Result<Vec<Aside>, LogError> {
+    ) -> Result<Vec<SalvageOutcome>, LogError> {
         self.usable()?;
         let end = self.end_offset();
         if from >= end || self.start.at >= end {
@@ -70,13 +70,13 @@ impl<D: Dir> Log<D> {
         }
         let boundary = self.boundary(from.max(self.start.at));
         let first = boundary
-            .map_err(|error| self.fail_segment("set aside", error))?
+            .map_err(|error| self.fail_segment("salvage records", error))?
             .max(self.start.at);
         // Sync first: after a power loss, only synced bytes are certain to be found under the
         // salvaged file's name.
         let mut unflushed = self.segments.from(first.max(self.flushed.end)).iter();
         let synced = unflushed.try_for_each(|segment| segment.log.sync_data());
-        synced.map_err(|cause| self.fail("set aside", cause))?;
+        synced.map_err(|cause| self.fail("salvage records", cause))?;
         let source = Source {
             dir: &self.dir,
             segments: self.segments.from(first),
@@ -85,7 +85,7 @@ impl<D: Dir> Log<D> {
             end,
             may_copy: true,
         };
-        Ok(salvage::set_aside(&source, cause, into, bounds))
+        Ok(salvage::salvage(&source, cause, into, bounds))
     }
 
     /// Deletes and returns the items in the salvage directory `dir` whose records are all still in

@@ -52,8 +52,8 @@ impl LogDirs<SimDir> {
         topic_id: TopicId,
         directory: DirectoryId,
     ) -> Result<(), LogError> {
-        match self.put_aside(topic, partition, topic_id, directory)? {
-            Some(aside) => self.remove_aside(&aside),
+        match self.rename_for_deletion(topic, partition, topic_id, directory)? {
+            Some(aside) => self.finish_deletion(&aside),
             None => Ok(()),
         }
     }
@@ -125,7 +125,7 @@ fn of_two_logs_of_a_partition_neither_is_believed() {
             log.close().unwrap();
         }
         match LogDirs::open(dirs, "cluster", 1) {
-            Err(LogDirsError::Doubled { .. }) => assert_eq!(written, &[true, true]),
+            Err(LogDirsError::Duplicate { .. }) => assert_eq!(written, &[true, true]),
             Ok(opened) => {
                 let found = opened.found();
                 let ids: Vec<u128> = found.iter().map(|log| log.directory.0.as_u128()).collect();
@@ -493,8 +493,11 @@ fn a_log_put_astray_is_kept_and_never_opened() {
     append(&mut log).unwrap();
     flush(&mut log).unwrap();
     drop(log);
-    let stray = open_dirs.put_astray("t", 0, TOPIC, id).unwrap().unwrap();
-    assert_eq!(open_dirs.put_astray("t", 0, TOPIC, id).unwrap(), None);
+    let stray = open_dirs
+        .rename_to_stray("t", 0, TOPIC, id)
+        .unwrap()
+        .unwrap();
+    assert_eq!(open_dirs.rename_to_stray("t", 0, TOPIC, id).unwrap(), None);
     disk.crash();
     drop(open_dirs);
     let open_dirs = open(&dirs);

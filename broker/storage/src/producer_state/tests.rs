@@ -38,12 +38,12 @@ impl Story {
         let mut batch = BatchMut::parse(&mut bytes).unwrap();
         batch.set_base_offset(Offset(self.end));
         match self.states.check(&batch.view()) {
-            Ok(Verdict::New) => {
+            Ok(SequenceCheck::New) => {
                 self.states.apply(&batch.view(), self.clock);
                 self.end += i64::from(records);
                 (self.end - i64::from(records)).to_string()
             }
-            Ok(Verdict::Duplicate(original)) => format!("dup {}", original.first_offset),
+            Ok(SequenceCheck::Duplicate(original)) => format!("dup {}", original.first_offset),
             Err(AppendError::OutOfOrderSequence { expected, .. }) => format!("45 {expected}"),
             Err(AppendError::InvalidProducerEpoch { current, .. }) => format!("47 {current}"),
             Err(AppendError::InvalidTransactionState) => "48".to_owned(),

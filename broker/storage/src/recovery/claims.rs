@@ -7,7 +7,7 @@
 use kuorum_protocol::Offset;
 
 use super::Damage;
-use crate::log::Known;
+use crate::log::CheckpointedState;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Claims {
@@ -25,7 +25,11 @@ pub(super) struct Claims {
 impl Claims {
     /// Combines the checkpoints with the log start mark and `floor`, the offset of any later
     /// truncation.
-    pub(super) fn new(known: &Known, marked: Option<Offset>, floor: Option<Offset>) -> Self {
+    pub(super) fn new(
+        known: &CheckpointedState,
+        marked: Option<Offset>,
+        floor: Option<Offset>,
+    ) -> Self {
         let limit = floor.unwrap_or(Offset(i64::MAX));
         let reached = match marked {
             // After a reset, the log may start below its checkpointed start.
@@ -51,7 +55,7 @@ impl Claims {
             ),
             _ => {
                 let end = end.map_or(start, |end| end.max(start));
-                let reason = format!("the log ends at {end}, {flushed} had been flushed");
+                let reason = format!("the log ends at {end}, but was flushed up to {flushed}");
                 (end < flushed).then_some((end, reason))?
             }
         };
@@ -87,11 +91,11 @@ mod tests {
         ];
         let is_there = |offset: i64| (offset >= 0).then_some(Offset(offset));
         for (name, (log_start, recovery_point, high_watermark), (marked, floor), end, start, damaged) in rows {
-            let known = Known {
+            let known = CheckpointedState {
                 log_start: Offset(log_start),
                 recovery_point: Offset(recovery_point),
                 high_watermark: Offset(high_watermark),
-                ..Known::default()
+                ..CheckpointedState::default()
             };
             let claims = Claims::new(&known, is_there(marked), is_there(floor));
             let lost = claims.lost(is_there(end)).map(|lost| lost.at);

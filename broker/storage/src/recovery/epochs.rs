@@ -10,7 +10,7 @@ use kuorum_protocol::record::BatchView;
 use kuorum_protocol::{LeaderEpoch, Offset};
 
 use super::Recoverer;
-use crate::checkpoint::leader_epochs::before_a_flip;
+use crate::checkpoint::leader_epochs::epoch_before_bit_flip;
 use crate::disk::dir::{Dir, DirFile};
 use crate::segment::scan::{BatchHeader, Scan, Step};
 use crate::segment::{LOG, Segment, file_name};
@@ -21,13 +21,13 @@ const LEADER_EPOCH_AT: u64 = 12;
 impl<D: Dir> Recoverer<'_, D> {
     /// Runs [`walk_all`](Self::walk_all). After an epoch mismatch, runs it again if the batch could
     /// be repaired or there is no usable epoch file.
-    pub(super) fn walk_and_mend(
+    pub(super) fn walk_and_repair(
         &mut self,
         bases: &[Offset],
     ) -> io::Result<Option<Vec<Segment<D>>>> {
-        self.doubted = false;
+        self.searched_for_flip = false;
         let list = self.walk_all(bases)?;
-        if list.is_some() || !self.mend_a_batch(bases)? && !self.epochs_lost {
+        if list.is_some() || !self.repair_batch(bases)? && !self.epochs_lost {
             return Ok(list);
         }
         self.epochs = self.epochs_on_file.clone();
@@ -40,12 +40,12 @@ impl<D: Dir> Recoverer<'_, D> {
     /// The batch is repaired if it is the only one of several that disagrees with the file (or with
     /// its neighbours, where the file does not cover it) and one flipped bit explains the
     /// difference. Otherwise the file is presumed wrong.
-    fn mend_a_batch(&mut self, bases: &[Offset]) -> io::Result<bool> {
-        self.doubted = true;
+    fn repair_batch(&mut self, bases: &[Offset]) -> io::Result<bool> {
+        self.searched_for_flip = true;
         let mut odd = Vec::new();
         let mut judge = |least, (segment, batch): (Offset, BatchHeader), next| {
             let possible = match (self.epoch_on_file(&batch.view()), next) {
-                (Some(told), _) => told..=told,
+                (Some(recorded), _) => recorded..=recorded,
                 (None, Some(next)) if least <= next => least..=next,
                 // There is no next batch, or the next batch is the suspect one.
                 (None, _) => return,
@@ -75,7 +75,7 @@ impl<D: Dir> Recoverer<'_, D> {
         let [(segment, batch, possible)] = &odd[..] else {
             return Ok(false);
         };
-        let written_in = before_a_flip(batch.view().leader_epoch(), possible.clone());
+        let written_in = epoch_before_bit_flip(batch.view().leader_epoch(), possible.clone());
         let Some(epoch) = written_in.filter(|_| count > 1) else {
             return Ok(false);
         };
@@ -87,8 +87,8 @@ impl<D: Dir> Recoverer<'_, D> {
     /// Returns a batch's epoch according to the epoch file, if the file covers the batch.
     pub(super) fn epoch_on_file(&self, batch: &BatchView<'_>) -> Option<LeaderEpoch> {
         let is_covered = self.known.clean || batch.next_offset() <= self.claims.recovery_point;
-        let told = self.epochs_on_file.epoch_of(batch);
-        told.filter(|_| is_covered)
+        let recorded = self.epochs_on_file.epoch_of(batch);
+        recorded.filter(|_| is_covered)
     }
 
     /// Returns whether the leader epochs cover the log's first record, or there is none.
@@ -101,8 +101,8 @@ impl<D: Dir> Recoverer<'_, D> {
             return Ok(true);
         };
         let batch = header.view();
-        let told = self.epochs.epoch_at(batch.base_offset().max(log_start));
-        Ok(told.is_some() || batch.leader_epoch() < LeaderEpoch(0))
+        let recorded = self.epochs.epoch_at(batch.base_offset().max(log_start));
+        Ok(recorded.is_some() || batch.leader_epoch() < LeaderEpoch(0))
     }
 }
 
@@ -118,7 +118,7 @@ pub(crate) fn write_epoch<D: Dir>(
         dir = dir.path(),
         offset = batch.view().base_offset().0,
         epoch = epoch.0,
-        "the leader epoch of a batch is not what was written, and is written again"
+        "repaired the corrupt leader epoch of a batch"
     );
     log.write_at(&epoch.0.to_be_bytes(), batch.position + LEADER_EPOCH_AT)?;
     log.sync_data()

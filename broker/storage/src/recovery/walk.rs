@@ -32,7 +32,7 @@ impl<D: Dir> Recoverer<'_, D> {
             let expected = list.last().map_or(*base, |before| before.next);
             if *base != expected {
                 let reason = format!("a segment begins at {base} where {expected} was expected");
-                let rest = self.set_segments_aside(&bases[at..])?;
+                let rest = self.quarantine_segments(&bases[at..])?;
                 self.note_damage(expected, rest, reason);
                 break;
             }
@@ -45,7 +45,7 @@ impl<D: Dir> Recoverer<'_, D> {
             list.push(segment);
             if matches!(ending, Ending::Cut) {
                 let at_offset = list.last().map_or(*base, |segment| segment.next);
-                let rest = self.set_segments_aside(&bases[at + 1..])?;
+                let rest = self.quarantine_segments(&bases[at + 1..])?;
                 if rest {
                     self.note_damage(at_offset, true, "later segments hold batches".to_owned());
                 }
@@ -79,10 +79,10 @@ impl<D: Dir> Recoverer<'_, D> {
         };
         // Start at the batch that the index entry points to, if that batch is really there.
         let landing = match begin_at {
-            Some(place) => {
+            Some(entry) => {
                 segment.size = segment.allocated;
-                let header = segment.header_at(place.position)?;
-                header.filter(|header| header.view().last_offset() == place.last)
+                let header = segment.header_at(entry.position)?;
+                header.filter(|header| header.view().last_offset() == entry.last)
             }
             None => None,
         };
@@ -113,8 +113,10 @@ impl<D: Dir> Recoverer<'_, D> {
             };
             let base = batch.base_offset();
             let is_other = match self.epoch_on_file(&batch) {
-                Some(told) => batch.leader_epoch() != told,
-                None => batch.leader_epoch() < last_epoch && (is_from_file || !self.doubted),
+                Some(recorded) => batch.leader_epoch() != recorded,
+                None => {
+                    batch.leader_epoch() < last_epoch && (is_from_file || !self.searched_for_flip)
+                }
             };
             if is_other {
                 return Ok(Ending::OtherEpochs);
@@ -185,7 +187,7 @@ impl<D: Dir> Recoverer<'_, D> {
         reason: &str,
     ) -> io::Result<Ending> {
         if rest.valid_batch || expected < self.claims.flushed {
-            self.set_bytes_aside(segment, expected, file_end - segment.size)?;
+            self.quarantine_bytes(segment, expected, file_end - segment.size)?;
         }
         self.recovery.truncated_bytes += rest.used;
         self.note_damage(expected, rest.valid_batch, reason.to_owned());
@@ -203,14 +205,19 @@ impl<D: Dir> Recoverer<'_, D> {
             tracing::error!(dir, offset, reason, "the log is damaged");
             &mut self.recovery.corruption
         } else {
-            tracing::info!(dir, offset, reason, "the log's end was torn");
+            tracing::info!(
+                dir,
+                offset,
+                reason,
+                "truncated an incomplete write at the end of the log"
+            );
             &mut self.recovery.torn
         };
         noted.get_or_insert(Damage { at, reason });
     }
 
     /// Saves a copy of bytes that are about to be truncated.
-    fn set_bytes_aside(&self, segment: &Segment<D>, at: Offset, used: u64) -> io::Result<()> {
+    fn quarantine_bytes(&self, segment: &Segment<D>, at: Offset, used: u64) -> io::Result<()> {
         let copy = self.dir.create_file(&file_name(at, DAMAGED))?;
         let mut chunk = vec![0; 1024 * 1024];
         let mut done = 0;
@@ -230,7 +237,7 @@ impl<D: Dir> Recoverer<'_, D> {
 
     /// Removes the given segments from the log, newest first. Those with a valid batch are renamed
     /// to `.damaged` and the rest are deleted. Returns whether any had a valid batch.
-    pub(super) fn set_segments_aside(&mut self, bases: &[Offset]) -> io::Result<bool> {
+    pub(super) fn quarantine_segments(&mut self, bases: &[Offset]) -> io::Result<bool> {
         let mut valid_batch = false;
         for base in bases.iter().rev() {
             let name = file_name(*base, LOG);

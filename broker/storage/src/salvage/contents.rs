@@ -149,7 +149,7 @@ impl<D: Dir> Contents<D> {
                 };
                 let at = batch.base_offset().max(self.item.first_offset);
                 if self.item.epochs.epoch_at(at) != Some(batch.leader_epoch()) {
-                    break Some("a batch of another history");
+                    break Some("a batch does not match the item's leader epochs");
                 }
                 sound += batch.size() as u64;
                 let (producer_id, offset) = (batch.producer_id(), batch.base_offset());

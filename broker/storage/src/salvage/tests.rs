@@ -10,7 +10,7 @@ use kuorum_protocol::{Monotonic, Now, ProducerEpoch, ProducerId, Sequence};
 use super::*;
 use crate::config::LogConfig;
 use crate::disk::sim_dir::SimDir;
-use crate::log::{Known, Log};
+use crate::log::{CheckpointedState, Log};
 
 const TOPIC: &str = "telemetry-logs";
 const ALWAYS: Bounds<'_> = Bounds {
@@ -35,7 +35,7 @@ fn cause() -> Cause<'static> {
         topic_id: topic_id(),
         partition: 0,
         unclean_epoch: LeaderEpoch(5),
-        words: "unclean election",
+        reason: "unclean election",
         now: Timestamp(77),
     }
 }
@@ -49,9 +49,14 @@ fn config() -> LogConfig {
 }
 
 fn open(disk: &SimDir) -> Log<SimDir> {
-    Log::open(disk.subdirectory("t-0"), config(), Known::default(), now())
-        .unwrap()
-        .0
+    Log::open(
+        disk.subdirectory("t-0"),
+        config(),
+        CheckpointedState::default(),
+        now(),
+    )
+    .unwrap()
+    .0
 }
 
 fn append(log: &mut Log<SimDir>, batch: &Bytes, epoch: i32) {
@@ -96,15 +101,15 @@ fn flush(log: &mut Log<SimDir>) {
     }
 }
 
-fn only(asides: Result<Vec<Aside>, crate::LogError>) -> Aside {
+fn only(asides: Result<Vec<SalvageOutcome>, crate::LogError>) -> SalvageOutcome {
     let mut asides = asides.unwrap();
     assert_eq!(asides.len(), 1, "{asides:?}");
     asides.remove(0)
 }
 
-fn kept(asides: Result<Vec<Aside>, crate::LogError>) -> Item {
+fn kept(asides: Result<Vec<SalvageOutcome>, crate::LogError>) -> Item {
     match only(asides) {
-        Aside::Kept(item) => item,
+        SalvageOutcome::Kept(item) => item,
         other => panic!("{other:?}"),
     }
 }
@@ -167,7 +172,7 @@ fn what_is_cut_is_kept_whole() {
         let dir = disk.subdirectory("salvage");
         let mut log = filled(&disk);
         let before = raw(&log, first);
-        let item = kept(log.set_aside(Offset(cut), &cause(), &dir, ALWAYS));
+        let item = kept(log.salvage(Offset(cut), &cause(), &dir, ALWAYS));
         assert_eq!(log.end_offset(), Offset(90), "nothing was cut yet");
         assert_eq!(log.truncate_to(Offset(cut)).unwrap(), Offset(first));
         assert_eq!((item.first_offset.0, item.end_offset.0), (first, 90));
@@ -222,7 +227,7 @@ fn nothing_to_cut_keeps_nothing() {
     let disk = SimDir::new(1);
     let dir = disk.subdirectory("salvage");
     let mut log = filled(&disk);
-    let none = log.set_aside(Offset(90), &cause(), &dir, ALWAYS).unwrap();
+    let none = log.salvage(Offset(90), &cause(), &dir, ALWAYS).unwrap();
     assert!(none.is_empty());
     assert!(!dir.exists().unwrap());
 }
@@ -233,7 +238,7 @@ fn a_log_that_begins_inside_a_batch_keeps_what_it_still_had() {
     let dir = disk.subdirectory("salvage");
     let mut log = filled(&disk);
     log.advance_start(Offset(46)).unwrap();
-    let item = kept(log.set_aside(Offset(0), &cause(), &dir, ALWAYS));
+    let item = kept(log.salvage(Offset(0), &cause(), &dir, ALWAYS));
     assert_eq!((item.first_offset.0, item.end_offset.0), (46, 90));
     let contents = Contents::of(&dir, item);
     let summary = contents.summarise().unwrap();
@@ -265,10 +270,10 @@ fn bounds_are_kept_and_told() {
             item_bytes,
             in_time: &time,
         };
-        let aside = only(log.set_aside(Offset(61), &cause(), &dir, bounds));
+        let aside = only(log.salvage(Offset(61), &cause(), &dir, bounds));
         match (aside, expected) {
-            (Aside::OutOfBounds, None) => assert!(items(&dir).unwrap().is_empty()),
-            (Aside::Kept(item), Some((end, complete))) => {
+            (SalvageOutcome::OutOfBounds, None) => assert!(items(&dir).unwrap().is_empty()),
+            (SalvageOutcome::Kept(item), Some((end, complete))) => {
                 assert!(item.bytes <= item_bytes);
                 assert_eq!(item.complete, complete, "{item_bytes}");
                 assert!(item.end_offset.0 <= end, "{item_bytes}: {item:?}");
@@ -293,7 +298,7 @@ fn what_lies_behind_a_gap_is_an_item_of_its_own() {
         ..LogConfig::default()
     };
     let home = disk.subdirectory("t-0");
-    let (mut log, _) = Log::open(home, large, Known::default(), now()).unwrap();
+    let (mut log, _) = Log::open(home, large, CheckpointedState::default(), now()).unwrap();
     let value = vec![7; 512 << 10];
     for _ in 0..30 {
         let batch = BatchBuilder::new(Codec::None).push(Timestamp(1), None, Some(&value), &[]);
@@ -305,8 +310,8 @@ fn what_lies_behind_a_gap_is_an_item_of_its_own() {
         in_time: &|| false,
         ..ALWAYS
     };
-    let asides = log.set_aside(Offset(1), &cause(), &dir, bounds).unwrap();
-    let [Aside::Kept(copied), Aside::Kept(named)] = &asides[..] else {
+    let asides = log.salvage(Offset(1), &cause(), &dir, bounds).unwrap();
+    let [SalvageOutcome::Kept(copied), SalvageOutcome::Kept(named)] = &asides[..] else {
         panic!("{asides:?}");
     };
     let place = |item: &Item| (item.first_offset.0, item.end_offset.0, item.complete);
@@ -328,11 +333,11 @@ fn a_full_disk_does_not_stop_the_cut() {
     let mut log = filled(&disk);
     flush(&mut log);
     disk.set_full(true);
-    let aside = only(log.set_aside(Offset(60), &cause(), &dir, ALWAYS));
-    assert!(matches!(aside, Aside::Failed(_)), "{aside:?}");
+    let aside = only(log.salvage(Offset(60), &cause(), &dir, ALWAYS));
+    assert!(matches!(aside, SalvageOutcome::Failed(_)), "{aside:?}");
     disk.set_full(false);
     assert_eq!(log.truncate_to(Offset(60)).unwrap(), Offset(60));
-    tidy(&dir).unwrap();
+    remove_leftovers(&dir).unwrap();
     assert!(dir.list().unwrap().is_empty());
 }
 
@@ -344,14 +349,14 @@ fn an_item_never_takes_the_place_of_other_records() {
     let dir = disk.subdirectory("salvage");
     let mut log = filled(&disk);
     flush(&mut log);
-    let first = kept(log.set_aside(Offset(60), &cause(), &dir, ALWAYS));
+    let first = kept(log.salvage(Offset(60), &cause(), &dir, ALWAYS));
     log.truncate_to(Offset(60)).unwrap();
     for batch in 20..40 {
         append(&mut log, &plain(batch * 3), 6);
     }
     flush(&mut log);
-    let refused = only(log.set_aside(Offset(60), &cause(), &dir, ALWAYS));
-    assert!(matches!(refused, Aside::Failed(_)), "{refused:?}");
+    let refused = only(log.salvage(Offset(60), &cause(), &dir, ALWAYS));
+    assert!(matches!(refused, SalvageOutcome::Failed(_)), "{refused:?}");
     assert_eq!(items(&dir).unwrap(), [first]);
     assert_eq!(dir.list().unwrap().len(), 1, "nothing unfinished is left");
 }
@@ -374,7 +379,7 @@ fn a_later_item_begins_where_an_earlier_one_ends_or_parts_from_it() {
         flush(&mut log);
         let end = log.end_offset();
         assert_eq!(end, Offset(90));
-        let one = kept(log.set_aside(Offset(0), &cause(), &dir, ALWAYS));
+        let one = kept(log.salvage(Offset(0), &cause(), &dir, ALWAYS));
         assert_eq!((one.first_offset, one.end_offset), (Offset(0), end));
         if cut < 90 {
             log.truncate_to(Offset(cut)).unwrap();
@@ -387,7 +392,7 @@ fn a_later_item_begins_where_an_earlier_one_ends_or_parts_from_it() {
             unclean_epoch: LeaderEpoch(9),
             ..cause()
         };
-        let two = kept(log.set_aside(Offset(0), &later, &dir, ALWAYS));
+        let two = kept(log.salvage(Offset(0), &later, &dir, ALWAYS));
         let place = (two.first_offset, two.end_offset, two.complete);
         assert_eq!(place, (Offset(first), Offset(120), true), "cut at {cut}");
         let contents = Contents::of(&dir, two.clone());
@@ -395,8 +400,8 @@ fn a_later_item_begins_where_an_earlier_one_ends_or_parts_from_it() {
         assert_eq!(summary.records, 120 - first as u64);
 
         // Together, the items contain every record.
-        let again = only(log.set_aside(Offset(0), &later, &dir, ALWAYS));
-        assert!(matches!(again, Aside::KeptBefore(_)), "{again:?}");
+        let again = only(log.salvage(Offset(0), &later, &dir, ALWAYS));
+        assert!(matches!(again, SalvageOutcome::AlreadyKept(_)), "{again:?}");
     }
 }
 
@@ -411,9 +416,9 @@ fn a_longer_item_takes_the_place_of_its_beginning() {
         item_bytes: plain(0).len() as u64 * 2,
         ..ALWAYS
     };
-    let short = kept(log.set_aside(Offset(60), &cause(), &dir, tight));
+    let short = kept(log.salvage(Offset(60), &cause(), &dir, tight));
     assert!(!short.complete);
-    let whole = kept(log.set_aside(Offset(60), &cause(), &dir, ALWAYS));
+    let whole = kept(log.salvage(Offset(60), &cause(), &dir, ALWAYS));
     assert!(whole.complete && whole.end_offset > short.end_offset);
     assert_eq!(items(&dir).unwrap(), [whole]);
 }
@@ -433,15 +438,15 @@ fn a_power_cut_at_any_step_leaves_one_item() {
             for attempt in 0..2 {
                 disk.cut_power_after(steps + attempt * 7);
                 let done = log
-                    .set_aside(cut, &cause(), &dir, ALWAYS)
+                    .salvage(cut, &cause(), &dir, ALWAYS)
                     .and_then(|_| log.truncate_to(cut));
                 ended_early += u32::from(done.is_err());
                 disk.crash();
-                tidy(&dir).unwrap();
+                remove_leftovers(&dir).unwrap();
                 log = open(&disk);
                 log.remove_redundant_salvage(&dir, topic_id(), 0).unwrap();
             }
-            log.set_aside(cut, &cause(), &dir, ALWAYS).unwrap();
+            log.salvage(cut, &cause(), &dir, ALWAYS).unwrap();
             log.truncate_to(cut).unwrap();
             let found = items(&dir).unwrap();
             let [item] = found.as_slice() else {
@@ -468,21 +473,21 @@ fn what_was_set_aside_and_not_cut_is_forgotten_and_what_was_cut_is_not() {
     let dir = disk.subdirectory("salvage");
     let mut log = filled(&disk);
     flush(&mut log);
-    let item = kept(log.set_aside(Offset(60), &cause(), &dir, ALWAYS));
-    let again = only(log.set_aside(Offset(60), &cause(), &dir, ALWAYS));
-    assert!(matches!(again, Aside::KeptBefore(same) if same == item));
+    let item = kept(log.salvage(Offset(60), &cause(), &dir, ALWAYS));
+    let again = only(log.salvage(Offset(60), &cause(), &dir, ALWAYS));
+    assert!(matches!(again, SalvageOutcome::AlreadyKept(same) if same == item));
     // Another unclean election before the truncation still results in one item.
     let later = Cause {
         unclean_epoch: LeaderEpoch(8),
         ..cause()
     };
-    let again = only(log.set_aside(Offset(60), &later, &dir, ALWAYS));
-    assert!(matches!(again, Aside::KeptBefore(same) if same == item));
+    let again = only(log.salvage(Offset(60), &later, &dir, ALWAYS));
+    assert!(matches!(again, SalvageOutcome::AlreadyKept(same) if same == item));
     let forgotten = log.remove_redundant_salvage(&dir, topic_id(), 0).unwrap();
     assert_eq!(forgotten, [item]);
     assert!(items(&dir).unwrap().is_empty());
 
-    kept(log.set_aside(Offset(60), &cause(), &dir, ALWAYS));
+    kept(log.salvage(Offset(60), &cause(), &dir, ALWAYS));
     log.truncate_to(Offset(60)).unwrap();
     assert!(
         log.remove_redundant_salvage(&dir, topic_id(), 0)
@@ -542,13 +547,13 @@ fn only_committed_records_count() {
         log.append_as_follower(&bytes, LeaderEpoch(1), now())
             .unwrap();
     }
-    let item = kept(log.set_aside(Offset(0), &cause(), &dir, ALWAYS));
+    let item = kept(log.salvage(Offset(0), &cause(), &dir, ALWAYS));
     let contents = Contents::of(&dir, item);
     let summary = contents.summarise().unwrap();
     assert_eq!(summary.records, 5);
     let seen = values(&contents, &summary, 3);
-    let words: Vec<&str> = seen.iter().map(|(_, _, value)| value.as_str()).collect();
-    assert_eq!(words, ["committed", "committed later"]);
+    let reason: Vec<&str> = seen.iter().map(|(_, _, value)| value.as_str()).collect();
+    assert_eq!(reason, ["committed", "committed later"]);
     let skipped: Vec<(i64, i64, Option<i64>)> = summary
         .skipped
         .iter()
@@ -566,7 +571,7 @@ fn damage_is_told_and_the_rest_counts() {
         let disk = SimDir::new(1);
         let dir = disk.subdirectory("salvage");
         let mut log = filled(&disk);
-        let item = kept(log.set_aside(Offset(60), &cause(), &dir, ALWAYS));
+        let item = kept(log.salvage(Offset(60), &cause(), &dir, ALWAYS));
         log.truncate_to(Offset(60)).unwrap();
         let lost = item.parts[0].bytes / (item.bytes / 10) * 3;
         if let Some(at) = flip {
@@ -595,7 +600,7 @@ fn a_description_is_read_as_it_was_written_or_not_at_all() {
     let disk = SimDir::new(1);
     let dir = disk.subdirectory("salvage");
     let mut log = filled(&disk);
-    let item = kept(log.set_aside(Offset(60), &cause(), &dir, ALWAYS));
+    let item = kept(log.salvage(Offset(60), &cause(), &dir, ALWAYS));
     let text = String::from_utf8(item.to_text()).unwrap();
     assert!(text.starts_with("kuorum salvage 1\n{"));
     assert_eq!(Item::from_text(text.as_bytes()), Ok(item.clone()));
@@ -629,14 +634,14 @@ fn an_item_that_cannot_be_read_keeps_its_records_when_its_name_is_needed() {
         let mut log = filled(&disk);
         flush(&mut log);
         let into = disk.subdirectory(SALVAGE);
-        let item = kept(log.set_aside(Offset(60), &cause(), &into, ALWAYS));
+        let item = kept(log.salvage(Offset(60), &cause(), &into, ALWAYS));
         let name = item.id().to_string();
         let mut unreadable = Vec::new();
         for round in 1..=2 {
             write_atomically(&into.subdirectory(&name), ITEM, text.as_bytes()).unwrap();
-            let again = kept(log.set_aside(Offset(60), &cause(), &into, ALWAYS));
+            let again = kept(log.salvage(Offset(60), &cause(), &into, ALWAYS));
             assert_eq!(again.id(), item.id());
-            tidy(&into).unwrap();
+            remove_leftovers(&into).unwrap();
             assert_eq!(items(&into).unwrap(), [again], "{text:?}");
             let entries = into.list().unwrap().into_iter();
             let others = entries.filter(|entry| entry.name != name);

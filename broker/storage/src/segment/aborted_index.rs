@@ -35,8 +35,8 @@ fn written(aborted: &EndedTransaction) -> RawEntry {
         aborted.marker.0,
         aborted.stable.0,
     ];
-    for (place, number) in entry[2..].chunks_exact_mut(8).zip(numbers) {
-        place.copy_from_slice(&number.to_be_bytes());
+    for (field, number) in entry[2..].chunks_exact_mut(8).zip(numbers) {
+        field.copy_from_slice(&number.to_be_bytes());
     }
     entry
 }
@@ -44,7 +44,7 @@ fn written(aborted: &EndedTransaction) -> RawEntry {
 fn number(entry: &RawEntry, at: usize) -> i64 {
     let begin = 2 + at * 8;
     let bytes = entry[begin..begin + 8].try_into();
-    i64::from_be_bytes(bytes.expect("eight bytes are eight bytes"))
+    i64::from_be_bytes(bytes.expect("the slice has eight bytes"))
 }
 
 fn marker(entry: &RawEntry) -> Offset {

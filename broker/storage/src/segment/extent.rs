@@ -12,7 +12,7 @@ use kuorum_protocol::record::{
 use super::SegmentError;
 use crate::checkpoint::leader_epochs::LeaderEpochs;
 use crate::disk::dir::DirFile;
-use crate::disk::file_range::{FileRange, LEAST_RANGE};
+use crate::disk::file_range::{FileRange, MIN_RANGE_BYTES};
 use crate::producer_state::transactions::EndedTransaction;
 use crate::segment::offset_index::Hint;
 use crate::segment::scan::{BatchHeader, Scan, Step};
@@ -88,13 +88,13 @@ impl Extent {
     /// Returns the position from which to scan for `offset`: that of the index entry if it points
     /// to the expected batch, otherwise 0.
     fn walk_from<F: DirFile>(&self, log: &F, index: &F, offset: Offset) -> io::Result<u64> {
-        let Some(place) = self.hint.look(index, self.base, offset)? else {
+        let Some(entry) = self.hint.look(index, self.base, offset)? else {
             return Ok(0);
         };
-        let lands = place.position < self.size
-            && header_at(log, place.position, self.size)?
-                .is_some_and(|header| header.view().last_offset() == place.last);
-        Ok(if lands { place.position } else { 0 })
+        let lands = entry.position < self.size
+            && header_at(log, entry.position, self.size)?
+                .is_some_and(|header| header.view().last_offset() == entry.last);
+        Ok(if lands { entry.position } else { 0 })
     }
 
     /// Finds the first batch whose last offset is at least `offset`. The hint must be for this
@@ -183,7 +183,7 @@ impl Extent {
         }
         // A batch without records may have to be shortened.
         let goes_unchanged = first.position >= self.trusted_from && first.view().record_count() > 0;
-        if let Some(file) = sender.filter(|_| goes_unchanged && size >= LEAST_RANGE)
+        if let Some(file) = sender.filter(|_| goes_unchanged && size >= MIN_RANGE_BYTES)
             && let Some(range) = range(log, file, first, size, wanted)?
         {
             return Ok(FoundRecords {

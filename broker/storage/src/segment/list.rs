@@ -77,7 +77,7 @@ impl<D: Dir> Segments<D> {
     pub(crate) fn remove_from(&mut self, dir: &D, base: Offset) -> io::Result<usize> {
         let mut removed = 0;
         while self.list.last().is_some_and(|segment| segment.base >= base) {
-            let segment = self.list.pop().expect("it was there a moment ago");
+            let segment = self.list.pop().expect("the entry was just found");
             remove_files(dir, segment.base)?;
             removed += 1;
         }

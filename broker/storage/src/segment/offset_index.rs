@@ -14,7 +14,7 @@ use crate::segment::entry_file::{EntryFile, written_entry, written_partition_poi
 
 /// One entry: the batch whose last record is at `last` begins at byte `position`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct IndexEntry {
     pub(crate) last: Offset,
     pub(crate) position: u64,
 }
@@ -33,8 +33,8 @@ fn position(entry: &[u8; 8]) -> u32 {
     u32::from_be_bytes([entry[4], entry[5], entry[6], entry[7]])
 }
 
-fn place(base: Offset, entry: &[u8; 8]) -> Place {
-    Place {
+fn index_entry(base: Offset, entry: &[u8; 8]) -> IndexEntry {
+    IndexEntry {
         last: base.plus(i64::from(relative(entry))),
         position: position(entry).into(),
     }
@@ -44,7 +44,7 @@ fn place(base: Offset, entry: &[u8; 8]) -> Place {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Hint {
     /// The last entry whose batch ends at or before the offset.
-    Known(Place),
+    Known(IndexEntry),
     /// The entry, if there is one, is among this many entries at the start of the file.
     Among(u64),
 }
@@ -56,15 +56,15 @@ impl Hint {
         file: &F,
         base: Offset,
         offset: Offset,
-    ) -> io::Result<Option<Place>> {
+    ) -> io::Result<Option<IndexEntry>> {
         let written = match self {
-            Self::Known(place) => return Ok(Some(place)),
+            Self::Known(index_entry) => return Ok(Some(index_entry)),
             Self::Among(written) => written,
         };
-        let ends = |entry: &[u8; 8]| place(base, entry).last <= offset;
+        let ends = |entry: &[u8; 8]| index_entry(base, entry).last <= offset;
         let after = written_partition_point(file, written, ends)?;
         let entry = after.checked_sub(1).map(|at| written_entry(file, at));
-        Ok(entry.transpose()?.map(|entry| place(base, &entry)))
+        Ok(entry.transpose()?.map(|entry| index_entry(base, &entry)))
     }
 }
 
@@ -93,32 +93,40 @@ impl<F: DirFile> OffsetIndex<F> {
 
     /// Starts a lookup of the last entry whose batch ends at or before `offset`. Does no I/O.
     pub(crate) fn hint(&self, offset: Offset) -> io::Result<Hint> {
-        let ends = |entry: &[u8; 8]| place(self.base, entry).last <= offset;
+        let ends = |entry: &[u8; 8]| index_entry(self.base, entry).last <= offset;
         if !self.entries.first_pending().is_some_and(ends) {
             return Ok(Hint::Among(self.entries.written()));
         }
         let after = self.entries.partition_point(ends)?;
-        Ok(Hint::Known(place(self.base, &self.entries.get(after - 1)?)))
+        Ok(Hint::Known(index_entry(
+            self.base,
+            &self.entries.get(after - 1)?,
+        )))
     }
 
     /// Returns the last entry whose batch ends at or before `offset`.
-    pub(crate) fn lookup(&self, offset: Offset) -> io::Result<Option<Place>> {
+    pub(crate) fn lookup(&self, offset: Offset) -> io::Result<Option<IndexEntry>> {
         self.hint(offset)?
             .look(&**self.entries.file(), self.base, offset)
     }
 
-    pub(crate) fn last(&self) -> Option<Place> {
-        self.entries.last().map(|entry| place(self.base, &entry))
+    pub(crate) fn last(&self) -> Option<IndexEntry> {
+        self.entries
+            .last()
+            .map(|entry| index_entry(self.base, &entry))
     }
 
     /// Adds an entry. The caller must roll the segment before an offset or position would overflow.
-    pub(crate) fn push(&mut self, place: Place) -> io::Result<()> {
-        if self.last().is_some_and(|last| last.last >= place.last) {
+    pub(crate) fn push(&mut self, index_entry: IndexEntry) -> io::Result<()> {
+        if self
+            .last()
+            .is_some_and(|last| last.last >= index_entry.last)
+        {
             return Ok(());
         }
         let mut entry = [0; 8];
-        entry[..4].copy_from_slice(&((place.last.0 - self.base.0) as u32).to_be_bytes());
-        entry[4..].copy_from_slice(&(place.position as u32).to_be_bytes());
+        entry[..4].copy_from_slice(&((index_entry.last.0 - self.base.0) as u32).to_be_bytes());
+        entry[4..].copy_from_slice(&(index_entry.position as u32).to_be_bytes());
         self.entries.push(entry)
     }
 

@@ -189,7 +189,7 @@ impl<'a, F: DirFile> Scan<'a, F> {
         self.position += size as u64;
         let bytes = &self.buffer[(position - self.buffer_at) as usize..];
         Ok(Step::Batch(
-            BatchView::parse(bytes).expect("it was parsed a moment ago"),
+            BatchView::parse(bytes).expect("the batch was already parsed"),
         ))
     }
 

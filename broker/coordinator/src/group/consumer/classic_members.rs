@@ -14,7 +14,7 @@ use crate::group::{Committer, to_millis};
 use crate::records::Protocol;
 use crate::records::consumer::{ClassicMetadata, Partitions};
 use crate::settings::ConsumerSettings;
-use crate::step::Answer;
+use crate::step::Response;
 use crate::subscription::{CONSUMER, NamedPartitions, Subscription};
 
 impl ClassicMetadata {
@@ -52,25 +52,25 @@ impl Consumer {
         topics: &dyn Topics,
         now: Now,
         settings: &ConsumerSettings,
-    ) -> Result<(Answer, Changes), ErrorCode> {
+    ) -> Result<(Response, Changes), ErrorCode> {
         let classic = ClassicMetadata {
             session_timeout_ms: to_millis(join.session_timeout),
             protocols: join.protocols.clone(),
         };
         let subscription = classic.subscription();
         let subscription = subscription.ok_or(ErrorCode::InconsistentGroupProtocol)?;
-        self.promised.retain(|_, until| *until > now.monotonic);
+        self.pending_ids.retain(|_, until| *until > now.monotonic);
         let replaced = self.admit_classic(&join, &subscription, settings)?;
         let is_new = join.member_id.is_empty();
         let id = if is_new { join.unique } else { join.member_id };
         if is_new && join.id_required && join.instance_id.is_none() {
             let until = now.monotonic + join.session_timeout;
-            self.promised.insert(id.clone(), until);
-            return Ok((Answer::JoinAs(id), Changes::default()));
+            self.pending_ids.insert(id.clone(), until);
+            return Ok((Response::MemberIdRequired(id), Changes::default()));
         }
-        self.promised.remove(&id);
+        self.pending_ids.remove(&id);
         let protocol = classic.protocols.first().map(|first| first.name.clone());
-        let beat = Heartbeat {
+        let heartbeat = Heartbeat {
             member_id: id.clone(),
             instance_id: join.instance_id,
             rack_id: subscription.rack_id,
@@ -82,24 +82,32 @@ impl Consumer {
             owned: Some(by_id(&subscription.owned, topics)),
             ..Heartbeat::default()
         };
-        let (standing, changes) = self.decide(now, |draft, look_up| {
+        let (reply, changes) = self.decide(now, |draft, look_up| {
             if let Some(replaced) = replaced {
                 take_over(draft, &replaced, &id);
             }
-            advance(draft, beat, Some(classic), topics, look_up, now, settings)
+            advance(
+                draft,
+                heartbeat,
+                Some(classic),
+                topics,
+                look_up,
+                now,
+                settings,
+            )
         })?;
         // The member must send SyncGroup within its rebalance timeout.
-        if let Some(heard) = self.heard.get_mut(&id) {
-            heard.asked = Some(now.monotonic);
+        if let Some(timers) = self.timers.get_mut(&id) {
+            timers.requested_at = Some(now.monotonic);
         }
         let joined = Joined {
             member_id: id,
-            generation: standing.epoch,
+            generation: reply.epoch,
             protocol_type: Some(CONSUMER.to_owned()),
             protocol,
             ..Joined::default()
         };
-        Ok((Answer::Joined(joined), changes))
+        Ok((Response::Joined(joined), changes))
     }
 
     /// Whether a classic member may join. Returns the static member that it replaces, if any.
@@ -131,7 +139,7 @@ impl Consumer {
         // An evicted member has to learn that it lost its partitions. With a new generation it
         // could commit them over the offsets of their new owners.
         let claims_partitions = subscription.owned.values().any(|owned| !owned.is_empty());
-        if instance.is_some() || claims_partitions && !self.promised.contains_key(id) {
+        if instance.is_some() || claims_partitions && !self.pending_ids.contains_key(id) {
             self.find(id, instance)?;
         }
         Ok(None)
@@ -156,12 +164,12 @@ impl Consumer {
         }
         // A member keeps its old epoch while revoking, and needs this response to know what to
         // revoke.
-        let is_outdated =
-            member.current.epoch < self.target_epoch() && member.current.to_give_back.is_empty();
+        let is_outdated = member.current.epoch < self.target_epoch()
+            && member.current.pending_revocation.is_empty();
         let assignment = member.classic_assignment(topics);
-        if let Some(heard) = self.heard.get_mut(&sync.member_id) {
-            heard.last = now;
-            heard.asked = is_outdated.then_some(now);
+        if let Some(timers) = self.timers.get_mut(&sync.member_id) {
+            timers.last = now;
+            timers.requested_at = is_outdated.then_some(now);
         }
         if is_outdated {
             return Err(ErrorCode::RebalanceInProgress);
@@ -183,9 +191,9 @@ impl Consumer {
         let instance = who.instance_id.as_deref();
         let (member, _) = self.classic_member(&who.member_id, instance, who.generation)?;
         let must_rejoin = self.must_rejoin(member, topics);
-        if let Some(heard) = self.heard.get_mut(&who.member_id) {
-            heard.last = now;
-            heard.asked = heard.asked.or(must_rejoin.then_some(now));
+        if let Some(timers) = self.timers.get_mut(&who.member_id) {
+            timers.last = now;
+            timers.requested_at = timers.requested_at.or(must_rejoin.then_some(now));
         }
         match must_rejoin {
             true => Err(ErrorCode::RebalanceInProgress),
@@ -198,7 +206,7 @@ impl Consumer {
         let missing = without(member.target, &member.current.assigned);
         let known_topics = self.table.epoch.unwrap_or_default().topics;
         member.current.epoch < self.epoch()
-            || !member.current.to_give_back.is_empty()
+            || !member.current.pending_revocation.is_empty()
             || !missing.is_empty() && released(&self.table, member.id, missing.clone()) == missing
             || fingerprint(&self.table, topics) != known_topics
     }

@@ -23,7 +23,7 @@ use crate::subscription;
 
 /// Why a group with members refuses a member of the other protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Obstacle {
+pub enum MigrationError {
     #[error(
         "mixing protocols needs kuorum.version 1; once every node is upgraded, run `kuorum \
          features upgrade`"
@@ -66,7 +66,7 @@ impl Consumer {
         classic: &Classic<T>,
         topics: &dyn Topics,
         now: Now,
-    ) -> Result<(Self, Vec<ConsumerRecord>), Obstacle> {
+    ) -> Result<(Self, Vec<ConsumerRecord>), MigrationError> {
         let generation = classic.generation();
         let protocol = classic.protocol().unwrap_or_default();
         let is_standard = STANDARD_ASSIGNORS.contains(&protocol);
@@ -95,10 +95,10 @@ impl Consumer {
             at: now.wall,
         })));
         let records = draft.changes.records;
-        this.listen(now.monotonic);
+        this.update_timers(now.monotonic);
         for (id, member) in classic.members() {
-            if let Some(connection) = this.commits_over(id) {
-                *connection = member.commits_over;
+            if let Some(connection) = this.commit_connection(id) {
+                *connection = member.commit_connection;
             }
         }
         Ok((this, records))
@@ -116,7 +116,7 @@ impl Consumer {
         let is_ready = self.members().all(|member| {
             member.value.classic.is_some()
                 && member.current.epoch == generation
-                && member.current.to_give_back.is_empty()
+                && member.current.pending_revocation.is_empty()
         });
         if !is_ready {
             return None;
@@ -125,7 +125,7 @@ impl Consumer {
         for member in self.members() {
             let (value, classic) = (member.value, member.value.classic.as_ref()?);
             let session_timeout = from_millis(classic.session_timeout_ms);
-            let heard = self.heard.get(member.id)?;
+            let timers = self.timers.get(member.id)?;
             let converted = Member {
                 instance_id: value.instance_id.clone(),
                 client_id: value.client_id.clone(),
@@ -135,8 +135,8 @@ impl Consumer {
                 protocols: classic.protocols.clone(),
                 assignment: member.classic_assignment(topics),
                 waiting: Waiting::Nothing,
-                deadline: heard.last + session_timeout,
-                commits_over: heard.commits_over,
+                deadline: timers.last + session_timeout,
+                commit_connection: timers.commit_connection,
             };
             members.insert(member.id.to_owned(), converted);
         }
@@ -157,27 +157,27 @@ fn convert<T>(
     generation: i32,
     is_standard: bool,
     topics: &dyn Topics,
-) -> Result<(MemberValue, Current), Obstacle> {
+) -> Result<(MemberValue, Current), MigrationError> {
     let classic = ClassicMetadata {
         session_timeout_ms: to_millis(member.session_timeout),
         protocols: member.protocols.clone(),
     };
-    let subscription = classic.subscription().ok_or(Obstacle::Malformed)?;
+    let subscription = classic.subscription().ok_or(MigrationError::Malformed)?;
     let assignment = subscription::parse_assignment(&member.assignment);
-    let (assigned, has_user_data) = assignment.ok_or(Obstacle::Malformed)?;
+    let (assigned, has_user_data) = assignment.ok_or(MigrationError::Malformed)?;
     if has_user_data && !is_standard {
-        return Err(Obstacle::CustomAssignor);
+        return Err(MigrationError::CustomAssignor);
     }
     let assigned = by_id(&assigned, topics);
     // A cooperative member keeps reading revoked partitions until it rejoins.
-    let to_give_back = without(&by_id(&subscription.owned, topics), &assigned);
-    let owned = flatten(&assigned).chain(flatten(&to_give_back));
+    let pending_revocation = without(&by_id(&subscription.owned, topics), &assigned);
+    let owned = flatten(&assigned).chain(flatten(&pending_revocation));
     let current = Current {
         epoch: generation,
         previous_epoch: generation,
         assignment_epochs: owned.map(|partition| (partition, generation)).collect(),
         assigned,
-        to_give_back,
+        pending_revocation,
     };
     let value = MemberValue {
         instance_id: member.instance_id.clone(),

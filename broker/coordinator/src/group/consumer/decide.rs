@@ -10,7 +10,7 @@ use kuorum_protocol::{Now, PartitionIndex, TopicId};
 use super::reconcile::{common, reconcile, revoke_unsubscribed, without};
 use super::table::{Draft, Table};
 use super::topics::{self, Topics};
-use super::{Heartbeat, JOINS, LEAVES, LEAVES_FOR_A_MOMENT, Standing};
+use super::{Heartbeat, HeartbeatResponse, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::assignor::{Assignor, Subscriber};
 use crate::records::consumer::{
     ClassicMetadata, ConsumerRecord, Current, GroupEpoch, MemberValue, Partitions, TargetEpoch,
@@ -26,41 +26,46 @@ pub(super) fn of_instance<'a>(table: &'a Table, instance: &str) -> Option<&'a St
 }
 
 /// Admits a joining or existing member, updates its subscription and reconciles it.
-pub(super) fn stay(
+pub(super) fn join_or_update(
     draft: &mut Draft<'_>,
-    beat: Heartbeat,
+    heartbeat: Heartbeat,
     topics: &dyn Topics,
     look_up: bool,
     now: Now,
     settings: &ConsumerSettings,
-) -> Result<Standing, ErrorCode> {
-    admit(draft, &beat, settings)?;
-    advance(draft, beat, None, topics, look_up, now, settings)
+) -> Result<HeartbeatResponse, ErrorCode> {
+    admit(draft, &heartbeat, settings)?;
+    advance(draft, heartbeat, None, topics, look_up, now, settings)
 }
 
 /// Records the subscription of an admitted member of either protocol, and reconciles it.
 pub(super) fn advance(
     draft: &mut Draft<'_>,
-    beat: Heartbeat,
+    heartbeat: Heartbeat,
     classic: Option<ClassicMetadata>,
     topics: &dyn Topics,
     look_up: bool,
     now: Now,
     settings: &ConsumerSettings,
-) -> Result<Standing, ErrorCode> {
-    let id = beat.member_id.clone();
-    let is_full = beat.is_full();
-    let owned = beat.owned.clone();
+) -> Result<HeartbeatResponse, ErrorCode> {
+    let id = heartbeat.member_id.clone();
+    let is_full = heartbeat.is_full();
+    let owned = heartbeat.owned.clone();
     let known = draft.table.members.get(&id).cloned();
-    let member = updated(known.clone().unwrap_or_default(), beat, classic, settings)?;
-    let reads_others = !known.unwrap_or_default().reads_as(&member);
+    let member = updated(
+        known.clone().unwrap_or_default(),
+        heartbeat,
+        classic,
+        settings,
+    )?;
+    let reads_others = !known.unwrap_or_default().has_same_subscription(&member);
     let assignor = preferred(draft.table, settings);
     draft.put(ConsumerRecord::Member(id.clone(), Some(member)));
     let assigns_otherwise = assignor != preferred(draft.table, settings);
     look_up_expressions(draft, topics, look_up)?;
-    move_on(draft, topics, reads_others || assigns_otherwise);
+    bump_epoch(draft, topics, reads_others || assigns_otherwise);
     if draft.table.target_epoch.map_or(0, |target| target.epoch) < epoch(draft.table) {
-        share_out(draft, topics, now, settings);
+        compute_target(draft, topics, now, settings);
     }
     let before = draft.table.current.get(&id).cloned().unwrap_or_default();
     let target = draft.table.targets.get(&id).cloned().unwrap_or_default();
@@ -71,17 +76,17 @@ pub(super) fn advance(
         owned.as_ref(),
         |wanted| released(draft.table, &id, wanted),
     );
-    if reads_others && !next.to_give_back.is_empty() {
+    if reads_others && !next.pending_revocation.is_empty() {
         revoke_unsubscribed(&mut next, &subscribed_topics(draft.table, &id, topics));
     }
-    let tell = is_full || next.assigned != before.assigned;
-    let standing = Standing {
+    let sends_assignment = is_full || next.assigned != before.assigned;
+    let reply = HeartbeatResponse {
         member_id: id.clone(),
         epoch: next.epoch,
-        assignment: tell.then(|| next.assigned.clone()),
+        assignment: sends_assignment.then(|| next.assigned.clone()),
     };
     draft.put(ConsumerRecord::Current(id, Some(next)));
-    Ok(standing)
+    Ok(reply)
 }
 
 /// The ids of the topics that a member subscribes to, by name or by expression.
@@ -99,7 +104,10 @@ fn subscribed_topics(table: &Table, id: &str, topics: &dyn Topics) -> BTreeSet<T
 /// Those of `wanted` that no other member than `id` owns or still has to revoke.
 pub(super) fn released(table: &Table, id: &str, mut wanted: Partitions) -> Partitions {
     for (_, other) in table.current.iter().filter(|(other, _)| *other != id) {
-        wanted = without(&without(&wanted, &other.assigned), &other.to_give_back);
+        wanted = without(
+            &without(&wanted, &other.assigned),
+            &other.pending_revocation,
+        );
     }
     wanted
 }
@@ -108,46 +116,46 @@ pub(super) fn released(table: &Table, id: &str, mut wanted: Partitions) -> Parti
 /// old id.
 fn admit(
     draft: &mut Draft<'_>,
-    beat: &Heartbeat,
+    heartbeat: &Heartbeat,
     settings: &ConsumerSettings,
 ) -> Result<(), ErrorCode> {
-    let id = &beat.member_id;
-    let instance = beat.instance_id.as_deref();
+    let id = &heartbeat.member_id;
+    let instance = heartbeat.instance_id.as_deref();
     let holder = instance.and_then(|instance| of_instance(draft.table, instance).cloned());
     if let Some(holder) = holder {
         let current = draft.table.current.get(&holder);
-        let is_away = current.is_some_and(|current| current.epoch == LEAVES_FOR_A_MOMENT);
-        match beat.epoch {
+        let is_away = current.is_some_and(|current| current.epoch == STATIC_LEAVE_EPOCH);
+        match heartbeat.epoch {
             // A static classic member never announces that it stops.
-            JOINS if is_away || draft.table.classic(&holder).is_some() => {
+            JOIN_EPOCH if is_away || draft.table.classic(&holder).is_some() => {
                 take_over(draft, &holder, id);
                 return Ok(());
             }
-            JOINS if holder != *id => return Err(ErrorCode::UnreleasedInstanceId),
+            JOIN_EPOCH if holder != *id => return Err(ErrorCode::UnreleasedInstanceId),
             _ if holder != *id => return Err(ErrorCode::FencedInstanceId),
             _ => {}
         }
-    } else if beat.epoch != JOINS && instance.is_some() {
+    } else if heartbeat.epoch != JOIN_EPOCH && instance.is_some() {
         return Err(ErrorCode::UnknownMemberId);
     }
     let Some(current) = draft.table.current.get(id) else {
-        return match beat.epoch {
-            JOINS if draft.table.members.len() >= settings.max_size => {
+        return match heartbeat.epoch {
+            JOIN_EPOCH if draft.table.members.len() >= settings.max_size => {
                 Err(ErrorCode::GroupMaxSizeReached)
             }
-            JOINS => Ok(()),
+            JOIN_EPOCH => Ok(()),
             _ => Err(ErrorCode::UnknownMemberId),
         };
     };
     let is_behind = || {
-        let owned = beat.owned.as_ref();
-        beat.epoch == current.previous_epoch
+        let owned = heartbeat.owned.as_ref();
+        heartbeat.epoch == current.previous_epoch
             && owned.is_some_and(|owned| common(owned, &current.assigned) == *owned)
     };
-    match beat.epoch.cmp(&current.epoch) {
+    match heartbeat.epoch.cmp(&current.epoch) {
         Ordering::Equal => Ok(()),
         // A fenced member rejoins under the same id, which a client keeps for its lifetime.
-        Ordering::Less if beat.epoch == JOINS => Ok(()),
+        Ordering::Less if heartbeat.epoch == JOIN_EPOCH => Ok(()),
         // The member missed the response with its new epoch.
         Ordering::Less if is_behind() => Ok(()),
         Ordering::Less | Ordering::Greater => Err(ErrorCode::FencedMemberEpoch),
@@ -159,19 +167,19 @@ pub(super) fn take_over(draft: &mut Draft<'_>, old: &str, new: &str) {
     let member = draft.table.members.get(old).cloned();
     let target = draft.table.targets.get(old).cloned();
     let current = draft.table.current.get(old).map(|current| Current {
-        epoch: JOINS,
-        previous_epoch: JOINS,
+        epoch: JOIN_EPOCH,
+        previous_epoch: JOIN_EPOCH,
         ..current.clone()
     });
     if old != new {
-        take_out(draft, old);
+        evict(draft, old);
     }
     draft.put(ConsumerRecord::Member(new.to_owned(), member));
     draft.put(ConsumerRecord::Target(new.to_owned(), target));
     draft.put(ConsumerRecord::Current(new.to_owned(), current));
 }
 
-fn take_out(draft: &mut Draft<'_>, id: &str) {
+fn evict(draft: &mut Draft<'_>, id: &str) {
     draft.put(ConsumerRecord::Current(id.to_owned(), None));
     draft.put(ConsumerRecord::Target(id.to_owned(), None));
     draft.put(ConsumerRecord::Member(id.to_owned(), None));
@@ -180,32 +188,32 @@ fn take_out(draft: &mut Draft<'_>, id: &str) {
 /// Merges a heartbeat into the member's metadata.
 fn updated(
     known: MemberValue,
-    beat: Heartbeat,
+    heartbeat: Heartbeat,
     classic: Option<ClassicMetadata>,
     settings: &ConsumerSettings,
 ) -> Result<MemberValue, ErrorCode> {
-    if let Some(name) = &beat.assignor
+    if let Some(name) = &heartbeat.assignor
         && !settings.assignors.iter().any(|known| known.name() == name)
     {
         return Err(ErrorCode::UnsupportedAssignor);
     }
-    let expression = match beat.expression {
+    let expression = match heartbeat.expression {
         Some(expression) => Some(expression).filter(|expression| !expression.is_empty()),
         None => known.expression,
     };
     Ok(MemberValue {
-        instance_id: beat.instance_id.or(known.instance_id),
-        rack_id: beat.rack_id.or(known.rack_id),
-        client_id: beat.client_id,
-        client_host: beat.client_host,
-        topics: beat
+        instance_id: heartbeat.instance_id.or(known.instance_id),
+        rack_id: heartbeat.rack_id.or(known.rack_id),
+        client_id: heartbeat.client_id,
+        client_host: heartbeat.client_host,
+        topics: heartbeat
             .topics
             .map_or(known.topics, |topics| topics.into_iter().collect()),
         expression,
-        rebalance_timeout_ms: beat
+        rebalance_timeout_ms: heartbeat
             .rebalance_timeout_ms
             .unwrap_or(known.rebalance_timeout_ms),
-        assignor: beat.assignor.or(known.assignor),
+        assignor: heartbeat.assignor.or(known.assignor),
         classic,
     })
 }
@@ -252,13 +260,13 @@ fn epoch(table: &Table) -> i32 {
     table.epoch.map_or(0, |epoch| epoch.epoch)
 }
 
-/// Bumps the group epoch if `has_to` is set or the topic metadata changed.
-fn move_on(draft: &mut Draft<'_>, topics: &dyn Topics, has_to: bool) {
+/// Bumps the group epoch if `force` is set or the topic metadata changed.
+fn bump_epoch(draft: &mut Draft<'_>, topics: &dyn Topics, force: bool) {
     let now = fingerprint(draft.table, topics);
     let epoch = match draft.table.epoch {
         // As in Kafka, a new group is in epoch 1, and its first subscription starts epoch 2.
-        None => 1 + i32::from(has_to),
-        Some(before) if has_to || now != before.topics => before.epoch + 1,
+        None => 1 + i32::from(force),
+        Some(before) if force || now != before.topics => before.epoch + 1,
         Some(_) => return,
     };
     draft.put(ConsumerRecord::Epoch(Some(GroupEpoch {
@@ -280,7 +288,12 @@ pub(super) fn preferred(table: &Table, settings: &ConsumerSettings) -> Assignor 
 }
 
 /// Computes a new target assignment.
-fn share_out(draft: &mut Draft<'_>, topics: &dyn Topics, now: Now, settings: &ConsumerSettings) {
+fn compute_target(
+    draft: &mut Draft<'_>,
+    topics: &dyn Topics,
+    now: Now,
+    settings: &ConsumerSettings,
+) {
     let table = &*draft.table;
     let mut counts: BTreeMap<TopicId, PartitionIndex> = BTreeMap::new();
     let subscribers: Vec<_> = table
@@ -318,12 +331,12 @@ fn share_out(draft: &mut Draft<'_>, topics: &dyn Topics, now: Now, settings: &Co
 
 pub(super) fn leave(
     draft: &mut Draft<'_>,
-    beat: Heartbeat,
+    heartbeat: Heartbeat,
     topics: &dyn Topics,
     now: Now,
-) -> Result<Standing, ErrorCode> {
-    let id = beat.member_id;
-    if let Some(instance) = &beat.instance_id {
+) -> Result<HeartbeatResponse, ErrorCode> {
+    let id = heartbeat.member_id;
+    if let Some(instance) = &heartbeat.instance_id {
         let holder = of_instance(draft.table, instance).ok_or(ErrorCode::UnknownMemberId)?;
         if *holder != id {
             return Err(ErrorCode::FencedInstanceId);
@@ -331,22 +344,24 @@ pub(super) fn leave(
     }
     let current = draft.table.current.get(&id).cloned();
     let current = current.ok_or(ErrorCode::UnknownMemberId)?;
-    if beat.epoch == LEAVES {
+    if heartbeat.epoch == LEAVE_EPOCH {
         remove(draft, std::slice::from_ref(&id), topics, now);
     } else {
         let away = Current {
-            epoch: LEAVES_FOR_A_MOMENT,
+            epoch: STATIC_LEAVE_EPOCH,
             previous_epoch: current.epoch,
             // Its successor starts at epoch 0 and owns them from then on.
-            assignment_epochs: flatten(&current.assigned).map(|at| (at, JOINS)).collect(),
+            assignment_epochs: flatten(&current.assigned)
+                .map(|at| (at, JOIN_EPOCH))
+                .collect(),
             assigned: current.assigned,
-            to_give_back: Partitions::new(),
+            pending_revocation: Partitions::new(),
         };
         draft.put(ConsumerRecord::Current(id.clone(), Some(away)));
     }
-    Ok(Standing {
+    Ok(HeartbeatResponse {
         member_id: id,
-        epoch: beat.epoch,
+        epoch: heartbeat.epoch,
         assignment: None,
     })
 }
@@ -357,11 +372,11 @@ pub(super) fn remove(draft: &mut Draft<'_>, ids: &[String], topics: &dyn Topics,
         return;
     }
     for id in ids {
-        take_out(draft, id);
+        evict(draft, id);
     }
     // This cannot fail: the remaining regexes are already resolved.
     let _ = look_up_expressions(draft, topics, false);
-    move_on(draft, topics, true);
+    bump_epoch(draft, topics, true);
     if draft.table.members.is_empty() {
         let target = TargetEpoch {
             epoch: epoch(draft.table),

@@ -26,28 +26,28 @@ use kuorum_protocol::{Monotonic, Now, Timestamp};
 use super::classic::State;
 use super::offsets::Commit;
 use super::rebalance_history::{Change, Rebalances};
-use super::{Committer, ELSEWHERE, from_millis};
+use super::{Committer, UNKNOWN_CONNECTION, from_millis};
 use crate::assignor::Assignor;
 use crate::records::consumer::{ClassicMetadata, ConsumerRecord, Current, MemberValue, Partitions};
 use crate::settings::ConsumerSettings;
 use crate::subscription;
-use decide::{leave, of_instance, preferred, remove, stay, subscriptions};
+use decide::{join_or_update, leave, of_instance, preferred, remove, subscriptions};
 use table::{Draft, Table};
 use topics::Topics;
 
-pub use conversion::Obstacle;
+pub use conversion::MigrationError;
 pub(crate) use conversion::is_fully_assigned;
 pub(crate) use table::Changes;
 
 /// The epoch with which a member joins.
-pub const JOINS: i32 = 0;
+pub const JOIN_EPOCH: i32 = 0;
 /// The epoch with which a member leaves.
-pub const LEAVES: i32 = -1;
+pub const LEAVE_EPOCH: i32 = -1;
 /// The epoch with which a static member leaves temporarily, keeping its assignment for one session.
-pub const LEAVES_FOR_A_MOMENT: i32 = -2;
+pub const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// Minimum interval between re-evaluations of regex subscriptions.
-const LOOK_UP_EVERY: Duration = Duration::from_secs(10);
+const REGEX_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A ConsumerGroupHeartbeat request. Fields that are `None` are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,7 +70,7 @@ pub struct Heartbeat {
 
 /// A ConsumerGroupHeartbeat response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct HeartbeatResponse {
     pub member_id: String,
     pub epoch: i32,
     /// The member's partitions, if they changed or the request was a full heartbeat.
@@ -79,21 +79,21 @@ pub struct Standing {
 
 /// A member's timers. They are not persisted, so a new coordinator restarts them.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct Timers {
     last: Monotonic,
     /// When the member was asked to revoke partitions or, if classic, to rejoin or sync.
-    asked: Option<Monotonic>,
+    requested_at: Option<Monotonic>,
     /// The latest connection on which the member committed offsets.
-    commits_over: u64,
+    commit_connection: u64,
 }
 
 /// The membership of a KIP-848 group.
 #[derive(Clone, Debug, Default)]
 pub struct Consumer {
     table: Table,
-    heard: BTreeMap<String, Heard>,
+    timers: BTreeMap<String, Timers>,
     /// Pending ids of classic members (issued but not yet used), with their expiry times.
-    promised: BTreeMap<String, Monotonic>,
+    pending_ids: BTreeMap<String, Monotonic>,
     looked_up: Monotonic,
     rebalances: Rebalances,
 }
@@ -110,19 +110,19 @@ impl Heartbeat {
             _ if is_blank(&self.member_id) => Err("MemberId must not be empty."),
             _ if no_name(&self.instance_id) => Err("InstanceId must not be empty."),
             _ if no_name(&self.rack_id) => Err("RackId must not be empty."),
-            JOINS if self.rebalance_timeout_ms.is_none() => {
+            JOIN_EPOCH if self.rebalance_timeout_ms.is_none() => {
                 Err("RebalanceTimeoutMs must be given when a member joins.")
             }
-            JOINS if self.owned.as_ref().is_none_or(|owned| !owned.is_empty()) => {
+            JOIN_EPOCH if self.owned.as_ref().is_none_or(|owned| !owned.is_empty()) => {
                 Err("TopicPartitions must be empty when a member joins.")
             }
-            JOINS if !says_topics => Err(
+            JOIN_EPOCH if !says_topics => Err(
                 "SubscribedTopicNames or SubscribedTopicRegex must be given when a member joins.",
             ),
-            LEAVES_FOR_A_MOMENT if self.instance_id.is_none() => {
-                Err("InstanceId must be given when a static member leaves for a moment.")
+            STATIC_LEAVE_EPOCH if self.instance_id.is_none() => {
+                Err("InstanceId must be given when a static member leaves temporarily.")
             }
-            ..LEAVES_FOR_A_MOMENT => Err("MemberEpoch must not be below -2."),
+            ..STATIC_LEAVE_EPOCH => Err("MemberEpoch must not be below -2."),
             _ => Ok(()),
         }
     }
@@ -130,7 +130,7 @@ impl Heartbeat {
     /// Whether this is a full heartbeat, whose response must include the assignment.
     fn is_full(&self) -> bool {
         let says_topics = self.topics.is_some() || self.expression.is_some();
-        self.epoch == JOINS
+        self.epoch == JOIN_EPOCH
             || self.rebalance_timeout_ms.is_some() && says_topics && self.owned.is_some()
     }
 }
@@ -144,32 +144,33 @@ impl Consumer {
     /// Applies a record from the log, or an undo record after a failed write.
     pub(crate) fn replay(&mut self, record: ConsumerRecord, now: Monotonic) {
         self.table.put(record);
-        self.listen(now);
+        self.update_timers(now);
     }
 
     /// Restarts every member's session, after a period without heartbeats.
     pub(crate) fn begin_sessions(&mut self, now: Monotonic) {
-        self.heard.clear();
-        self.listen(now);
-        for heard in self.heard.values_mut() {
-            heard.commits_over = ELSEWHERE;
+        self.timers.clear();
+        self.update_timers(now);
+        for timers in self.timers.values_mut() {
+            timers.commit_connection = UNKNOWN_CONNECTION;
         }
     }
 
     /// Starts timers for new members and drops those of removed members.
-    fn listen(&mut self, now: Monotonic) {
+    fn update_timers(&mut self, now: Monotonic) {
         let table = &self.table;
-        self.heard.retain(|id, _| table.members.contains_key(id));
+        self.timers.retain(|id, _| table.members.contains_key(id));
         for (id, member) in &table.members {
             let gives_back = table.current.get(id);
-            let gives_back = gives_back.is_some_and(|current| !current.to_give_back.is_empty());
-            let heard = self.heard.entry(id.clone()).or_insert(Heard {
+            let gives_back =
+                gives_back.is_some_and(|current| !current.pending_revocation.is_empty());
+            let timers = self.timers.entry(id.clone()).or_insert(Timers {
                 last: now,
-                asked: None,
-                commits_over: 0,
+                requested_at: None,
+                commit_connection: 0,
             });
             if member.classic.is_none() {
-                heard.asked = heard.asked.or(Some(now)).filter(|_| gives_back);
+                timers.requested_at = timers.requested_at.or(Some(now)).filter(|_| gives_back);
             }
         }
     }
@@ -235,7 +236,12 @@ impl Consumer {
 
     /// Records any rebalance in `changes` and its causes. `left` gives the reason for a member's
     /// removal.
-    fn explain(&mut self, changes: &mut Changes, left: impl Fn(&str) -> Change, now: Timestamp) {
+    fn record_rebalance(
+        &mut self,
+        changes: &mut Changes,
+        left: impl Fn(&str) -> Change,
+        now: Timestamp,
+    ) {
         let is_for_all = |record: &ConsumerRecord| matches!(record, ConsumerRecord::Epoch(Some(_)));
         if changes.records.iter().any(is_for_all) {
             let pairs = changes.records.iter().zip(&changes.undo);
@@ -245,8 +251,8 @@ impl Consumer {
                         let change = match (was, is) {
                             (None, _) => Change::Joined,
                             (_, None) => left(id),
-                            (Some(was), Some(is)) if was.reads_as(is) => return None,
-                            _ => Change::ReadsOthers,
+                            (Some(was), Some(is)) if was.has_same_subscription(is) => return None,
+                            _ => Change::SubscriptionChanged,
                         };
                         Some((id.as_str(), change))
                     }
@@ -254,7 +260,7 @@ impl Consumer {
                 })
                 .collect();
             if causes.is_empty() {
-                self.rebalances.note("a topic", Change::IsNotAsBefore);
+                self.rebalances.note("a topic", Change::TopicChanged);
             }
             for (member, change) in causes {
                 self.rebalances.note(member, change);
@@ -301,14 +307,14 @@ impl Consumer {
     /// The error code for the member. The group is then unchanged.
     pub(crate) fn heartbeat(
         &mut self,
-        beat: Heartbeat,
+        heartbeat: Heartbeat,
         topics: &dyn Topics,
         now: Now,
         settings: &ConsumerSettings,
-    ) -> Result<(Standing, Changes), ErrorCode> {
-        self.decide(now, |draft, look_up| match beat.epoch {
-            LEAVES | LEAVES_FOR_A_MOMENT => leave(draft, beat, topics, now),
-            _ => stay(draft, beat, topics, look_up, now, settings),
+    ) -> Result<(HeartbeatResponse, Changes), ErrorCode> {
+        self.decide(now, |draft, look_up| match heartbeat.epoch {
+            LEAVE_EPOCH | STATIC_LEAVE_EPOCH => leave(draft, heartbeat, topics, now),
+            _ => join_or_update(draft, heartbeat, topics, look_up, now, settings),
         })
     }
 
@@ -317,17 +323,17 @@ impl Consumer {
     fn decide(
         &mut self,
         now: Now,
-        request: impl FnOnce(&mut Draft<'_>, bool) -> Result<Standing, ErrorCode>,
-    ) -> Result<(Standing, Changes), ErrorCode> {
+        request: impl FnOnce(&mut Draft<'_>, bool) -> Result<HeartbeatResponse, ErrorCode>,
+    ) -> Result<(HeartbeatResponse, Changes), ErrorCode> {
         let at = now.monotonic;
-        let look_up = at.since(self.looked_up) >= LOOK_UP_EVERY;
+        let look_up = at.since(self.looked_up) >= REGEX_REFRESH_INTERVAL;
         let mut draft = Draft::new(&mut self.table);
-        let standing = request(&mut draft, look_up);
+        let reply = request(&mut draft, look_up);
         let mut changes = draft.changes;
-        let standing = match standing {
-            Ok(standing) => standing,
+        let reply = match reply {
+            Ok(reply) => reply,
             Err(error) => {
-                self.take_back(changes.undo, at);
+                self.roll_back(changes.undo, at);
                 return Err(error);
             }
         };
@@ -335,29 +341,29 @@ impl Consumer {
             self.looked_up = at;
         }
         if !changes.records.is_empty() {
-            self.listen(at);
-            self.explain(&mut changes, |_| Change::Left, now.wall);
+            self.update_timers(at);
+            self.record_rebalance(&mut changes, |_| Change::Left, now.wall);
         }
-        if let Some(heard) = self.heard.get_mut(&standing.member_id) {
-            heard.last = at;
+        if let Some(timers) = self.timers.get_mut(&reply.member_id) {
+            timers.last = at;
         }
-        Ok((standing, changes))
+        Ok((reply, changes))
     }
 
     /// Rolls back changes whose records could not be written.
-    pub(crate) fn take_back(&mut self, undo: Vec<ConsumerRecord>, now: Monotonic) {
+    pub(crate) fn roll_back(&mut self, undo: Vec<ConsumerRecord>, now: Monotonic) {
         for record in undo.into_iter().rev() {
             self.table.put(record);
         }
-        self.listen(now);
+        self.update_timers(now);
     }
 
     /// Removes members on behalf of an operator or a classic client.
     pub(crate) fn remove(&mut self, ids: &[String], topics: &dyn Topics, now: Now) -> Changes {
-        self.take_out(ids, |_| Change::Left, topics, now)
+        self.evict(ids, |_| Change::Left, topics, now)
     }
 
-    fn take_out(
+    fn evict(
         &mut self,
         ids: &[String],
         why: impl Fn(&str) -> Change,
@@ -367,8 +373,8 @@ impl Consumer {
         let mut draft = Draft::new(&mut self.table);
         remove(&mut draft, ids, topics, now);
         let mut changes = draft.changes;
-        self.explain(&mut changes, why, now.wall);
-        self.listen(now.monotonic);
+        self.record_rebalance(&mut changes, why, now.wall);
+        self.update_timers(now.monotonic);
         changes
     }
 
@@ -394,7 +400,7 @@ impl Consumer {
 
     /// Clears the group and returns its tombstones.
     pub(crate) fn forget(&mut self) -> Changes {
-        self.heard.clear();
+        self.timers.clear();
         let mut draft = Draft::new(&mut self.table);
         for record in draft.table.tombstones() {
             draft.put(record);
@@ -404,21 +410,21 @@ impl Consumer {
 
     /// Returns the next deadline for [`Self::tick`].
     pub(crate) fn due(&self, settings: &ConsumerSettings) -> Option<Monotonic> {
-        let members = self.heard.iter();
+        let members = self.timers.iter();
         members
-            .map(|(id, heard)| self.expires(id, heard, settings))
+            .map(|(id, timers)| self.expires(id, timers, settings))
             .min()
     }
 
-    fn expires(&self, id: &str, heard: &Heard, settings: &ConsumerSettings) -> Monotonic {
+    fn expires(&self, id: &str, timers: &Timers, settings: &ConsumerSettings) -> Monotonic {
         let Some(member) = self.table.members.get(id) else {
-            return heard.last;
+            return timers.last;
         };
-        let session = heard.last + member.session_timeout(settings);
+        let session = timers.last + member.session_timeout(settings);
         let timeout = from_millis(member.rebalance_timeout_ms);
-        heard
-            .asked
-            .map_or(session, |asked| session.min(asked + timeout))
+        timers
+            .requested_at
+            .map_or(session, |requested_at| session.min(requested_at + timeout))
     }
 
     /// Removes members whose session or rebalance timeout has expired.
@@ -430,29 +436,29 @@ impl Consumer {
     ) -> Changes {
         let mut expired = BTreeMap::new();
         for (id, member) in &self.table.members {
-            let Some(heard) = self.heard.get(id) else {
+            let Some(timers) = self.timers.get(id) else {
                 continue;
             };
-            if self.expires(id, heard, settings) > now.monotonic {
+            if self.expires(id, timers, settings) > now.monotonic {
                 continue;
             }
-            let why = if heard.last + member.session_timeout(settings) <= now.monotonic {
-                Change::NotHeardOf
+            let why = if timers.last + member.session_timeout(settings) <= now.monotonic {
+                Change::SessionExpired
             } else if member.classic.is_some() {
                 Change::DidNotRejoin
             } else {
-                Change::GaveNothingBack
+                Change::DidNotRevoke
             };
             expired.insert(id.clone(), why);
         }
         let ids: Vec<_> = expired.keys().cloned().collect();
-        self.take_out(&ids, |id| expired[id], topics, now)
+        self.evict(&ids, |id| expired[id], topics, now)
     }
 
     /// The latest connection over which a member has committed.
-    pub(crate) fn commits_over(&mut self, member_id: &str) -> Option<&mut u64> {
-        let heard = self.heard.get_mut(member_id)?;
-        Some(&mut heard.commits_over)
+    pub(crate) fn commit_connection(&mut self, member_id: &str) -> Option<&mut u64> {
+        let timers = self.timers.get_mut(member_id)?;
+        Some(&mut timers.commit_connection)
     }
 
     /// Whether these offsets may be committed: by a member in its epoch, or by anybody while the
@@ -508,7 +514,7 @@ impl Member<'_> {
     /// Its partitions, including those that it has not revoked yet.
     pub(crate) fn owned(&self) -> Partitions {
         let mut owned = self.current.assigned.clone();
-        for (topic, partitions) in &self.current.to_give_back {
+        for (topic, partitions) in &self.current.pending_revocation {
             owned.entry(*topic).or_default().extend(partitions);
         }
         owned
@@ -543,6 +549,6 @@ static NO_CURRENT: Current = Current {
     epoch: 0,
     previous_epoch: 0,
     assigned: Partitions::new(),
-    to_give_back: Partitions::new(),
+    pending_revocation: Partitions::new(),
     assignment_epochs: BTreeMap::new(),
 };

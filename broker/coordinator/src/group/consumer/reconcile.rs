@@ -22,10 +22,13 @@ pub(super) fn reconcile(
 ) -> Current {
     let has_none_of =
         |partitions: &Partitions| owned.is_some_and(|owned| common(owned, partitions).is_empty());
-    if !current.to_give_back.is_empty() && !has_none_of(&current.to_give_back) {
+    if !current.pending_revocation.is_empty() && !has_none_of(&current.pending_revocation) {
         return current.clone();
     }
-    if current.epoch == epoch && current.assigned == *target && current.to_give_back.is_empty() {
+    if current.epoch == epoch
+        && current.assigned == *target
+        && current.pending_revocation.is_empty()
+    {
         return current.clone();
     }
     let kept = common(&current.assigned, target);
@@ -38,7 +41,7 @@ pub(super) fn reconcile(
             previous_epoch: current.epoch,
             assignment_epochs,
             assigned: kept,
-            to_give_back: too_many,
+            pending_revocation: too_many,
         }
     } else {
         let free = released(without(target, &kept));
@@ -53,24 +56,24 @@ pub(super) fn reconcile(
             epoch,
             previous_epoch: current.epoch,
             assigned,
-            to_give_back: Partitions::new(),
+            pending_revocation: Partitions::new(),
             assignment_epochs,
         }
     };
     let is_same = next.epoch == current.epoch
         && next.assigned == current.assigned
-        && next.to_give_back == current.to_give_back;
+        && next.pending_revocation == current.pending_revocation;
     if is_same { current.clone() } else { next }
 }
 
 /// A member that is still revoking partitions also revokes those of topics that it has just left.
 pub(super) fn revoke_unsubscribed(current: &mut Current, subscribed: &BTreeSet<TopicId>) {
     for (topic, partitions) in std::mem::take(&mut current.assigned) {
-        let place = match subscribed.contains(&topic) {
+        let destination = match subscribed.contains(&topic) {
             true => &mut current.assigned,
-            false => &mut current.to_give_back,
+            false => &mut current.pending_revocation,
         };
-        place.entry(topic).or_default().extend(partitions);
+        destination.entry(topic).or_default().extend(partitions);
     }
 }
 

@@ -16,8 +16,8 @@ pub trait Topics: Debug + Send + Sync {
     /// A topic's name.
     fn name(&self, id: TopicId) -> Option<&str>;
 
-    /// Calls `tell` with each topic name.
-    fn each(&self, tell: &mut dyn FnMut(&str));
+    /// Calls `visit` with each topic name.
+    fn each(&self, visit: &mut dyn FnMut(&str));
 }
 
 /// A cluster without topics.

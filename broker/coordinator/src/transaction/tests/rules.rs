@@ -7,7 +7,7 @@ use kuorum_protocol::error_code::ErrorCode::{
 use kuorum_protocol::{ProducerEpoch, ProducerId, Timestamp};
 
 use super::{
-    Answer, Ask, ID, Init, Producer, Settings, State, Transaction, World, add, end, init,
+    ID, Init, Producer, Request, Response, Settings, State, Transaction, World, add, end, init,
     partitions, producer,
 };
 use crate::transaction::{LAST_EPOCH, NO_EPOCH, Shard};
@@ -35,16 +35,16 @@ fn in_state(state: State) -> Transaction {
 }
 
 /// Returns the immediate response, if any, and the resulting state.
-type Outcome = (Option<Result<Answer, ErrorCode>>, State);
+type Outcome = (Option<Result<Response, ErrorCode>>, State);
 
-fn outcome(known: &Transaction, ask: Ask) -> Outcome {
+fn outcome(known: &Transaction, request: Request) -> Outcome {
     let mut world = World::with(known);
-    let answer = world.ask(ask);
-    (answer, world.known().state)
+    let response = world.request(request);
+    (response, world.known().state)
 }
 
-fn goes_on(id: i64, epoch: i16) -> Option<Result<Answer, ErrorCode>> {
-    Some(Ok(Answer::Producer(producer(id, epoch))))
+fn goes_on(id: i64, epoch: i16) -> Option<Result<Response, ErrorCode>> {
+    Some(Ok(Response::Producer(producer(id, epoch))))
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn a_producer_that_takes_over_an_id_gets_the_next_epoch_and_fences_the_one_befor
 fn partitions_are_added_for_the_producer_that_has_the_id() {
     let (t0, t1) = (partitions(&[("t", &[0])]), partitions(&[("t", &[0, 1])]));
     let me = producer(7, 5);
-    let added = Some(Ok(Answer::Added));
+    let added = Some(Ok(Response::Added));
     for (state, who, what, outcome_is) in [
         (Empty, me, &t0, (added, Ongoing)),
         (CompleteCommit, me, &t0, (added, Ongoing)),
@@ -108,7 +108,7 @@ fn partitions_are_added_for_the_producer_that_has_the_id() {
     }
     let mut world = World::with(&in_state(Ongoing));
     let written = world.log.len();
-    world.ask(add(me, t0));
+    world.request(add(me, t0));
     assert_eq!(world.log.len(), written, "it was part of it before");
 }
 
@@ -218,28 +218,36 @@ fn when_its_epochs_are_used_up_a_producer_gets_another_id_and_may_ask_twice() {
         producer: last,
         ..in_state(state)
     };
-    for (state, ask) in [
+    for (state, request) in [
         (Empty, init(None)),
         (Empty, init(Some(last))),
         (CompleteCommit, init(Some(last))),
         (Ongoing, end(last, true, 2)),
         (Ongoing, end(last, false, 2)),
     ] {
-        let mut without = ask.clone();
+        let mut without = request.clone();
         match &mut without {
-            Ask::Init(init) => init.fresh = None,
-            Ask::End(end) => end.fresh = None,
-            Ask::Add(_) | Ask::Abort => {}
+            Request::Init(init) => init.fresh = None,
+            Request::End(end) => end.fresh = None,
+            Request::Add(_) | Request::Abort => {}
         }
         let mut world = World::with(&used_up(state));
-        assert_eq!(world.ask(without), Some(Ok(Answer::NeedsId)), "{state:?}");
-        assert_eq!(world.ask(ask.clone()), goes_on(99, 0), "{state:?}");
+        assert_eq!(
+            world.request(without),
+            Some(Ok(Response::NeedsId)),
+            "{state:?}"
+        );
+        assert_eq!(world.request(request.clone()), goes_on(99, 0), "{state:?}");
         let marked = world.known().producer;
         world.mark(marked, "t", 0);
         assert_eq!(world.known().producer, producer(99, 0));
-        if ask != init(None) {
+        if request != init(None) {
             world.fail_over();
-            assert_eq!(world.ask(ask), goes_on(99, 0), "its answer was lost");
+            assert_eq!(
+                world.request(request),
+                goes_on(99, 0),
+                "its answer was lost"
+            );
         }
     }
     // Epoch 32767 is reserved for fencing, and is never given to a producer.
@@ -248,16 +256,16 @@ fn when_its_epochs_are_used_up_a_producer_gets_another_id_and_may_ask_twice() {
     let fenced = world.known().producer;
     assert_eq!(fenced.epoch.0, i16::MAX);
     world.mark(fenced, "t", 0);
-    assert_eq!(world.answer(waits), goes_on(99, 0));
+    assert_eq!(world.response(waits), goes_on(99, 0));
 }
 
 #[test]
 fn a_producer_that_uses_its_next_id_at_once_waits_for_the_markers() {
     let (last, next) = (producer(7, LAST_EPOCH.0), producer(99, 0));
-    for (ask, expected) in [
+    for (request, expected) in [
         (
             add(next, partitions(&[("t", &[1])])),
-            Some(Ok(Answer::Added)),
+            Some(Ok(Response::Added)),
         ),
         (end(next, false, 2), goes_on(99, 1)),
         (init(Some(next)), goes_on(99, 1)),
@@ -266,11 +274,11 @@ fn a_producer_that_uses_its_next_id_at_once_waits_for_the_markers() {
             producer: last,
             ..in_state(Ongoing)
         });
-        assert_eq!(world.ask(end(last, true, 2)), goes_on(99, 0));
-        let asked = world.ask_later(ask.clone());
-        assert_eq!(world.answer(asked), None, "{ask:?}");
+        assert_eq!(world.request(end(last, true, 2)), goes_on(99, 0));
+        let asked = world.ask_later(request.clone());
+        assert_eq!(world.response(asked), None, "{request:?}");
         world.mark(producer(7, i16::MAX), "t", 0);
-        assert_eq!(world.answer(asked), expected, "{ask:?}");
+        assert_eq!(world.response(asked), expected, "{request:?}");
     }
 }
 
@@ -278,11 +286,11 @@ fn a_producer_that_uses_its_next_id_at_once_waits_for_the_markers() {
 fn what_is_not_known_or_makes_no_sense_is_refused() {
     let mut world = World::new();
     let me = producer(7, 0);
-    for (ask, error) in [
+    for (request, error) in [
         (add(me, partitions(&[])), InvalidProducerIdMapping),
         (end(me, true, 2), InvalidProducerIdMapping),
     ] {
-        assert_eq!(world.ask(ask), Some(Err(error)));
+        assert_eq!(world.request(request), Some(Err(error)));
     }
     let late = Err(InvalidTransactionTimeout);
     for (id, timeout_ms, expected) in [
@@ -292,12 +300,12 @@ fn what_is_not_known_or_makes_no_sense_is_refused() {
         (ID, 900_001, late),
         ("", 900_000, Err(InvalidRequest)),
     ] {
-        let ask = Ask::Init(Init {
+        let request = Request::Init(Init {
             timeout_ms,
             expected: None,
             fresh: None,
         });
-        let checked = ask.check(id, &Settings::default());
+        let checked = request.check(id, &Settings::default());
         assert_eq!(checked, expected, "{id:?} {timeout_ms}");
     }
 }

@@ -5,19 +5,20 @@ use std::time::Duration;
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::{
-    Answer, Ask, ID, MINUTE, Markers, State, Why, World, add, end, init, partitions, producer,
+    FenceReason, ID, MINUTE, Markers, Request, Response, State, World, add, end, init, partitions,
+    producer,
 };
 use crate::machine::Machine;
 use crate::transaction::LAST_EPOCH;
 
-const ADDED: Option<Result<Answer, ErrorCode>> = Some(Ok(Answer::Added));
+const ADDED: Option<Result<Response, ErrorCode>> = Some(Ok(Response::Added));
 
 /// Producer 99 in epoch 0 has written to two partitions.
 fn ongoing() -> World {
     let mut world = World::new();
-    world.ask(init(None));
+    world.request(init(None));
     let both = partitions(&[("a", &[0]), ("b", &[1])]);
-    assert_eq!(world.ask(add(producer(99, 0), both)), ADDED);
+    assert_eq!(world.request(add(producer(99, 0), both)), ADDED);
     world
 }
 
@@ -26,10 +27,10 @@ fn an_outcome_is_answered_when_it_is_committed_and_told_until_every_partition_kn
     let mut world = ongoing();
     world.held = Some(Vec::new());
     let ends = world.ask_later(end(producer(99, 0), true, 2));
-    assert_eq!((world.answer(ends), world.markers()), (None, vec![]));
+    assert_eq!((world.response(ends), world.markers()), (None, vec![]));
     world.settle(Ok(()));
     let next = producer(99, 1);
-    assert_eq!(world.answer(ends), Some(Ok(Answer::Producer(next))));
+    assert_eq!(world.response(ends), Some(Ok(Response::Producer(next))));
     let told = Markers {
         id: ID.to_owned(),
         producer: next,
@@ -57,19 +58,19 @@ fn an_outcome_is_answered_when_it_is_committed_and_told_until_every_partition_kn
 fn who_begins_again_at_once_waits_a_moment_for_the_transaction_before() {
     for is_soon in [true, false] {
         let mut world = ongoing();
-        world.ask(end(producer(99, 0), true, 2));
+        world.request(end(producer(99, 0), true, 2));
         let next = producer(99, 1);
         let adds = world.ask_later(add(next, partitions(&[("a", &[0])])));
-        assert_eq!(world.answer(adds), None);
+        assert_eq!(world.response(adds), None);
         if !is_soon {
             world.pass(Duration::from_millis(100));
             let error = ErrorCode::ConcurrentTransactions;
-            assert_eq!(world.answer(adds), Some(Err(error)));
+            assert_eq!(world.response(adds), Some(Err(error)));
         }
         world.mark(next, "a", 0);
         world.mark(next, "b", 1);
         assert_eq!(world.known().state == State::Ongoing, is_soon);
-        assert_eq!(world.answer(adds) == ADDED, is_soon);
+        assert_eq!(world.response(adds) == ADDED, is_soon);
     }
 }
 
@@ -78,15 +79,18 @@ fn one_write_completes_a_transaction_and_opens_the_next() {
     let refused = Err(ErrorCode::CoordinatorNotAvailable);
     for (written, state) in [(Ok(()), State::Ongoing), (refused, State::PrepareCommit)] {
         let mut world = ongoing();
-        world.ask(end(producer(99, 0), true, 2));
+        world.request(end(producer(99, 0), true, 2));
         let next = producer(99, 1);
         let adds = world.ask_later(add(next, partitions(&[("c", &[0])])));
         world.held = Some(Vec::new());
         world.mark(next, "a", 0);
         world.mark(next, "b", 1);
-        assert_eq!(world.answer(adds), None);
+        assert_eq!(world.response(adds), None);
         world.settle(written);
-        assert_eq!(world.answer(adds), Some(written.map(|()| Answer::Added)));
+        assert_eq!(
+            world.response(adds),
+            Some(written.map(|()| Response::Added))
+        );
         let known = world.known().clone();
         assert_eq!(known.state, state);
         assert_eq!(known.has("c", 0), written.is_ok());
@@ -100,38 +104,38 @@ fn one_write_completes_a_transaction_and_opens_the_next() {
 fn a_commit_that_overtakes_its_records_may_retry_for_a_second() {
     for has_records in [true, false] {
         let mut world = ongoing();
-        world.ask(end(producer(99, 0), true, 2));
+        world.request(end(producer(99, 0), true, 2));
         let next = producer(99, 1);
         let early = world.ask_later(end(next, true, 2));
         world.mark(next, "a", 0);
         world.mark(next, "b", 1);
         let retry = Some(Err(ErrorCode::ConcurrentTransactions));
-        assert_eq!(world.answer(early), retry);
-        assert_eq!(world.ask(end(next, true, 2)), retry);
+        assert_eq!(world.response(early), retry);
+        assert_eq!(world.request(end(next, true, 2)), retry);
         world.pass(Duration::from_secs(1));
         let mut expected = Err(ErrorCode::InvalidTxnState);
         if has_records {
-            world.ask(add(next, partitions(&[("a", &[0])])));
-            expected = Ok(Answer::Producer(producer(99, 2)));
+            world.request(add(next, partitions(&[("a", &[0])])));
+            expected = Ok(Response::Producer(producer(99, 2)));
         }
-        assert_eq!(world.ask(end(next, true, 2)), Some(expected));
+        assert_eq!(world.request(end(next, true, 2)), Some(expected));
     }
 }
 
 #[test]
 fn partitions_that_are_added_at_the_same_moment_are_written_together() {
     let mut world = World::new();
-    world.ask(init(None));
+    world.request(init(None));
     world.held = Some(Vec::new());
     let me = producer(99, 0);
     let adds = [0, 1, 2].map(|partition| {
-        let ask = add(me, partitions(&[("a", &[partition])]));
-        world.ask_later(ask)
+        let request = add(me, partitions(&[("a", &[partition])]));
+        world.ask_later(request)
     });
     world.settle(Ok(()));
-    assert_eq!(adds.map(|one| world.answer(one)), [ADDED, None, None]);
+    assert_eq!(adds.map(|one| world.response(one)), [ADDED, None, None]);
     world.settle(Ok(()));
-    assert_eq!(adds.map(|one| world.answer(one)), [ADDED; 3]);
+    assert_eq!(adds.map(|one| world.response(one)), [ADDED; 3]);
     assert_eq!(world.known().partitions, partitions(&[("a", &[0, 1, 2])]));
 }
 
@@ -140,24 +144,24 @@ fn what_was_not_written_has_not_happened() {
     let mut world = ongoing();
     let before = world.known().clone();
     let error = ErrorCode::CoordinatorNotAvailable;
-    for ask in [
+    for request in [
         init(None),
         add(producer(99, 0), partitions(&[("c", &[0])])),
         end(producer(99, 0), true, 2),
     ] {
         world.held = Some(Vec::new());
-        let asked = world.ask_later(ask);
+        let asked = world.ask_later(request);
         let meanwhile = world.ask_later(init(None));
         world.settle(Err(error));
-        assert_eq!(world.answer(asked), Some(Err(error)));
+        assert_eq!(world.response(asked), Some(Err(error)));
         world.settle(Err(error));
-        assert_eq!(world.answer(meanwhile), Some(Err(error)));
+        assert_eq!(world.response(meanwhile), Some(Err(error)));
         assert_eq!(world.known(), &before, "no epoch is used up");
         assert_eq!(world.markers(), []);
     }
     let mut world = World::new();
     world.held = Some(Vec::new());
-    world.ask(init(None));
+    world.request(init(None));
     world.settle(Err(error));
     assert!(world.shard.is_empty());
 }
@@ -165,7 +169,7 @@ fn what_was_not_written_has_not_happened() {
 #[test]
 fn the_last_record_of_a_transaction_is_tried_again_until_it_is_written() {
     let mut world = ongoing();
-    world.ask(end(producer(99, 0), false, 1));
+    world.request(end(producer(99, 0), false, 1));
     world.held = Some(Vec::new());
     world.mark(producer(99, 0), "a", 0);
     world.mark(producer(99, 0), "b", 1);
@@ -186,12 +190,12 @@ fn a_new_producer_waits_until_what_the_old_one_began_is_aborted() {
     };
     assert_eq!((markers.producer, markers.is_commit), (fenced, false));
     let old = world.ask_later(end(producer(99, 0), true, 1));
-    assert_eq!(world.answer(old), Some(Err(ErrorCode::ProducerFenced)));
+    assert_eq!(world.response(old), Some(Err(ErrorCode::ProducerFenced)));
     world.mark(fenced, "a", 0);
-    assert_eq!(world.answer(takes_over), None);
+    assert_eq!(world.response(takes_over), None);
     world.mark(fenced, "b", 1);
-    let new = Answer::Producer(producer(99, 2));
-    assert_eq!(world.answer(takes_over), Some(Ok(new)));
+    let new = Response::Producer(producer(99, 2));
+    assert_eq!(world.response(takes_over), Some(Ok(new)));
 }
 
 #[test]
@@ -201,13 +205,16 @@ fn a_transaction_that_nobody_ends_is_aborted() {
     assert_eq!(world.known().state, State::Ongoing);
     world.pass(Duration::from_secs(10));
     let aborted = producer(99, 1);
-    assert_eq!(world.fenced(), [(producer(99, 0), Why::TimedOut(60_000))]);
+    assert_eq!(
+        world.fenced(),
+        [(producer(99, 0), FenceReason::TimedOut(60_000))]
+    );
     world.mark(aborted, "a", 0);
     world.mark(aborted, "b", 1);
     assert_eq!(world.known().state, State::CompleteAbort);
     // Writing the markers has no deadline.
     let mut world = ongoing();
-    world.ask(end(producer(99, 0), true, 2));
+    world.request(end(producer(99, 0), true, 2));
     world.pass(10 * MINUTE);
     assert_eq!(world.known().state, State::PrepareCommit);
 }
@@ -229,7 +236,7 @@ fn complete(world: &mut World) {
 #[test]
 fn after_a_timeout_the_producer_gets_the_next_epoch_unless_it_has_a_successor() {
     let (old, next) = (producer(99, 0), producer(99, 1));
-    let (fenced, resumed) = (Err(ErrorCode::ProducerFenced), Ok(Answer::Producer(next)));
+    let (fenced, resumed) = (Err(ErrorCode::ProducerFenced), Ok(Response::Producer(next)));
     for (request, expected) in [
         (init(Some(old)), resumed),
         (end(old, false, 2), resumed),
@@ -241,33 +248,41 @@ fn after_a_timeout_the_producer_gets_the_next_epoch_unless_it_has_a_successor() 
         let mut world = ongoing();
         time_out(&mut world);
         for _ in 0..2 {
-            assert_eq!(world.ask(request.clone()), Some(expected), "{request:?}");
+            assert_eq!(
+                world.request(request.clone()),
+                Some(expected),
+                "{request:?}"
+            );
             world.fail_over();
         }
-        assert_eq!(world.fenced(), [(old, Why::TimedOut(60_000))]);
-        assert_eq!(world.ask(init(Some(old))), Some(resumed), "{request:?}");
-        assert_eq!(world.ask(add(next, partitions(&[("a", &[0])]))), ADDED);
+        assert_eq!(world.fenced(), [(old, FenceReason::TimedOut(60_000))]);
+        assert_eq!(world.request(init(Some(old))), Some(resumed), "{request:?}");
+        assert_eq!(world.request(add(next, partitions(&[("a", &[0])]))), ADDED);
 
         let mut world = ongoing();
         time_out(&mut world);
-        world.ask(init(None));
-        assert_eq!(world.ask(request.clone()), Some(fenced), "{request:?}");
+        world.request(init(None));
+        assert_eq!(world.request(request.clone()), Some(fenced), "{request:?}");
     }
 }
 
 #[test]
 fn a_producer_fenced_by_a_successor_or_an_operator_cannot_resume() {
     let old = producer(99, 0);
-    for fence in [init(None), Ask::Abort] {
+    for fence in [init(None), Request::Abort] {
         let mut world = ongoing();
-        world.ask(fence.clone());
+        world.request(fence.clone());
         // The successor's request times out, so it has no epoch of its own yet.
         world.pass(Duration::from_secs(1));
         complete(&mut world);
         assert_eq!(world.known().state, State::CompleteAbort);
         for request in [init(Some(old)), end(old, false, 2), end(old, true, 2)] {
             let fenced = Some(Err(ErrorCode::ProducerFenced));
-            assert_eq!(world.ask(request.clone()), fenced, "{fence:?} {request:?}");
+            assert_eq!(
+                world.request(request.clone()),
+                fenced,
+                "{fence:?} {request:?}"
+            );
         }
     }
 }
@@ -281,8 +296,8 @@ fn a_timeout_in_the_last_epoch_leads_to_a_new_producer_id() {
         let mut world = World::with(&known);
         time_out(&mut world);
         for _ in 0..2 {
-            let resumed = Some(Ok(Answer::Producer(producer(99, 0))));
-            assert_eq!(world.ask(request.clone()), resumed, "{request:?}");
+            let resumed = Some(Ok(Response::Producer(producer(99, 0))));
+            assert_eq!(world.request(request.clone()), resumed, "{request:?}");
             world.fail_over();
         }
     }
@@ -293,14 +308,17 @@ fn an_operator_aborts_what_is_open_and_nothing_else() {
     let refused = |error| Some(Err(error));
     let mut world = World::new();
     let unknown = refused(ErrorCode::TransactionalIdNotFound);
-    assert_eq!(world.ask(Ask::Abort), unknown);
+    assert_eq!(world.request(Request::Abort), unknown);
     let mut world = ongoing();
     let aborted = producer(99, 1);
-    assert_eq!(world.ask(Ask::Abort), Some(Ok(Answer::Producer(aborted))));
+    assert_eq!(
+        world.request(Request::Abort),
+        Some(Ok(Response::Producer(aborted)))
+    );
     for state in [State::PrepareAbort, State::CompleteAbort] {
         assert_eq!(world.known().state, state);
         let error = refused(ErrorCode::InvalidTxnState);
-        assert_eq!(world.ask(Ask::Abort), error, "{state:?}");
+        assert_eq!(world.request(Request::Abort), error, "{state:?}");
         world.mark(aborted, "a", 0);
         world.mark(aborted, "b", 1);
     }
@@ -310,16 +328,16 @@ fn an_operator_aborts_what_is_open_and_nothing_else() {
 fn the_cluster_hears_who_is_cut_off_and_why() {
     let old = producer(99, 0);
     let mut world = ongoing();
-    world.ask(init(None));
-    assert_eq!(world.fenced(), [(old, Why::TakenOver)]);
-    world.ask(end(old, true, 1));
-    assert_eq!(world.fenced()[1..], [(old, Why::Late)]);
+    world.request(init(None));
+    assert_eq!(world.fenced(), [(old, FenceReason::TakenOver)]);
+    world.request(end(old, true, 1));
+    assert_eq!(world.fenced()[1..], [(old, FenceReason::StaleRequest)]);
     let mut world = ongoing();
-    world.ask(Ask::Abort);
-    assert_eq!(world.fenced(), [(old, Why::Aborted)]);
+    world.request(Request::Abort);
+    assert_eq!(world.fenced(), [(old, FenceReason::Aborted)]);
     // A producer that bumps its own epoch is not fenced.
     let mut world = ongoing();
-    world.ask(init(Some(old)));
+    world.request(init(Some(old)));
     assert_eq!(world.fenced(), []);
 }
 
@@ -327,7 +345,7 @@ fn the_cluster_hears_who_is_cut_off_and_why() {
 fn an_id_is_forgotten_a_week_after_its_last_transaction() {
     const DAY: Duration = Duration::from_secs(24 * 3600);
     let mut world = World::new();
-    world.ask(init(None));
+    world.request(init(None));
     world.pass(6 * DAY);
     assert_eq!(world.shard.len(), 1);
     world.pass(DAY);
@@ -341,8 +359,8 @@ fn who_waits_for_a_coordinator_that_is_none_any_more_looks_for_the_next() {
     let mut world = ongoing();
     world.held = Some(Vec::new());
     let me = producer(99, 0);
-    let asks = [end(me, true, 2), end(me, true, 2)].map(|ask| world.ask_later(ask));
+    let asks = [end(me, true, 2), end(me, true, 2)].map(|request| world.ask_later(request));
     world.fail_over();
     let error = Some(Err(ErrorCode::NotCoordinator));
-    assert_eq!(asks.map(|ask| world.answer(ask)), [error; 2]);
+    assert_eq!(asks.map(|request| world.response(request)), [error; 2]);
 }

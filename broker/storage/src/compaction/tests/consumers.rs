@@ -1,8 +1,7 @@
 //! What consumers receive from a compacted log.
 
 use super::*;
-use crate::ReadError;
-use crate::log::read_plan::FoundRecords;
+use crate::{FoundRecords, ReadError};
 
 fn fetch<D: Dir>(log: &Log<D>, from: i64, until: Offset, max_bytes: usize) -> FoundRecords {
     let plan = log.plan_consumer_read(Offset(from), until, max_bytes, true);
@@ -44,7 +43,7 @@ pub(super) fn consume(log: &Log<SimDir>, from: i64, until: Offset, max_bytes: us
 #[test]
 fn every_fetch_makes_progress_from_any_offset_with_any_size() {
     let dir = SimDir::new(1);
-    let (mut log, _) = open(&dir, Known::default());
+    let (mut log, _) = open(&dir, CheckpointedState::default());
     // Batches that lose their last records, producers' emptied batches, and whole segments of gaps.
     for key in 10..14 {
         append(&mut log, &[(Some(key), Some(1)), (Some(1), None)], None, 1);
@@ -62,9 +61,9 @@ fn every_fetch_makes_progress_from_any_offset_with_any_size() {
     for restarted in [false, true] {
         if restarted {
             log.close().expect("it is closed");
-            let clean = Known {
+            let clean = CheckpointedState {
                 clean: true,
-                ..Known::default()
+                ..CheckpointedState::default()
             };
             log = open(&dir, clean).0;
         }
@@ -89,7 +88,7 @@ fn a_batch_that_only_looks_empty_is_not_skipped() {
     // The base offset, which no checksum covers, the last offset, and the record count.
     for byte in [7, 26, 60] {
         let dir = SimDir::new(1);
-        let (mut log, _) = open(&dir, Known::default());
+        let (mut log, _) = open(&dir, CheckpointedState::default());
         append(&mut log, &[(Some(1), Some(1))], None, 1);
         append(&mut log, &[(Some(1), Some(1))], Some((9, 0)), 1);
         fill(&mut log, 1, 30);
@@ -109,7 +108,12 @@ fn only_ranges_without_gaps_are_sent_unread() {
     // Not every file system supports non-blocking reads.
     let home = tempfile::tempdir_in("/dev/shm").expect("a directory");
     let dir = crate::disk::dir::RealDir::new(home.path());
-    let opened = Log::open(dir, LogConfig::default(), Known::default(), at(1));
+    let opened = Log::open(
+        dir,
+        LogConfig::default(),
+        CheckpointedState::default(),
+        at(1),
+    );
     let mut log = opened.expect("a log").0;
     for base in 0..4 {
         let mut builder = BatchBuilder::new(Codec::None);

@@ -68,7 +68,7 @@ struct World {
     places: Vec<Offset>,
     high_watermark: Offset,
     /// The checkpointed state.
-    known: Known,
+    known: CheckpointedState,
     consumer: Consumer,
     now: i64,
 }
@@ -76,14 +76,14 @@ struct World {
 impl World {
     fn new(seed: u64) -> Self {
         let dir = SimDir::new(seed);
-        let (log, _) = open(&dir, Known::default());
+        let (log, _) = open(&dir, CheckpointedState::default());
         Self {
             dir,
             log,
             history: Vec::new(),
             places: vec![Offset::ZERO],
             high_watermark: Offset::ZERO,
-            known: Known::default(),
+            known: CheckpointedState::default(),
             consumer: Consumer::default(),
             now: 1,
         }
@@ -120,11 +120,11 @@ impl World {
             }
             Step::Checkpoint => {
                 let point = self.log.prepare_checkpoint().expect("a point");
-                self.known = Known {
+                self.known = CheckpointedState {
                     recovery_point: point.offset,
                     high_watermark: self.high_watermark,
                     cleaned: self.log.cleaned(),
-                    ..Known::default()
+                    ..CheckpointedState::default()
                 };
                 self.log.checkpointed(point).expect("it is written");
             }

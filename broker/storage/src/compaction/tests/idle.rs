@@ -17,12 +17,12 @@ fn with_lag(mut log: Log<SimDir>, max_compaction_lag_ms: i64) -> Log<SimDir> {
 fn restart(dir: &SimDir, log: Log<SimDir>) -> Log<SimDir> {
     let (cleaned, config) = (log.cleaned(), log.config().clone());
     let end = log.close().expect("it is closed");
-    let known = Known {
+    let known = CheckpointedState {
         recovery_point: end,
         high_watermark: end,
         cleaned,
         clean: true,
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     let (mut log, recovery) = open(dir, known);
     assert_eq!(recovery.corruption, None);
@@ -62,7 +62,7 @@ fn write(log: &mut Log<SimDir>, timestamp: i64) {
 fn a_value_goes_after_the_lag_and_its_tombstone_after_the_retention() {
     for restarts in [false, true] {
         let dir = SimDir::new(1);
-        let mut log = with_lag(open(&dir, Known::default()).0, LAG);
+        let mut log = with_lag(open(&dir, CheckpointedState::default()).0, LAG);
         write(&mut log, 1);
         let horizon = LAG + 2 + DELETE_RETENTION;
         for (now, runs, left) in [
@@ -86,7 +86,7 @@ fn a_value_goes_after_the_lag_and_its_tombstone_after_the_retention() {
 fn the_lag_of_records_with_a_future_time_or_none_counts_from_their_writing() {
     for timestamp in [Timestamp(1_000_000), Timestamp::NONE, Timestamp(0)] {
         let dir = SimDir::new(1);
-        let mut log = with_lag(open(&dir, Known::default()).0, LAG);
+        let mut log = with_lag(open(&dir, CheckpointedState::default()).0, LAG);
         for value in [1, 2] {
             let batch =
                 BatchBuilder::new(Codec::None).push(timestamp, Some(&[7]), Some(&[value]), &[]);
@@ -102,11 +102,14 @@ fn the_lag_of_records_with_a_future_time_or_none_counts_from_their_writing() {
 
 #[test]
 fn a_replica_removes_tombstones_that_it_copied_with_their_horizon() {
-    let mut leader = with_lag(open(&SimDir::new(1), Known::default()).0, LAG);
+    let mut leader = with_lag(open(&SimDir::new(1), CheckpointedState::default()).0, LAG);
     write(&mut leader, 1);
     assert!(clean(&mut leader, LAG + 2));
     let copied = leader.read(Offset(0), leader.end_offset(), 1 << 20, true);
-    let mut follower = with_lag(open(&SimDir::new(2), Known::default()).0, i64::MAX);
+    let mut follower = with_lag(
+        open(&SimDir::new(2), CheckpointedState::default()).0,
+        i64::MAX,
+    );
     let appended = follower.append_as_follower(&copied.expect("batches"), LeaderEpoch(1), at(LAG));
     appended.expect("they are appended");
     assert!(!clean(&mut follower, LAG + 1 + DELETE_RETENTION));
@@ -117,7 +120,7 @@ fn a_replica_removes_tombstones_that_it_copied_with_their_horizon() {
 #[test]
 fn only_segments_with_expired_tombstones_are_rewritten_and_not_while_a_replica_is_away() {
     let dir = SimDir::new(1);
-    let mut log = with_lag(open(&dir, Known::default()).0, LAG);
+    let mut log = with_lag(open(&dir, CheckpointedState::default()).0, LAG);
     for key in 0..60 {
         let value = (key % 50 != 5).then_some(1);
         append(

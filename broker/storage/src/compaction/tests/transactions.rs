@@ -74,7 +74,7 @@ fn markers(log: &Log<SimDir>) -> usize {
 #[test]
 fn markers_go_when_nothing_of_their_transactions_is_left() {
     let dir = SimDir::new(1);
-    let (mut log, _) = open(&dir, Known::default());
+    let (mut log, _) = open(&dir, CheckpointedState::default());
     for round in 0..20 {
         act(&mut log, &Act::Write(1, 1, Some(round)), 1);
         act(&mut log, &Act::End(1, round % 3 > 0), 1);
@@ -107,7 +107,7 @@ proptest! {
     #[test]
     fn what_was_committed_stays(acts in acts(), seed in any::<u64>(), cut in 1..80u64) {
         let dir = SimDir::new(seed);
-        let (mut log, _) = open(&dir, Known::default());
+        let (mut log, _) = open(&dir, CheckpointedState::default());
         let mut now = 1;
         for part in acts.chunks(40) {
             for one in part {
@@ -131,7 +131,7 @@ proptest! {
                     files.remove(&file_name(newest, "snapshot")).expect("a file");
                 }
             }
-            let known = Known { recovery_point: end, high_watermark: end, cleaned, ..Known::default() };
+            let known = CheckpointedState { recovery_point: end, high_watermark: end, cleaned, ..CheckpointedState::default() };
             let (opened, recovery) = open(&dir, known);
             log = opened;
             prop_assert_eq!(recovery.corruption, None);

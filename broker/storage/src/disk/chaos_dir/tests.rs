@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::checkpoint::write_atomically;
-use crate::log::Known;
+use crate::log::CheckpointedState;
 use crate::{Log, LogConfig};
 use kuorum_protocol::record::Codec;
 use kuorum_protocol::record::writer::BatchBuilder;
@@ -210,7 +210,8 @@ fn a_log_keeps_what_it_called_flushed() {
             segment_bytes: 2_000,
             ..LogConfig::default()
         };
-        let (mut log, _) = Log::open(dir, config.clone(), Known::default(), now).unwrap();
+        let (mut log, _) =
+            Log::open(dir, config.clone(), CheckpointedState::default(), now).unwrap();
         let append = |log: &mut Log<ChaosDir>| {
             let mut batch = BatchBuilder::new(Codec::None)
                 .push(Timestamp(1), None, Some(&[7; 300]), &[])
@@ -228,7 +229,7 @@ fn a_log_keeps_what_it_called_flushed() {
         drop(log);
         place.cut(seed);
         let dir = place.dir().subdirectory("t-0");
-        let (log, recovery) = Log::open(dir, config, Known::default(), now).unwrap();
+        let (log, recovery) = Log::open(dir, config, CheckpointedState::default(), now).unwrap();
         assert!(log.end_offset() >= flushed, "seed {seed}: {recovery:?}");
         assert!(recovery.corruption.is_none(), "seed {seed}: {recovery:?}");
     }

@@ -3,7 +3,7 @@
 use std::os::unix::fs::FileExt;
 
 use super::*;
-use crate::error::is_passing;
+use crate::error::is_transient;
 
 struct World {
     home: tempfile::TempDir,
@@ -88,8 +88,8 @@ fn a_sync_that_failed_is_told_again_and_the_file_stays_open() {
     read(&other).unwrap();
     assert!(matches!(*file.shared.state.read(), State::Open { .. }));
     for _ in 0..2 {
-        assert!(!is_passing(&file.sync().unwrap_err()));
-        assert!(!is_passing(&write(&file, "x").unwrap_err()));
+        assert!(!is_transient(&file.sync().unwrap_err()));
+        assert!(!is_transient(&write(&file, "x").unwrap_err()));
     }
     for _ in 0..=UNUSED_ROUNDS {
         world.files.close_unused();
@@ -128,8 +128,8 @@ fn a_file_that_was_removed_is_not_taken_for_its_successor() {
     for _ in 0..2 {
         read(&other).unwrap();
         file.sync().unwrap();
-        assert!(is_passing(&read(&file).unwrap_err()));
-        assert!(!is_passing(&write(&file, "x").unwrap_err()));
+        assert!(is_transient(&read(&file).unwrap_err()));
+        assert!(!is_transient(&write(&file, "x").unwrap_err()));
         let successor = world.create("f");
         write(&successor, "new").unwrap();
     }
@@ -142,14 +142,14 @@ fn who_is_short_of_descriptors_closes_what_is_idle_and_tries_again() {
         .map(|number| world.create(&number.to_string()))
         .collect();
     let mut refusals = vec![Errno::MFILE, Errno::NFILE];
-    let taken = world.files.patiently(|| match refusals.pop() {
+    let taken = world.files.retry_on_shortage(|| match refusals.pop() {
         Some(refusal) => Err(refusal.into()),
         None => Ok(world.files.len()),
     });
     assert_eq!(taken.unwrap(), 0);
-    let failed: io::Result<()> = world.files.patiently(|| Err(Errno::IO.into()));
+    let failed: io::Result<()> = world.files.retry_on_shortage(|| Err(Errno::IO.into()));
     assert!(
-        !is_passing(&failed.unwrap_err()),
+        !is_transient(&failed.unwrap_err()),
         "a disk is not asked twice"
     );
     assert_eq!(read(&files[0]).unwrap(), "");

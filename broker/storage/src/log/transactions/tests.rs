@@ -11,7 +11,7 @@ use super::*;
 use crate::config::LogConfig;
 use crate::disk::dir::DirFile;
 use crate::disk::sim_dir::SimDir;
-use crate::log::Known;
+use crate::log::CheckpointedState;
 use crate::recovery::Recovery;
 use crate::testing::committed;
 
@@ -32,7 +32,7 @@ fn config() -> LogConfig {
     }
 }
 
-fn open(dir: &SimDir, known: Known) -> (Log<SimDir>, Recovery) {
+fn open(dir: &SimDir, known: CheckpointedState) -> (Log<SimDir>, Recovery) {
     Log::open(dir.subdirectory("t-0"), config(), known, now()).unwrap()
 }
 
@@ -83,7 +83,7 @@ fn offsets(log: &Log<SimDir>, high_watermark: i64) -> Vec<i64> {
 #[test]
 fn nothing_is_stable_before_the_marker_is_on_every_replica() {
     let dir = SimDir::new(1);
-    let mut log = open(&dir, Known::default()).0;
+    let mut log = open(&dir, CheckpointedState::default()).0;
     // 0 plain, 1 and 3 of one transaction, 2 and 5 of another, 4 commits the first, 6 aborts the
     // second.
     for producer in [None, Some(1), Some(2), Some(1)] {
@@ -166,7 +166,7 @@ fn a_marker_counts_once() {
     ];
     for (name, before, is_open, asked, expected) in rows {
         let dir = SimDir::new(1);
-        let mut log = open(&dir, Known::default()).0;
+        let mut log = open(&dir, CheckpointedState::default()).0;
         let end = |(epoch, coordinator_epoch, transaction_version)| TransactionEnd {
             producer_id: ID,
             producer_epoch: ProducerEpoch(epoch),
@@ -208,7 +208,7 @@ fn a_marker_counts_once() {
 #[test]
 fn a_damaged_or_missing_index_of_aborted_transactions_is_made_again() {
     let dir = SimDir::new(1);
-    let mut log = open(&dir, Known::default()).0;
+    let mut log = open(&dir, CheckpointedState::default()).0;
     write(&mut log, Some(2)).unwrap();
     write(&mut log, Some(1)).unwrap();
     for producer in [1, 2] {
@@ -216,10 +216,10 @@ fn a_damaged_or_missing_index_of_aborted_transactions_is_made_again() {
         log.end_transaction(&abort, EPOCH, now()).unwrap();
     }
     write(&mut log, None).unwrap();
-    let known = Known {
+    let known = CheckpointedState {
         recovery_point: log.close().unwrap(),
         clean: true,
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     let files = dir.subdirectory("t-0");
     let name = "00000000000000000000.txnindex";
@@ -336,8 +336,10 @@ impl Model {
             }
             Step::Close(loses) => {
                 flush(&mut self.log);
-                let log =
-                    std::mem::replace(&mut self.log, open(&SimDir::new(1), Known::default()).0);
+                let log = std::mem::replace(
+                    &mut self.log,
+                    open(&SimDir::new(1), CheckpointedState::default()).0,
+                );
                 self.checkpoint = log.close().unwrap();
                 self.dir.crash();
                 let files = self.dir.subdirectory("t-0");
@@ -362,13 +364,13 @@ impl Model {
     }
 
     fn reopen(&mut self, clean: bool) {
-        let known = Known {
+        let known = CheckpointedState {
             log_start: self.log.start_offset().min(self.checkpoint),
             recovery_point: self.checkpoint,
             high_watermark: self.high_watermark.min(self.checkpoint),
             clean,
             same_boot: false,
-            ..Known::default()
+            ..CheckpointedState::default()
         };
         let (log, recovery) = open(&self.dir, known);
         assert_eq!(recovery.corruption, None);
@@ -423,7 +425,7 @@ proptest! {
     #[test]
     fn consumers_see_what_was_committed(seed in any::<u64>(), steps in steps()) {
         let dir = SimDir::new(seed);
-        let log = open(&dir, Known::default()).0;
+        let log = open(&dir, CheckpointedState::default()).0;
         let mut model = Model {
             dir,
             log,
