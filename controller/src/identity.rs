@@ -8,13 +8,11 @@ use std::path::Path;
 
 use kuorum_metadata::rpc::is_cluster_id;
 use kuorum_protocol::DirectoryId;
-use kuorum_storage::{Dir, RealDir, write_atomically};
+use kuorum_storage::{Dir, META_PROPERTIES, MetaProperties, RealDir, id_to_text, write_atomically};
 use uuid::Uuid;
 
 use crate::quorum::{self, ControllerId, Identity};
 
-/// The file that holds the identity, in Kafka's format.
-const META_PROPERTIES: &str = "meta.properties";
 /// The lock that a running process holds.
 const LOCK: &str = ".lock";
 
@@ -67,13 +65,7 @@ pub struct MetadataDir {
 
 /// A new cluster id: 128 random bits as 22 letters, as Kafka makes them.
 pub fn generate_cluster_id() -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let bits = Uuid::new_v4().as_u128();
-    // The first letter holds the upper two bits, so that 22 letters of 6 bits hold 128.
-    let text: String = (0..22)
-        .rev()
-        .map(|place| char::from(LETTERS[((bits >> (place * 6)) & 63) as usize]))
-        .collect();
+    let text = id_to_text(Uuid::new_v4());
     // A leading dash would look like an option on a command line.
     if text.starts_with('-') {
         generate_cluster_id()
@@ -112,6 +104,8 @@ pub fn format(
                 controller_id: node,
                 directory_id: DirectoryId(Uuid::new_v4()),
             };
+            // Earlier releases of the controller read only a hyphenated directory id, so
+            // `MetaProperties::to_text` cannot be used here.
             let text = format!(
                 "version=1\ncluster.id={cluster_id}\nnode.id={node}\ndirectory.id={}\n",
                 identity.directory_id
@@ -198,30 +192,11 @@ fn read(dir: &RealDir) -> Result<Option<Identity>, IdentityError> {
         };
     };
     let text = String::from_utf8(bytes).map_err(|_| damaged("it is not text"))?;
-    let value = |key: &str| {
-        text.lines()
-            .filter_map(|line| line.split_once('='))
-            .find(|(name, _)| name.trim() == key)
-            .map(|(_, value)| value.trim().to_owned())
-    };
-    match value("version").as_deref() {
-        Some("1") => {}
-        Some(other) => {
-            return Err(damaged(&format!(
-                "its version is {other}, this program knows version 1"
-            )));
-        }
-        None => return Err(damaged("it has no version")),
-    }
+    let meta = MetaProperties::from_text(&text).map_err(|reason| damaged(&reason))?;
     Ok(Some(Identity {
-        cluster_id: value("cluster.id").ok_or_else(|| damaged("it has no cluster.id"))?,
-        controller_id: value("node.id")
-            .and_then(|id| id.parse().ok())
-            .ok_or_else(|| damaged("it has no node.id"))?,
-        directory_id: value("directory.id")
-            .and_then(|id| id.parse().ok())
-            .map(DirectoryId)
-            .ok_or_else(|| damaged("it has no directory.id"))?,
+        cluster_id: meta.cluster_id,
+        controller_id: meta.node_id.try_into().map_err(|_| damaged("its node.id is negative"))?,
+        directory_id: meta.directory_id,
     }))
 }
 
@@ -258,7 +233,7 @@ mod tests {
         drop(directory);
         std::fs::write(path.join(META_PROPERTIES), "version=7\n").unwrap();
         let error = open(&path, 1).unwrap_err().to_string();
-        assert!(error.contains("version is 7"), "{error}");
+        assert!(error.contains("has version 7"), "{error}");
     }
 
     #[test]
