@@ -21,7 +21,7 @@ use futures_util::FutureExt;
 use kuorum_metadata::config_def::{self, ListenAddress};
 use kuorum_metadata::rpc::is_cluster_id;
 use kuorum_protocol::{DirectoryId, IncarnationId};
-use kuorum_storage::{AnyDir, Dir, Flusher, LogDirs, RealDir};
+use kuorum_storage::{AnyDir, Dir, Flusher, LogDirs, META_PROPERTIES, MetaProperties, RealDir};
 use kuorum_transport::http::client::Client;
 use kuorum_transport::{Accepting, Clock, Dialing, Network, Supervisor, SystemNetwork};
 use tokio::runtime::Handle;
@@ -41,9 +41,6 @@ use crate::loggers::Loggers;
 use crate::metrics::Metrics;
 use crate::replicas::ReplicaServices;
 use crate::{api, http};
-
-/// The file that records which cluster and node a log directory belongs to.
-const META_PROPERTIES: &str = "meta.properties";
 
 /// Flush threads per log directory. They are I/O-bound, so the CPU count is irrelevant.
 const FLUSH_THREADS: usize = 8;
@@ -337,13 +334,13 @@ fn cluster_id(dirs: &[AnyDir]) -> Result<String, StartError> {
         match dir.read_file(META_PROPERTIES) {
             Ok(Some(bytes)) => {
                 let text = String::from_utf8_lossy(&bytes);
-                let id = text
-                    .lines()
-                    .find_map(|line| line.trim().strip_prefix("cluster.id="));
-                return id.map(str::to_owned).ok_or_else(|| StartError::Damaged {
-                    path: dir.path(),
-                    reason: format!("{META_PROPERTIES} has no cluster.id"),
-                });
+                return match MetaProperties::from_text(&text) {
+                    Ok(meta) => Ok(meta.cluster_id),
+                    Err(reason) => Err(StartError::Damaged {
+                        path: dir.path(),
+                        reason,
+                    }),
+                };
             }
             Ok(None) => return Err(StartError::Unformatted { path: dir.path() }),
             Err(cause) => {
