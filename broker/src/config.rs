@@ -8,7 +8,7 @@ use std::ops::Deref;
 use std::path::Path;
 
 use anyhow::Context as _;
-use kuorum_coordinator::group::consumer::assignor::Assignor;
+use kuorum_coordinator::assignor::Assignor;
 use kuorum_coordinator::{ConsumerSettings, MigrationPolicy, Settings, transaction};
 use kuorum_metadata::config_def::{self, External};
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use kuorum_coordinator::{Answer, Committer, Joined, Outcome, Synced};
+use kuorum_coordinator::{Committer, Joined, Outcome, Response, Synced};
 use kuorum_protocol::ErrorCode;
 use kuorum_protocol::messages::heartbeat::HeartbeatRequest;
 use kuorum_protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
@@ -62,7 +62,7 @@ pub async fn ask(
             let answer = link.call(JOIN_GROUP, &request, deadline).await?;
             let members = answer.members.into_iter();
             match ErrorCode::from(answer.error_code) {
-                ErrorCode::None => Ok(Answer::Joined(Joined {
+                ErrorCode::None => Ok(Response::Joined(Joined {
                     member_id: answer.member_id,
                     generation: answer.generation_id,
                     leader: answer.leader,
@@ -71,7 +71,7 @@ pub async fn ask(
                         .collect(),
                     ..Joined::default()
                 })),
-                ErrorCode::MemberIdRequired => Ok(Answer::JoinAs(answer.member_id)),
+                ErrorCode::MemberIdRequired => Ok(Response::MemberIdRequired(answer.member_id)),
                 error => Err(error),
             }
         }
@@ -92,7 +92,7 @@ pub async fn ask(
             let deadline = Instant::now() + patience + of.rebalance_timeout;
             let answer = link.call(SYNC_GROUP, &request, deadline).await?;
             done(answer.error_code).map(|_| {
-                Answer::Synced(Synced {
+                Response::Synced(Synced {
                     assignment: answer.assignment,
                     ..Synced::default()
                 })
@@ -146,7 +146,7 @@ pub async fn ask(
 
 fn done(error_code: i16) -> Outcome {
     match ErrorCode::from(error_code) {
-        ErrorCode::None => Ok(Answer::Done),
+        ErrorCode::None => Ok(Response::Done),
         error => Err(error),
     }
 }

@@ -195,7 +195,10 @@ fn read(dir: &RealDir) -> Result<Option<Identity>, IdentityError> {
     let meta = MetaProperties::from_text(&text).map_err(|reason| damaged(&reason))?;
     Ok(Some(Identity {
         cluster_id: meta.cluster_id,
-        controller_id: meta.node_id.try_into().map_err(|_| damaged("its node.id is negative"))?,
+        controller_id: meta
+            .node_id
+            .try_into()
+            .map_err(|_| damaged("its node.id is negative"))?,
         directory_id: meta.directory_id,
     }))
 }

@@ -25,8 +25,8 @@ use kuorum_protocol::{
     BrokerId, LeaderEpoch, Monotonic, Now, Offset, PartitionEpoch, PartitionIndex, TopicId,
 };
 use kuorum_replication::follower::LogView;
-use kuorum_replication::{Assignment, Follower, IsrReply, Leader, Terms, Waiters};
-use kuorum_storage::salvage::Aside;
+use kuorum_replication::{Assignment, Follower, IsrReply, Leader, ReplicationSettings, Waiters};
+use kuorum_storage::salvage::SalvageOutcome;
 use kuorum_storage::{Dir, EpochEntry, Log, LogConfig, StorageFailure};
 
 pub use effects::{Effects, ProduceToken, Truncation};
@@ -57,7 +57,7 @@ pub struct Identity {
 pub struct Partition<D: Dir, T = ProduceToken> {
     identity: Identity,
     log: Log<D>,
-    terms: Terms,
+    terms: ReplicationSettings,
     role: Role,
     /// The newest assignment applied. Older ones are ignored.
     known: Assignment,
@@ -109,7 +109,7 @@ impl<D: Dir, T> Partition<D, T> {
     pub fn new(
         identity: Identity,
         log: Log<D>,
-        terms: Terms,
+        terms: ReplicationSettings,
         checkpointed_high_watermark: Offset,
     ) -> Self {
         let high_watermark = checkpointed_high_watermark
@@ -325,7 +325,7 @@ impl<D: Dir, T> Partition<D, T> {
             .after_unclean(assignment.last_unclean_epoch);
         let me = self.identity.me;
         let counted_on = assignment.isr.contains(&me) || assignment.elr.contains(&me);
-        let cut = follower.at_first(&self.log_view(), counted_on);
+        let cut = follower.initial_truncation(&self.log_view(), counted_on);
         self.role = Role::Follower(follower);
         self.cut(cut, now, fx);
         fx.log_dirty |= self.log.flushed_end() < self.log.end_offset();
@@ -349,10 +349,10 @@ impl<D: Dir, T> Partition<D, T> {
     }
 
     /// Updates the replication settings.
-    pub fn set_terms(&mut self, terms: Terms, now: Now, fx: &mut Effects<T>) {
+    pub fn set_settings(&mut self, terms: ReplicationSettings, now: Now, fx: &mut Effects<T>) {
         self.terms = terms;
         if let Role::Leader(leader) = &mut self.role {
-            let step = leader.set_terms(terms, now.monotonic);
+            let step = leader.set_settings(terms, now.monotonic);
             self.after(step, fx);
         }
         fx.fetcher_ready |= matches!(self.role, Role::Follower(_));
@@ -397,8 +397,8 @@ impl<D: Dir, T> Partition<D, T> {
             fx,
         ) {
             Ok(()) => fx.set_aside.iter().all(|aside| match aside {
-                Aside::Kept(item) | Aside::KeptBefore(item) => item.complete,
-                Aside::OutOfBounds | Aside::Failed(_) => false,
+                SalvageOutcome::Kept(item) | SalvageOutcome::AlreadyKept(item) => item.complete,
+                SalvageOutcome::OutOfBounds | SalvageOutcome::Failed(_) => false,
             }),
             Err(error) => {
                 self.log_failed(error, fx);

@@ -190,7 +190,7 @@ impl<S: Shell> ReplicaSet<S> {
     /// Whether a directory's disk is hung. If so, any call into one of its replicas may block.
     fn hangs(&self, directory: DirectoryId) -> bool {
         let mut roots = self.log_dirs.roots();
-        roots.any(|(known, dir)| known == directory && dir.hangs())
+        roots.any(|(known, dir)| known == directory && dir.is_hung())
     }
 
     /// Returns the effective settings for a topic's replicas on this broker.

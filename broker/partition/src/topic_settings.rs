@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::config_def::{self, TopicConfig};
-use kuorum_replication::{Durability, Terms};
+use kuorum_replication::{Durability, ReplicationSettings};
 use kuorum_storage::{LogConfig, TimestampType};
 
 use crate::partition::SalvagePolicy;
@@ -15,7 +15,7 @@ use crate::partition::SalvagePolicy;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSettings {
     pub log: LogConfig,
-    pub terms: Terms,
+    pub terms: ReplicationSettings,
     pub salvage: SalvagePolicy,
 }
 
@@ -29,11 +29,11 @@ impl TopicSettings {
                 enable: config.salvage_enable,
                 item_bytes: config.salvage_retention_bytes.map(i64::unsigned_abs),
             },
-            terms: Terms {
+            terms: ReplicationSettings {
                 min_insync_replicas: config.min_insync_replicas,
                 durability: durability(config.acks_durability),
                 replica_lag_time_max,
-                ..Terms::default()
+                ..ReplicationSettings::default()
             },
         }
     }

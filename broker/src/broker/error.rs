@@ -70,7 +70,7 @@ impl From<LogDirsError> for StartError {
             LogDirsError::Unformatted { path } => Self::Unformatted { path },
             LogDirsError::Foreign { path, reason } => Self::Foreign { path, reason },
             LogDirsError::Damaged { path, reason } => Self::Damaged { path, reason },
-            LogDirsError::Doubled { path, other } => Self::Doubled { path, other },
+            LogDirsError::Duplicate { path, other } => Self::Doubled { path, other },
             LogDirsError::Storage(failure) => Self::Directory {
                 path: failure.path.clone(),
                 cause: failure.to_string(),

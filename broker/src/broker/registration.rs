@@ -48,7 +48,7 @@ pub(super) async fn run(
     let logs = services
         .replicas
         .log_states(&opened, &services.metadata.image());
-    let some_offline = !services.replicas.log_dirs().all_work();
+    let some_offline = !services.replicas.log_dirs().all_online();
     let directories = services.replicas.log_dirs().directories();
     let config = &services.config;
     let lifecycle = Lifecycle {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kuorum_coordinator::transaction::Producer;
 use kuorum_coordinator::{
-    Answer, Commit, Committer, Effects, Overview, Rebalance, Settings, Shard,
+    Commit, Committer, Effects, Overview, Rebalance, Response, Settings, Shard,
 };
 use kuorum_metadata::control::reports::MAX_TEXT_BYTES;
 use kuorum_metadata::image::configs::CONSUMER_OFFSETS;
@@ -33,7 +33,7 @@ pub struct Groups {
 }
 
 impl Coordinated for Groups {
-    type Answer = Answer;
+    type Response = Response;
     type Event = (String, Rebalance);
     type Shard = Shard<Token>;
 

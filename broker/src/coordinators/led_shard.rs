@@ -198,7 +198,7 @@ impl<C: Coordinated> LedShard<C> {
         if let State::Serving(shard) = before {
             let mut fx = EffectsOf::<C::Shard>::default();
             shard.resign(&mut fx);
-            answer(fx.answers);
+            answer(fx.responses);
         }
     }
 
@@ -228,8 +228,8 @@ impl<C: Coordinated> LedShard<C> {
         self.what.learn(shard, self.metadata.image());
         let mut fx = EffectsOf::<C::Shard>::default();
         let result = act(shard, now, &mut fx);
-        while !fx.writes.is_empty() || !fx.answers.is_empty() {
-            answer(std::mem::take(&mut fx.answers));
+        while !fx.writes.is_empty() || !fx.responses.is_empty() {
+            answer(std::mem::take(&mut fx.responses));
             for write in std::mem::take(&mut fx.writes) {
                 if let Err(error) = self.write(&write, now) {
                     shard.written(write.number, Err(error), now, &mut fx);

@@ -19,8 +19,8 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_coordinator::machine::TICK_AT_LEAST;
-use kuorum_coordinator::{Answer, EffectsOf, Machine};
+use kuorum_coordinator::machine::MAX_TICK_INTERVAL;
+use kuorum_coordinator::{EffectsOf, Machine, Response};
 use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, LeaderEpoch, Now, PartitionIndex};
@@ -37,20 +37,20 @@ use crate::replicas::replica_manager::ReplicaManager;
 use led_shard::LedShard;
 
 /// The channel on which a caller receives a shard's response.
-pub type Token<A = Answer> = oneshot::Sender<Result<A, ErrorCode>>;
+pub type Token<A = Response> = oneshot::Sender<Result<A, ErrorCode>>;
 
 /// How often the shards' timers are checked.
 const TICK: Duration = Duration::from_millis(100);
-const _: () = assert!(TICK.as_millis() < TICK_AT_LEAST.as_millis());
+const _: () = assert!(TICK.as_millis() < MAX_TICK_INTERVAL.as_millis());
 
 /// A kind of coordinator, backed by the partitions of one internal topic.
 pub trait Coordinated: Debug + Send + Sync + Sized + 'static {
     /// The response to a successful request.
-    type Answer: Send + 'static;
+    type Response: Send + 'static;
     /// An event that a shard emits for other components to act on.
     type Event: Send;
     /// The coordinator state of one partition.
-    type Shard: Machine<Token = Token<Self::Answer>, Answer = Self::Answer, Event = Self::Event>
+    type Shard: Machine<Token = Token<Self::Response>, Response = Self::Response, Event = Self::Event>
         + Debug
         + Send
         + 'static;
@@ -268,8 +268,8 @@ impl<C: Coordinated> Coordinators<C> {
         &self,
         id: &str,
         patience: Option<Duration>,
-        act: impl FnOnce(&mut C::Shard, Token<C::Answer>, Now, &mut EffectsOf<C::Shard>),
-    ) -> Result<C::Answer, ErrorCode> {
+        act: impl FnOnce(&mut C::Shard, Token<C::Response>, Now, &mut EffectsOf<C::Shard>),
+    ) -> Result<C::Response, ErrorCode> {
         let (token, answer) = oneshot::channel();
         self.act(id, |shard, now, fx| act(shard, token, now, fx))?;
         let answer = match patience {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_coordinator::transaction::{
-    Answer, Ask, Effects, Event, Fenced, Producer, Settings, Shard, Why,
+    Effects, Event, FenceReason, Fenced, Producer, Request, Response, Settings, Shard,
 };
 use kuorum_metadata::control::reports::MAX_TEXT_BYTES;
 use kuorum_metadata::image::MetadataImage;
@@ -48,9 +48,9 @@ impl Transactions {
 }
 
 impl Coordinated for Transactions {
-    type Answer = Answer;
+    type Response = Response;
     type Event = Event;
-    type Shard = Shard<Token<Answer>>;
+    type Shard = Shard<Token<Response>>;
 
     const TOPIC: &str = TRANSACTION_STATE;
     const NAME: &str = "transactions";
@@ -62,7 +62,7 @@ impl Coordinated for Transactions {
     fn learn(&self, _: &mut Self::Shard, _: Arc<MetadataImage>) {}
 
     /// Does nothing. Deleted partitions are detected when their markers are sent.
-    fn forget(&self, _: &mut Self::Shard, _: &BTreeSet<String>, _: &mut Effects<Token<Answer>>) {}
+    fn forget(&self, _: &mut Self::Shard, _: &BTreeSet<String>, _: &mut Effects<Token<Response>>) {}
 
     fn happened(&self, event: Event, hosted: &Hosted, epoch: LeaderEpoch, now: Now) {
         match event {
@@ -83,14 +83,17 @@ impl Coordinated for Transactions {
 /// Reports a fenced producer as an event, unless events for that transactional id are being
 /// rate-limited.
 fn tell(fenced: Fenced, hosted: &Hosted, now: Now) {
-    let timeout_ms = match fenced.why {
-        Why::TimedOut(timeout_ms) => Some(timeout_ms),
-        Why::TakenOver | Why::Aborted | Why::Late => None,
+    let timeout_ms = match fenced.reason {
+        FenceReason::TimedOut(timeout_ms) => Some(timeout_ms),
+        FenceReason::TakenOver | FenceReason::Aborted | FenceReason::StaleRequest => None,
     };
     if timeout_ms.is_some() {
         hosted.count_transaction_timeout();
     }
-    let Some(cause) = fenced.worth.event(|| fenced.why.words().to_owned()) else {
+    let Some(cause) = fenced
+        .decision
+        .event(|| fenced.reason.description().to_owned())
+    else {
         return;
     };
     let (mut transactional_id, producer) = (fenced.id, fenced.producer);
@@ -119,12 +122,17 @@ impl Coordinators<Transactions> {
     /// rejected on any broker.
     ///
     /// # Errors
-    /// As [`Ask::check`] and [`Coordinators::act`], plus any error that the shard responds with.
-    pub async fn take(&self, id: &str, ask: Ask, fresh: &ProducerIds) -> Result<Answer, ErrorCode> {
+    /// As [`Request::check`] and [`Coordinators::act`], plus any error that the shard responds with.
+    pub async fn take(
+        &self,
+        id: &str,
+        ask: Request,
+        fresh: &ProducerIds,
+    ) -> Result<Response, ErrorCode> {
         ask.check(id, &self.what().settings)?;
         let mut again = ask.clone();
         match self.take_once(id, ask).await? {
-            Answer::NeedsId => {}
+            Response::NeedsId => {}
             answer => return Ok(answer),
         }
         let fresh = fresh.next().await.map_err(|error| {
@@ -132,13 +140,13 @@ impl Coordinators<Transactions> {
             // Clients retry on this code, but treat most others as fatal.
             ErrorCode::CoordinatorLoadInProgress
         })?;
-        again.give(fresh);
+        again.set_fresh_id(fresh);
         self.take_once(id, again).await
     }
 
-    async fn take_once(&self, id: &str, ask: Ask) -> Result<Answer, ErrorCode> {
+    async fn take_once(&self, id: &str, ask: Request) -> Result<Response, ErrorCode> {
         self.ask(id, Some(PATIENCE), |shard, token, now, fx| {
-            shard.ask(id, ask, token, now, fx);
+            shard.request(id, ask, token, now, fx);
         })
         .await
     }
@@ -148,9 +156,9 @@ impl Coordinators<Transactions> {
 ///
 /// # Errors
 /// UNKNOWN_SERVER_ERROR if the response is of another kind.
-pub fn producer_of(answer: Answer) -> Result<Producer, ErrorCode> {
+pub fn producer_of(answer: Response) -> Result<Producer, ErrorCode> {
     match answer {
-        Answer::Producer(producer) => Ok(producer),
-        Answer::Added | Answer::NeedsId => Err(ErrorCode::UnknownServerError),
+        Response::Producer(producer) => Ok(producer),
+        Response::Added | Response::NeedsId => Err(ErrorCode::UnknownServerError),
     }
 }

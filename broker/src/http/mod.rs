@@ -20,7 +20,7 @@ use kuorum_metadata::rpc::internal::{
     EpochReport, EpochStart, EpochsQuery, PATH_EPOCHS, PATH_LISTENERS, PATH_PARTITIONS,
     PATH_STRAYS, PartitionReport, PartitionsQuery, ReplicaReport, StrayLog,
 };
-use kuorum_storage::Dirt;
+use kuorum_storage::DirtyBytes;
 use kuorum_transport::http::client::Client;
 use kuorum_transport::http::{self, ReadyQuery};
 use kuorum_transport::metrics::MetricsFormat;
@@ -238,7 +238,7 @@ async fn partitions(
                 silent_transactions: silent,
                 size_bytes: Some(size_bytes),
                 dirty_bytes: dirt.map(|dirt| dirt.bytes),
-                dirty_ratio: dirt.map(Dirt::ratio),
+                dirty_ratio: dirt.map(DirtyBytes::ratio),
                 replicas,
             })
         })

@@ -16,7 +16,7 @@ use axum::extract::{DefaultBodyLimit, Query, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
-use kuorum_coordinator::transaction::{Ask, Transaction};
+use kuorum_coordinator::transaction::{Request, Transaction};
 use kuorum_metadata::rpc::RpcError;
 use kuorum_metadata::rpc::internal::{
     CoordinatorPage, ListQuery, PATH_ABORT_TRANSACTION, PATH_DESCRIBE_TRANSACTION,
@@ -135,7 +135,7 @@ async fn abort(
     }
     let aborted = services
         .transactions
-        .take(&id, Ask::Abort, &services.producer_ids)
+        .take(&id, Request::Abort, &services.producer_ids)
         .await;
     reply(aborted.map(drop).map_err(|error| refused(&id, error)))
 }

@@ -14,7 +14,7 @@ use kuorum_metadata::{MetadataImage, PartitionImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId};
 use kuorum_replication::IsrReply;
-use kuorum_storage::{AnyDir, FlushHandle, Flushable, Pulse, StorageFailure};
+use kuorum_storage::{AnyDir, DiskActivity, FlushHandle, Flushable, StorageFailure};
 use kuorum_transport::Clock;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
@@ -59,7 +59,7 @@ pub struct Hosted {
     pub(super) flushing: Mutex<()>,
     /// Set once the partition is being deleted, after which it is no longer flushed.
     pub(super) removed: AtomicBool,
-    /// A copy of [`Partition::is_at_rest`] that can be read without the lock.
+    /// A copy of [`Partition::is_idle`] that can be read without the lock.
     pub(super) at_rest: AtomicBool,
     /// Whether serving its replicas that are not in sync is throttled.
     pub(super) served_throttled: AtomicBool,
@@ -74,7 +74,7 @@ pub struct Hosted {
     pub(super) awaits_wish: AtomicBool,
     /// The blocking threads of its log directory.
     pub(super) disk_threads: Arc<DiskThreads>,
-    pub(super) pulse: Arc<Pulse>,
+    pub(super) pulse: Arc<DiskActivity>,
     pub(super) sinks: Arc<EffectSinks>,
 }
 
@@ -139,7 +139,7 @@ impl Hosted {
 
     /// Whether this replica's disk is hung. If so, any call into the partition may block.
     pub fn hangs(&self) -> bool {
-        self.pulse.hangs()
+        self.pulse.is_hung()
     }
 
     /// Returns the topic id and partition index.
@@ -238,13 +238,12 @@ impl Hosted {
         act: impl FnOnce(&mut Partition<AnyDir>, &mut Effects) -> R,
     ) -> R {
         let result = act(partition, effects);
-        self.at_rest
-            .store(partition.is_at_rest(), Ordering::Relaxed);
+        self.at_rest.store(partition.is_idle(), Ordering::Relaxed);
         result
     }
 
     /// Whether the partition currently needs no timer ticks.
-    pub fn is_at_rest(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.at_rest.load(Ordering::Relaxed)
     }
 
@@ -401,7 +400,7 @@ impl Hosted {
         if let Some(failure) = storage_failed {
             error!(topic = %self.topic, partition = self.index, directory = %self.directory, cause = %failure,
                    "a partition is offline because its log failed");
-            if !failure.is_passing() {
+            if !failure.is_transient() {
                 // The receiver is gone only during shutdown.
                 drop(self.sinks.failures.send((self.directory, failure)));
             }

@@ -141,7 +141,7 @@ impl ReplicaManager {
     /// Returns the replicas that need timer ticks, because they have a deadline or a lagging
     /// follower.
     pub fn not_at_rest(&self) -> Vec<Arc<Hosted>> {
-        self.set.all_that(|hosted| !hosted.is_at_rest())
+        self.set.all_that(|hosted| !hosted.is_idle())
     }
 
     /// See [`ReplicaSet::checkpoint`]. Blocks.
@@ -291,7 +291,7 @@ impl ReplicaManager {
             }
             let mut roots = self.log_dirs().roots();
             let none_works =
-                roots.all(|(directory, dir)| dir.hangs() || offline.contains(&directory));
+                roots.all(|(directory, dir)| dir.is_hung() || offline.contains(&directory));
             self.hosts.dependencies.membership.wish_fence(none_works);
         }
     }
@@ -342,17 +342,17 @@ impl ReplicaManager {
             .map(|(directory, dir)| (directory, dir.clone()))
             .collect();
         for (directory, dir) in roots {
-            let pulse = dir.pulse();
-            let under_way = pulse.under_way();
+            let pulse = dir.activity();
+            let under_way = pulse.in_flight();
             let watch = watches.entry(directory).or_default();
-            let hangs = watch.look(&under_way, pulse.answered());
+            let hangs = watch.look(&under_way, pulse.completed_syncs());
             if hangs && under_way.is_empty() {
                 // Probe the disk, because nothing else uses it while it counts as hung.
                 let (_, threads) = self.hosts.disk_threads(directory);
                 let dir = dir.clone();
                 tokio::spawn(async move { threads.run(move || drop(dir.sync())).await });
             }
-            if hangs == pulse.hangs() {
+            if hangs == pulse.is_hung() {
                 continue;
             }
             if hangs {
@@ -364,7 +364,7 @@ impl ReplicaManager {
             } else {
                 info!(%directory, path = dir.path(), "a log directory's disk answers again");
             }
-            pulse.judge(hangs);
+            pulse.set_hung(hangs);
             self.hosts
                 .dependencies
                 .membership

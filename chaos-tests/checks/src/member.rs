@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kuorum_coordinator::{
-    Answer, CommittedOffset, Committer, Join, Leaving, Outcome, Protocol, Sync,
+    CommittedOffset, Committer, Join, Leaving, Outcome, Protocol, Response, Sync,
 };
 use kuorum_protocol::Monotonic;
 use kuorum_protocol::error_code::ErrorCode;
@@ -51,8 +51,8 @@ pub enum MemberResponse {
 impl From<Outcome> for MemberResponse {
     fn from(outcome: Outcome) -> Self {
         let found = match outcome {
-            Ok(Answer::Offsets(found)) if found.unstable.is_empty() => found,
-            Ok(Answer::Offsets(_)) => return Self::Outcome(Err(ErrorCode::UnstableOffsetCommit)),
+            Ok(Response::Offsets(found)) if found.unstable.is_empty() => found,
+            Ok(Response::Offsets(_)) => return Self::Outcome(Err(ErrorCode::UnstableOffsetCommit)),
             outcome => return Self::Outcome(outcome),
         };
         let partitions = found
@@ -288,14 +288,16 @@ impl Member {
             self.missed_heartbeat = matches!(outcome, Err(ErrorCode::NetworkException));
         }
         match (asked, outcome) {
-            (MemberRequest::Join(_), Ok(Answer::JoinAs(member_id))) => self.member_id = member_id,
-            (MemberRequest::Join(_), Ok(Answer::Joined(joined))) => {
+            (MemberRequest::Join(_), Ok(Response::MemberIdRequired(member_id))) => {
+                self.member_id = member_id
+            }
+            (MemberRequest::Join(_), Ok(Response::Joined(joined))) => {
                 self.member_id = joined.member_id;
                 self.generation = joined.generation;
                 let members = joined.members.into_iter().map(|(id, _, _)| id).collect();
                 self.phase = Phase::Syncs(self.share_out(members));
             }
-            (MemberRequest::Sync(_), Ok(Answer::Synced(synced))) => {
+            (MemberRequest::Sync(_), Ok(Response::Synced(synced))) => {
                 let partitions = partitions_in(&synced.assignment);
                 self.happened.push(Membership::Owns {
                     member: Arc::clone(&self.name),

@@ -565,7 +565,7 @@ impl<'a> World<'a> {
         }
         self.sim.crash(machine.host());
         let disk = self.cluster.disk(machine).simulated();
-        disk.mend();
+        disk.clear_faults();
         if power {
             disk.crash();
         } else {

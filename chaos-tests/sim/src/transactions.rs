@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_coordinator::transaction::{Add, Answer, Ask, Markers, Partitions, RAISES_EPOCHS};
+use kuorum_coordinator::transaction::{Add, Markers, Partitions, RAISES_EPOCHS, Request, Response};
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::queue::Queue;
@@ -41,7 +41,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// When a partition that did not take an outcome is told again.
 const RETRY: Duration = Duration::from_millis(100);
 
-type Told = Result<Answer, ErrorCode>;
+type Told = Result<Response, ErrorCode>;
 
 /// What is yet to happen.
 #[derive(Debug)]
@@ -351,7 +351,7 @@ impl World {
             return;
         }
         match want {
-            Want::Ask(ask) => {
+            Want::Request(ask) => {
                 let id = client.id.clone();
                 self.known[of] = self.ask(question, &id, ask, self.known[of]);
             }
@@ -359,7 +359,7 @@ impl World {
                 let known = &mut self.partitions[partition as usize];
                 let told = match known.takes(&written) {
                     Err(error) => Err(error),
-                    Ok(true) => Ok(Answer::Added),
+                    Ok(true) => Ok(Response::Added),
                     Ok(false) => {
                         let markers = known.markers(written.producer);
                         return self.verify(PendingVerification {
@@ -376,12 +376,12 @@ impl World {
     }
 
     /// Returns the epoch of who was asked.
-    fn ask(&mut self, question: u64, id: &str, ask: Ask, known: u32) -> u32 {
+    fn ask(&mut self, question: u64, id: &str, ask: Request, known: u32) -> u32 {
         let epoch = self.coordinators.find(known, &mut self.random);
         let mut heard = Heard::default();
         let asked = self.coordinators.act(
             epoch,
-            |shard, now, fx| shard.ask(id, ask, question, now, fx),
+            |shard, now, fx| shard.request(id, ask, question, now, fx),
             &mut heard,
             &mut self.queue,
             &mut self.random,
@@ -403,7 +403,7 @@ impl World {
             let question = self.questions;
             let partitions = Partitions::from([(TOPIC.to_owned(), [of.partition].into())]);
             self.leaders.insert(question, of);
-            let add = Ask::Add(Add {
+            let add = Request::Add(Add {
                 producer,
                 partitions,
                 version: RAISES_EPOCHS,
@@ -438,7 +438,7 @@ impl World {
                 if !is_taken {
                     known.append(&of.written);
                 }
-                Answer::Added
+                Response::Added
             }),
         };
         self.answer(of.question, told);
@@ -522,7 +522,7 @@ impl World {
             return;
         };
         let is_refused = told.is_err();
-        if let Ok(Answer::Producer(given)) = told {
+        if let Ok(Response::Producer(given)) = told {
             let holders = self.holders.entry((given.id.0, given.epoch.0));
             holders.or_default().insert(client);
         }

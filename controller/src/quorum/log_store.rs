@@ -18,7 +18,7 @@ use kuorum_protocol::record::{
     BatchBuilder, BatchMut, BatchView, Codec, DecompressLimit, RecordsReader,
 };
 use kuorum_protocol::{Monotonic, Offset, Timestamp};
-use kuorum_storage::{Dir, Known, Log, LogConfig};
+use kuorum_storage::{CheckpointedState, Dir, Log, LogConfig};
 use kuorum_transport::{Clock, Supervisor};
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
@@ -184,12 +184,12 @@ impl<D: Dir> LogStore<D> {
         // reset. After a power failure in between, the log is valid but ends before its start
         // offset.
         let sure = start.min(Offset(marked as i64));
-        let known = Known {
+        let known = CheckpointedState {
             log_start: sure,
             // The log is short, so all of it is checked.
             recovery_point: sure,
             high_watermark: sure,
-            ..Known::default()
+            ..CheckpointedState::default()
         };
         let config = LogConfig {
             segment_bytes,

@@ -5,7 +5,7 @@
 
 use kuorum_protocol::{LeaderEpoch, Offset};
 use kuorum_replication::IsrProposal;
-use kuorum_storage::salvage::Aside;
+use kuorum_storage::salvage::SalvageOutcome;
 use kuorum_storage::{AppendError, StorageFailure};
 use tokio::sync::oneshot;
 
@@ -42,7 +42,7 @@ pub struct Effects<T = ProduceToken> {
     /// A truncation to report as an event.
     pub truncated: Option<Truncation>,
     /// The outcomes of salvaging records before a truncation or deletion.
-    pub set_aside: Vec<Aside>,
+    pub set_aside: Vec<SalvageOutcome>,
     /// An error to log: the leader's records did not fit this log and were not appended. The
     /// follower checks for divergence again.
     pub misfit: Option<AppendError>,

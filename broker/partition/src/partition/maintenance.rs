@@ -10,7 +10,7 @@ use kuorum_protocol::{Now, Offset};
 use kuorum_replication::Durability;
 use kuorum_replication::leader::{Leader, LogEnds, Step};
 use kuorum_storage::{
-    Compacted, Compaction, Deletion, Dir, Dirt, FlushJob, Horizon, HorizonScan, LogError,
+    Compacted, Compaction, Deletion, Dir, DirtyBytes, FlushJob, Horizon, HorizonScan, LogError,
     RecoveryPoint, Rewriting, StorageFailure,
 };
 
@@ -164,10 +164,10 @@ impl<D: Dir, T> Partition<D, T> {
 
     /// Returns how much of the cleanable log is not compacted yet, or `None` if the topic is not
     /// compacted.
-    pub fn dirt(&self, now: Now) -> Option<Dirt> {
+    pub fn dirt(&self, now: Now) -> Option<DirtyBytes> {
         match self.role {
             Role::Failed(_) => None,
-            _ => self.log.dirt(self.last_stable_offset(), now.wall),
+            _ => self.log.dirty_bytes(self.last_stable_offset(), now.wall),
         }
     }
 
@@ -191,12 +191,12 @@ impl<D: Dir, T> Partition<D, T> {
 
     /// Whether [`Self::tick`] can be skipped until the replica's state next changes.
     #[must_use]
-    pub fn is_at_rest(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         let awaits_flush = self.dirty_since.is_some() && self.log.config().flush_ms < i64::MAX;
         self.waiters.is_empty()
             && self.refusals.is_empty()
             && !awaits_flush
-            && self.leader().is_none_or(Leader::is_at_rest)
+            && self.leader().is_none_or(Leader::is_idle)
     }
 
     /// Runs the timers: expires waiting produces, checks for lagging followers, retries ISR
@@ -351,7 +351,7 @@ impl<D: Dir, T> Partition<D, T> {
         if matches!(self.role, Role::Failed(_)) {
             return;
         }
-        if failure.is_passing() && self.log.failure().is_none() {
+        if failure.is_transient() && self.log.failure().is_none() {
             self.last_words = None;
             return;
         }

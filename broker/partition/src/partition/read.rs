@@ -9,7 +9,7 @@ use kuorum_protocol::record::{HEADER_SIZE, batches};
 use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Now, Offset, Timestamp};
 use kuorum_replication::Leader;
 use kuorum_replication::leader::{FetchRefused, FollowerFetch};
-use kuorum_storage::{Dir, EndedTransaction, FileRange, ReadPlan, Unconfirmed};
+use kuorum_storage::{Dir, EndedTransaction, FileRange, ReadPlan, UnvalidatedRead};
 
 use super::{Effects, LeaderHint, Partition, ReadError, Role};
 
@@ -196,7 +196,7 @@ impl<D: Dir, T> Partition<D, T> {
         fx: &mut Effects<T>,
     ) -> Result<PlannedRead<D>, ReadError> {
         let is_cut_off = match self.check_leader(spec.current_leader_epoch) {
-            Ok(leader) => leader.is_cut_off(),
+            Ok(leader) => leader.is_isolated(),
             Err(ReadError::NotLeader(_)) if self.serves_as_follower(&spec) => false,
             Err(error) => return Err(error),
         };
@@ -263,7 +263,7 @@ impl<D: Dir, T> Partition<D, T> {
     pub fn finish_read(
         &mut self,
         planned: &PlannedRead<D>,
-        read: Unconfirmed,
+        read: UnvalidatedRead,
         fx: &mut Effects<T>,
     ) -> Result<Option<ReadOutcome>, ReadError> {
         let is_same_epoch = self.known.leader_epoch == planned.leader_epoch;

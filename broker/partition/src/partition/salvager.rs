@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_protocol::{LeaderEpoch, Monotonic, Now, Offset};
-use kuorum_storage::salvage::{Aside, Bounds, Cause};
+use kuorum_storage::salvage::{Bounds, Cause, SalvageOutcome};
 use kuorum_storage::{Dir, Log, LogError};
 
 use super::Identity;
@@ -98,7 +98,7 @@ impl<D: Dir> Salvager<D> {
         policy: SalvagePolicy,
         loss: Loss,
         now: Now,
-    ) -> Result<Vec<Aside>, LogError> {
+    ) -> Result<Vec<SalvageOutcome>, LogError> {
         let unclean_epoch = loss.unclean_epoch;
         let election = format!("unclean election of leader epoch {unclean_epoch}");
         let words = match loss.why {
@@ -119,7 +119,7 @@ impl<D: Dir> Salvager<D> {
             topic_id: identity.topic_id,
             partition: identity.index,
             unclean_epoch,
-            words: &words,
+            reason: &words,
             now: now.wall,
         };
         let in_time = || (self.stopwatch.0)().since(now.monotonic) < self.copy_max;
@@ -127,6 +127,6 @@ impl<D: Dir> Salvager<D> {
             item_bytes: policy.item_bytes.unwrap_or(u64::MAX).min(self.item_bytes),
             in_time: &in_time,
         };
-        log.set_aside(loss.first, &cause, &self.dir, bounds)
+        log.salvage(loss.first, &cause, &self.dir, bounds)
     }
 }

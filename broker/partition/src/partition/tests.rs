@@ -8,10 +8,10 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::{BatchBuilder, BatchMut, BatchView, Codec};
 use kuorum_protocol::{BrokerEpoch, ProducerEpoch, ProducerId, Sequence};
 use kuorum_replication::acks::Acks;
-use kuorum_replication::follower::{Cut, FetchFailure};
-use kuorum_replication::{Durability, FollowerStep, IsrProposal, Standing};
-use kuorum_storage::salvage::Aside;
-use kuorum_storage::{Known, SimDir};
+use kuorum_replication::follower::{FetchFailure, Truncation};
+use kuorum_replication::{Durability, FollowerStep, IsrProposal, Registration};
+use kuorum_storage::salvage::SalvageOutcome;
+use kuorum_storage::{CheckpointedState, SimDir};
 
 use super::*;
 
@@ -33,9 +33,9 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    pub(super) fn new(broker: i32, terms: Terms) -> Self {
+    pub(super) fn new(broker: i32, terms: ReplicationSettings) -> Self {
         let disk = SimDir::new(7);
-        let it = Self::open(&disk, broker, terms, Known::default());
+        let it = Self::open(&disk, broker, terms, CheckpointedState::default());
         Self {
             disk,
             it,
@@ -49,8 +49,8 @@ impl Replica {
     fn open(
         disk: &SimDir,
         broker: i32,
-        terms: Terms,
-        known: Known,
+        terms: ReplicationSettings,
+        known: CheckpointedState,
     ) -> Partition<SimDir, &'static str> {
         let dir = disk.subdirectory("bank-transfers-0");
         let (log, _) = Log::open(dir, LogConfig::default(), known, now(0)).unwrap();
@@ -189,9 +189,9 @@ fn builder(values: usize, sequence: Option<i32>) -> BatchBuilder {
 }
 
 fn assignment(leader: Option<i32>, epoch: i32, partition_epoch: i32, isr: &[i32]) -> Assignment {
-    let standing: BTreeMap<BrokerId, Standing> = (1..=3)
+    let standing: BTreeMap<BrokerId, Registration> = (1..=3)
         .map(|id| {
-            let standing = Standing {
+            let standing = Registration {
                 broker_epoch: BrokerEpoch(100 + i64::from(id)),
                 may_join: true,
             };
@@ -208,15 +208,15 @@ fn assignment(leader: Option<i32>, epoch: i32, partition_epoch: i32, isr: &[i32]
         elr: BTreeSet::new(),
         recovering: false,
         last_unclean_epoch: None,
-        standing,
+        registrations: standing,
     }
 }
 
-pub(super) fn terms(min_isr: usize) -> Terms {
-    Terms {
+pub(super) fn terms(min_isr: usize) -> ReplicationSettings {
+    ReplicationSettings {
         min_insync_replicas: min_isr,
         replica_lag_time_max: LAG,
-        ..Terms::default()
+        ..ReplicationSettings::default()
     }
 }
 
@@ -285,16 +285,16 @@ pub(super) fn exchange(leader: &mut Replica, follower: &mut Replica) {
 fn a_leader_is_at_rest_only_while_no_deadline_can_pass() {
     let mut leader = Replica::new(1, terms(2));
     leader.lead(5, 1, &[1, 2]);
-    assert!(!leader.it.is_at_rest(), "the follower may never come");
+    assert!(!leader.it.is_idle(), "the follower may never come");
     leader.fetch_as(2, 0).unwrap();
-    assert!(leader.it.is_at_rest());
+    assert!(leader.it.is_idle());
     leader.append(1).unwrap();
     leader.flush();
-    assert!(!leader.it.is_at_rest(), "the follower may fall behind");
+    assert!(!leader.it.is_idle(), "the follower may fall behind");
     leader.fetch_as(2, 1).unwrap();
-    assert!(leader.it.is_at_rest());
+    assert!(leader.it.is_idle());
     leader.fetch_as(3, 1).unwrap();
-    assert!(!leader.it.is_at_rest(), "a proposal may go unanswered");
+    assert!(!leader.it.is_idle(), "a proposal may go unanswered");
 }
 
 #[test]
@@ -335,7 +335,7 @@ fn a_follower_serves_committed_records_while_it_is_in_sync_and_agrees_with_the_l
 }
 
 fn page_cache_leader() -> Replica {
-    let terms = Terms {
+    let terms = ReplicationSettings {
         durability: Durability::PageCache,
         ..terms(1)
     };
@@ -352,7 +352,7 @@ fn a_flush_alone_makes_a_record_visible_if_no_follower_is_needed() {
         (&[1], 2, Durability::Flushed, false),
         (&[1, 2], 1, Durability::Flushed, false),
     ] {
-        let terms = Terms {
+        let terms = ReplicationSettings {
             durability,
             ..terms(min_isr)
         };
@@ -427,7 +427,7 @@ fn acks_all_waits_for_flushed_replicas_and_not_longer() {
 
 #[test]
 fn page_cache_durability_does_not_wait_for_the_disk() {
-    let terms = Terms {
+    let terms = ReplicationSettings {
         durability: Durability::PageCache,
         ..terms(2)
     };
@@ -441,16 +441,16 @@ fn page_cache_durability_does_not_wait_for_the_disk() {
 
 #[test]
 fn what_was_safe_in_the_page_cache_is_flushed_when_that_is_not_enough_any_more() {
-    let page_cache = Terms {
+    let page_cache = ReplicationSettings {
         durability: Durability::PageCache,
         ..terms(2)
     };
     let mut leader = Replica::new(1, page_cache);
     leader.lead(5, 1, &[1, 2]);
     leader.append(1).unwrap();
-    leader.step(|it, now, fx| it.set_terms(page_cache, now, fx));
+    leader.step(|it, now, fx| it.set_settings(page_cache, now, fx));
     assert!(!leader.last.log_dirty);
-    leader.step(|it, now, fx| it.set_terms(terms(2), now, fx));
+    leader.step(|it, now, fx| it.set_settings(terms(2), now, fx));
     assert!(leader.last.log_dirty);
 }
 
@@ -864,7 +864,7 @@ fn a_deletion_waits_for_every_replica_in_service() {
     let is_over = |leader: &Replica| leader.it.is_deleted_everywhere(Offset(7)).unwrap();
     let serving = |leader: &mut Replica, brokers: &[i32]| {
         let mut changed = assignment(Some(1), 1, 2, &[1, 2]);
-        for (broker, standing) in &mut changed.standing {
+        for (broker, standing) in &mut changed.registrations {
             standing.may_join = brokers.contains(&broker.0);
         }
         leader.step(|it, now, fx| it.apply(&changed, now, fx));
@@ -1019,9 +1019,9 @@ fn a_restarted_leader_never_resumes_its_epoch() {
     leader.append(1).unwrap();
     leader.flush();
     leader.disk.kill();
-    let known = Known {
+    let known = CheckpointedState {
         high_watermark: Offset(1),
-        ..Known::default()
+        ..CheckpointedState::default()
     };
     leader.it = Replica::open(&leader.disk, 1, terms(1), known);
     leader.lead(5, 1, &[1]);
@@ -1039,7 +1039,7 @@ fn an_epoch_that_no_leader_had_keeps_nobody_out() {
     replica.lead(4 + 1024, 1, &[1]);
     replica.append(1).unwrap();
     replica.flush();
-    replica.it = Replica::open(&replica.disk, 1, terms(1), Known::default());
+    replica.it = Replica::open(&replica.disk, 1, terms(1), CheckpointedState::default());
     replica.lead(5, 9, &[1]);
     assert!(replica.it.is_leader());
     replica.append(1).unwrap();
@@ -1066,7 +1066,8 @@ fn deposed(last_unclean_epoch: Option<i32>, salvages: bool) -> Replica {
         stopwatch: Stopwatch::new(Monotonic::default),
     };
     let disk = replica.disk.clone();
-    replica.it = Replica::open(&disk, 1, terms(1), Known::default()).with_salvager(Some(salvager));
+    replica.it = Replica::open(&disk, 1, terms(1), CheckpointedState::default())
+        .with_salvager(Some(salvager));
     replica.it.set_salvage_policy(SalvagePolicy {
         enable: salvages,
         item_bytes: None,
@@ -1113,7 +1114,7 @@ fn only_what_an_unclean_election_takes_is_set_aside() {
         let unclean = replica.last.truncated.map(|cut| cut.unclean);
         assert_eq!(unclean, Some(kept || !salvages), "{name}");
         match (&replica.last.set_aside[..], kept) {
-            ([Aside::Kept(item)], true) => {
+            ([SalvageOutcome::Kept(item)], true) => {
                 assert_eq!((item.first_offset, item.end_offset), (Offset(5), Offset(9)));
                 assert_eq!(Some(item.unclean_epoch.0), last_unclean_epoch, "{name}");
             }
@@ -1145,12 +1146,12 @@ fn committed_records_are_set_aside_although_no_election_was_unclean() {
         }
     }
     assert!(replica.last.truncated.unwrap().unexplained);
-    let [Aside::Kept(item)] = &replica.last.set_aside[..] else {
+    let [SalvageOutcome::Kept(item)] = &replica.last.set_aside[..] else {
         panic!("{:?}", replica.last.set_aside);
     };
     assert_eq!((item.first_offset, item.end_offset), (Offset(5), Offset(9)));
     // What is left is committed, too, if the leader seems to share nothing at all.
-    replica.step(|it, now, fx| it.cut(Cut::Restart(Offset::ZERO), now, fx));
+    replica.step(|it, now, fx| it.cut(Truncation::Restart(Offset::ZERO), now, fx));
     assert!(replica.last.truncated.unwrap().unexplained);
 }
 
@@ -1171,7 +1172,7 @@ fn a_follower_that_begins_anew_sets_all_of_it_aside() {
     };
     replica.step(|it, now, fx| it.on_fetch_error(&ticket, failure, now, fx));
     assert_eq!(replica.it.log().start_offset(), Offset(100));
-    let [Aside::Kept(item)] = &replica.last.set_aside[..] else {
+    let [SalvageOutcome::Kept(item)] = &replica.last.set_aside[..] else {
         panic!("{:?}", replica.last.set_aside);
     };
     assert_eq!((item.first_offset, item.end_offset), (Offset(0), Offset(9)));
@@ -1208,7 +1209,7 @@ fn a_follower_that_begins_anew_below_its_start_sets_all_of_it_aside() {
         (log.start_offset(), log.end_offset()),
         (Offset(0), Offset(0))
     );
-    let [Aside::Kept(item)] = &replica.last.set_aside[..] else {
+    let [SalvageOutcome::Kept(item)] = &replica.last.set_aside[..] else {
         panic!("{:?}", replica.last.set_aside);
     };
     assert_eq!((item.first_offset, item.end_offset), (Offset(7), Offset(9)));
@@ -1238,11 +1239,11 @@ fn a_follower_whose_log_the_leader_has_deleted_sets_it_aside_unless_it_was_compa
         replica.step(|it, now, fx| it.on_fetched(&ticket, &deleted, now, fx));
         assert_eq!(replica.it.log().start_offset(), Offset(9));
         replica.disk.kill();
-        let again = Replica::open(&replica.disk, 1, terms(1), Known::default());
+        let again = Replica::open(&replica.disk, 1, terms(1), CheckpointedState::default());
         let start = if is_compared { 0 } else { 9 };
         assert_eq!(again.log().start_offset(), Offset(start), "after a restart");
         match (&replica.last.set_aside[..], is_compared) {
-            ([Aside::Kept(item)], false) => {
+            ([SalvageOutcome::Kept(item)], false) => {
                 assert_eq!((item.first_offset, item.end_offset), (Offset(0), Offset(9)));
                 assert!(item.cause.contains("deleted"), "{}", item.cause);
             }
@@ -1283,7 +1284,7 @@ fn a_replica_that_leaves_sets_aside_what_it_alone_may_have() {
         });
         assert!(may_be_deleted, "{name}");
         match (&replica.last.set_aside[..], kept) {
-            ([Aside::Kept(item)], true) => {
+            ([SalvageOutcome::Kept(item)], true) => {
                 assert_eq!((item.first_offset, item.end_offset), (Offset(0), end));
                 assert!(item.cause.contains("moved away"), "{}", item.cause);
             }
@@ -1321,7 +1322,10 @@ fn what_cannot_be_set_aside_may_not_be_deleted() {
     replica.step(|it, now, fx| {
         may_be_deleted = it.leave_for_good(Some(LeaderEpoch(7)), now, fx);
     });
-    assert!(matches!(replica.last.set_aside[..], [Aside::Failed(_)]));
+    assert!(matches!(
+        replica.last.set_aside[..],
+        [SalvageOutcome::Failed(_)]
+    ));
     assert!(!may_be_deleted);
 }
 
@@ -1336,6 +1340,9 @@ fn a_cut_does_not_need_the_salvage() {
     let answer = Some((epoch, Offset(5)));
     replica.step(|it, now, fx| it.on_epoch_end(&ticket, answer, now, fx));
     assert_eq!(replica.it.log().end_offset(), Offset(5));
-    assert!(matches!(replica.last.set_aside[..], [Aside::Failed(_)]));
+    assert!(matches!(
+        replica.last.set_aside[..],
+        [SalvageOutcome::Failed(_)]
+    ));
     assert!(replica.last.storage_failed.is_none());
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use kuorum_protocol::record::{BatchMut, BatchView, TransactionEnd};
 use kuorum_protocol::{Now, ProducerEpoch, ProducerId, Sequence, Timestamp};
-use kuorum_storage::producer_state::Verdict;
+use kuorum_storage::producer_state::SequenceCheck;
 use kuorum_storage::{AppendError, Dir};
 
 use super::{Appended, Effects, Partition, ProduceError};
@@ -163,7 +163,7 @@ impl<D: Dir, T> Partition<D, T> {
     /// Whether a batch is the first of its transaction in this partition, and not a duplicate.
     fn begins_transaction(&self, batch: &BatchView<'_>) -> bool {
         self.is_outside_transaction(batch)
-            && matches!(self.log.producers().check(batch), Ok(Verdict::New))
+            && matches!(self.log.producers().check(batch), Ok(SequenceCheck::New))
     }
 
     /// Whether a batch is transactional, and its producer has no open transaction here.

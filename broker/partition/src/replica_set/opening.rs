@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use kuorum_metadata::{LogState, LogStates, MetadataImage};
 use kuorum_protocol::{DirectoryId, TopicId};
-use kuorum_replication::{Durability, Terms};
+use kuorum_replication::{Durability, ReplicationSettings};
 use kuorum_storage::salvage::{self, SALVAGE};
-use kuorum_storage::{Dir, FoundLog, Known, Log, LogConfig, LogError, Recovery};
+use kuorum_storage::{CheckpointedState, Dir, FoundLog, Log, LogConfig, LogError, Recovery};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
@@ -37,7 +37,7 @@ impl Found {
     #[cfg_attr(feature = "mutations", without(
         DamageGoesUntold => Self { is_short: false, has_booted: !known.same_boot }
     ))]
-    fn of<D: Dir>(log: &Log<D>, recovery: &Recovery, known: &Known) -> Self {
+    fn of<D: Dir>(log: &Log<D>, recovery: &Recovery, known: &CheckpointedState) -> Self {
         let high_watermark = recovery.high_watermark(known.high_watermark);
         let is_short = recovery.corruption.is_some() || log.end_offset() < high_watermark;
         Self {
@@ -109,7 +109,7 @@ impl<S: Shell> ReplicaSet<S> {
         let opened = self.log_dirs.open_log(found, keeps_all, shell.now());
         let (log, recovery) = match opened {
             Ok(opened) => opened,
-            Err(LogError::Storage(failure)) if failure.is_passing() => {
+            Err(LogError::Storage(failure)) if failure.is_transient() => {
                 // Starting without this log would report its records to the controllers as lost.
                 panic!(
                     "the log of {}-{} cannot be opened now: {failure}",
@@ -138,7 +138,12 @@ impl<S: Shell> ReplicaSet<S> {
         self.forget_uncut(found, topic_id, &log);
         let evidence = Found::of(&log, &recovery, &found.known);
         let identity = self.identity(&found.topic, (topic_id, found.partition));
-        let replica = Partition::new(identity, log, Terms::default(), high_watermark);
+        let replica = Partition::new(
+            identity,
+            log,
+            ReplicationSettings::default(),
+            high_watermark,
+        );
         self.hold(shell, replica, found.directory, None);
         Some(evidence)
     }
@@ -151,7 +156,7 @@ impl<S: Shell> ReplicaSet<S> {
         let Some((_, root)) = roots.find(|(directory, _)| *directory == found.directory) else {
             return;
         };
-        match salvage::forget_uncut(&root.subdirectory(SALVAGE), topic_id, partition, log) {
+        match log.remove_redundant_salvage(&root.subdirectory(SALVAGE), topic_id, partition) {
             Ok(forgotten) => {
                 for item in forgotten {
                     info!(target: LOGGER, id = %item.id(), topic, partition, "what was set aside had not been cut; it is in its log still");
@@ -175,7 +180,7 @@ impl<S: Shell> ReplicaSet<S> {
             let state = shell.with(&hosted, |replica, _| found.state(replica.log(), durability));
             states.insert(*topic_id, *index, state);
         }
-        let all_work = self.log_dirs.all_work();
+        let all_work = self.log_dirs.all_online();
         for (topic, index, partition) in image.partitions() {
             if !partition.replicas.contains(&self.me) || self.get((topic.id, index)).is_some() {
                 continue;

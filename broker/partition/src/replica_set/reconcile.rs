@@ -11,7 +11,7 @@ use kuorum_metadata::record::ConfigResource;
 use kuorum_metadata::{MetadataDelta, MetadataImage, PartitionImage};
 use kuorum_protocol::{BrokerId, DirectoryId, Offset};
 use kuorum_replication::Assignment;
-use kuorum_storage::{Log, LogError, PutAside};
+use kuorum_storage::{Log, LogError, PendingDeletion};
 use tracing::{error, info, warn};
 
 use super::parallel::in_parallel;
@@ -29,7 +29,7 @@ pub type Assigned = (Key, Arc<str>, Arc<PartitionImage>);
 pub struct RemainingWork<H> {
     /// Logs that were renamed for deletion. Their files may be many and large, so remove them in
     /// the background (`LogDirs::remove_aside`).
-    pub deleted: Vec<PutAside>,
+    pub deleted: Vec<PendingDeletion>,
     /// New replicas.
     pub made: Vec<Arc<H>>,
     /// Replicas that were skipped because their disk is hung. The shell must update them
@@ -90,7 +90,7 @@ impl<S: Shell> ReplicaSet<S> {
 
     /// Drops replicas. A log that may hold the only copy of some records is kept as a stray.
     /// Returns the logs whose files the caller must remove.
-    pub fn let_go(&self, shell: &S, image: &MetadataImage, gone: &[Key]) -> Vec<PutAside> {
+    pub fn let_go(&self, shell: &S, image: &MetadataImage, gone: &[Key]) -> Vec<PendingDeletion> {
         if gone.is_empty() {
             return Vec::new();
         }
@@ -141,17 +141,17 @@ impl<S: Shell> ReplicaSet<S> {
         (id, index): Key,
         location: &Location,
         disposal: Disposal,
-    ) -> Option<PutAside> {
+    ) -> Option<PendingDeletion> {
         let (log_dirs, topic) = (&self.log_dirs, &*location.topic);
         let directory = location.directory;
         let taken = match disposal {
             Disposal::Delete(cause) => {
                 info!(target: LOGGER, topic, partition = index, topic_id = %id, %directory, cause, "deleting a log");
-                log_dirs.put_aside(topic, index, id, directory)
+                log_dirs.rename_for_deletion(topic, index, id, directory)
             }
             Disposal::Keep(cause) => {
                 log_dirs
-                    .put_astray(topic, index, id, directory)
+                    .rename_to_stray(topic, index, id, directory)
                     .map(|stray| {
                         warn!(target: LOGGER, topic, partition = index, topic_id = %id, %directory, stray, cause,
                       "a log is kept as a stray: delete it when its records are not needed");
@@ -282,7 +282,7 @@ impl<S: Shell> ReplicaSet<S> {
                     .clone();
                 let now = shell.now();
                 shell.with(&hosted, |replica, fx| {
-                    replica.set_terms(wanted.terms, now, fx);
+                    replica.set_settings(wanted.terms, now, fx);
                     replica.set_log_config(wanted.log);
                     replica.set_salvage_policy(wanted.salvage);
                 });

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kuorum_coordinator::transaction::{Add, Ask, Partitions, Producer, RAISES_EPOCHS};
+use kuorum_coordinator::transaction::{Add, Partitions, Producer, RAISES_EPOCHS, Request};
 use kuorum_metadata::image::MetadataImage;
 use kuorum_metadata::image::configs::TRANSACTION_STATE;
 use kuorum_protocol::error_code::ErrorCode;
@@ -113,7 +113,7 @@ impl Verifier {
                 verified.unwrap_or_else(|error| same_for_all(&partitions, Err(error)))
             }
             Wish::Add => {
-                let add = Ask::Add(Add {
+                let add = Request::Add(Add {
                     producer,
                     partitions: partitions.clone(),
                     version: RAISES_EPOCHS,

@@ -185,7 +185,7 @@ fn words(stuck: Stuck) -> String {
         minutes => format!("{minutes} minutes"),
     };
     match stuck {
-        Stuck::ReadsNothing(time) => format!(
+        Stuck::NoProgress(time) => format!(
             "its members have committed nothing for {} although there is something to read",
             minutes(time)
         ),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::Response;
-use kuorum_coordinator::transaction::{Add, Answer, Ask, Init};
+use kuorum_coordinator::transaction::{self, Add, Init, Request};
 use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, Reply};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::{BatchBuilder, BatchView, Codec};
@@ -19,7 +19,7 @@ use crate::testing::{CLUSTER, TestBroker, Topic, topic_id};
 
 const ID: &str = "shop";
 
-async fn take(broker: &TestBroker, ask: Ask) -> Answer {
+async fn take(broker: &TestBroker, ask: Request) -> Response {
     let services = &broker.services;
     let taken = async {
         loop {
@@ -39,18 +39,18 @@ async fn take(broker: &TestBroker, ask: Ask) -> Answer {
 
 /// `shop` has an open transaction that has written to `orders-0`.
 async fn open_transaction(broker: &TestBroker) -> i64 {
-    let init = Ask::Init(Init {
+    let init = Request::Init(Init {
         timeout_ms: 60_000,
         expected: None,
         fresh: Some(ProducerId(7)),
     });
     let producer = producer_of(take(broker, init).await).unwrap();
-    let add = Ask::Add(Add {
+    let add = Request::Add(Add {
         producer,
         partitions: [("orders".to_owned(), [0].into())].into(),
         version: 2,
     });
-    assert_eq!(take(broker, add).await, Answer::Added);
+    assert_eq!(take(broker, add).await, transaction::Response::Added);
     producer.id.0
 }
 

@@ -60,7 +60,7 @@ impl Shell for Hosts {
         new: Option<&PartitionImage>,
     ) -> Arc<Hosted> {
         let identity = replica.identity().clone();
-        let pulse = Arc::clone(replica.log().dir().pulse());
+        let pulse = Arc::clone(replica.log().dir().activity());
         let (number, disk_threads) = self.disk_threads(directory);
         let comes = new.is_some_and(|partition| partition.adding_replicas.contains(&self.me));
         let replica = replica.with_salvager(self.dependencies.salvage.salvager(directory));

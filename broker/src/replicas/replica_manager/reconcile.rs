@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use kuorum_metadata::{MetadataDelta, MetadataImage};
-use kuorum_storage::PutAside;
+use kuorum_storage::PendingDeletion;
 use tracing::warn;
 
 use super::ReplicaManager;
@@ -77,14 +77,14 @@ impl ReplicaManager {
 
     /// Removes the files of deleted logs on a background thread, because they may be many and
     /// large.
-    pub(super) fn remove(self: &Arc<Self>, deleted: Vec<PutAside>) {
+    pub(super) fn remove(self: &Arc<Self>, deleted: Vec<PendingDeletion>) {
         if deleted.is_empty() {
             return;
         }
         let this = Arc::clone(self);
         let remove = move || {
             for aside in deleted {
-                if let Err(error) = this.log_dirs().remove_aside(&aside) {
+                if let Err(error) = this.log_dirs().finish_deletion(&aside) {
                     warn!(cause = %error, "a deleted log could not be removed");
                 }
             }

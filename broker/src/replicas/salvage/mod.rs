@@ -20,7 +20,7 @@ use kuorum_metadata::MetadataImage;
 use kuorum_metadata::record::BrokerEventKind;
 use kuorum_protocol::record::{BatchBuilder, Codec};
 use kuorum_protocol::{DirectoryId, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId};
-use kuorum_storage::salvage::{self, Aside, Contents, Item, ItemId, Summary, Visit};
+use kuorum_storage::salvage::{self, Contents, Item, ItemId, SalvageOutcome, Summary, Visit};
 use kuorum_storage::{AnyDir, LogDirs};
 use kuorum_transport::Clock;
 use parking_lot::{Mutex, RwLock};
@@ -100,7 +100,7 @@ impl Salvage {
     ) -> Arc<Self> {
         let dirs = log_dirs.salvage_dirs();
         for (directory, dir) in &dirs {
-            if let Err(cause) = salvage::tidy(dir) {
+            if let Err(cause) = salvage::remove_leftovers(dir) {
                 warn!(%directory, %cause, "what was left of salvaging could not be removed");
             }
         }
@@ -138,10 +138,10 @@ impl Salvage {
         topic_id: TopicId,
         topic: &str,
         partition: PartitionIndex,
-        aside: Aside,
+        aside: SalvageOutcome,
     ) {
         let reason = match aside {
-            Aside::Kept(item) => {
+            SalvageOutcome::Kept(item) => {
                 let (id, bytes, complete) = (item.id(), item.bytes, item.complete);
                 warn!(%id, topic, partition, from = item.first_offset.0, to = item.end_offset.0, bytes, complete,
                       cause = item.cause, "set aside what this replica cuts off; kuorum salvage shows it");
@@ -155,12 +155,12 @@ impl Salvage {
                 self.report(topic_id, partition, kept);
                 return self.wake.notify_one();
             }
-            Aside::KeptBefore(item) => {
+            SalvageOutcome::AlreadyKept(item) => {
                 info!(id = %item.id(), topic, partition, "what is cut off was set aside before");
                 return self.wake.notify_one();
             }
-            Aside::OutOfBounds => "salvage.max.bytes leaves no room for it".to_owned(),
-            Aside::Failed(cause) => cause.to_string(),
+            SalvageOutcome::OutOfBounds => "salvage.max.bytes leaves no room for it".to_owned(),
+            SalvageOutcome::Failed(cause) => cause.to_string(),
         };
         error!(
             topic,

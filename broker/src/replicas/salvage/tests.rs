@@ -183,14 +183,17 @@ async fn what_could_not_be_set_aside_is_told() {
     let long = "é".repeat(1_000);
     for (aside, told) in [
         (
-            Aside::OutOfBounds,
+            SalvageOutcome::OutOfBounds,
             "salvage.max.bytes leaves no room for it",
         ),
         (
-            Aside::Failed(io::Error::other("the disk is full")),
+            SalvageOutcome::Failed(io::Error::other("the disk is full")),
             "the disk is full",
         ),
-        (Aside::Failed(io::Error::other(long.clone())), &long[..120]),
+        (
+            SalvageOutcome::Failed(io::Error::other(long.clone())),
+            &long[..120],
+        ),
     ] {
         salvage.was_set_aside(topic_id(TOPIC), TOPIC, 3, aside);
         let event = reports.oldest().pop().expect("an event");

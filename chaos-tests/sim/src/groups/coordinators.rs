@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use kuorum_coordinator::transaction::Producer;
-use kuorum_coordinator::{Answer, Effects, Machine, Outcome, Settings, Shard, Write};
+use kuorum_coordinator::{Effects, Machine, Outcome, Response, Settings, Shard, Write};
 use kuorum_protocol::Now;
 use kuorum_protocol::error_code::ErrorCode;
 
@@ -365,7 +365,7 @@ impl Coordinators {
             None => return told(Err(ErrorCode::NotCoordinator)),
             Some(Led { shard: None, .. }) => {
                 return told(match ask {
-                    MemberRequest::Heartbeat(_) => Ok(Answer::Done),
+                    MemberRequest::Heartbeat(_) => Ok(Response::Done),
                     MemberRequest::Sync(_) => Err(ErrorCode::RebalanceInProgress),
                     _ => Err(ErrorCode::CoordinatorLoadInProgress),
                 });
@@ -397,8 +397,8 @@ impl Coordinators {
     ) -> Answers {
         let now = queue.now();
         let mut answers = Vec::new();
-        while !fx.writes.is_empty() || !fx.answers.is_empty() {
-            let told = std::mem::take(&mut fx.answers).into_iter();
+        while !fx.writes.is_empty() || !fx.responses.is_empty() {
+            let told = std::mem::take(&mut fx.responses).into_iter();
             answers
                 .extend(told.map(|(question, outcome)| (question, MemberResponse::from(outcome))));
             for write in std::mem::take(&mut fx.writes) {

@@ -306,7 +306,7 @@ impl State {
                 };
                 let mut fx = Effects::default();
                 shard.resign(&mut fx);
-                self.answer(0, fx.answers);
+                self.answer(0, fx.responses);
             }
             Event::Passes => {
                 let (answered, log) = (self.answered, self.log.len());
@@ -498,7 +498,7 @@ impl State {
             });
             self.log.extend(batches);
         }
-        self.answer(which, fx.answers);
+        self.answer(which, fx.responses);
     }
 
     fn answer(&mut self, which: usize, answers: Vec<(Question, Outcome)>) {

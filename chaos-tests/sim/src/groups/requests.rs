@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kuorum_coordinator::records::Entry;
 use kuorum_coordinator::transaction::Producer;
-use kuorum_coordinator::{Answer, Commit, Effects, OffsetsWanted, Shard};
+use kuorum_coordinator::{Commit, Effects, OffsetsQuery, Response, Shard};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{LeaderEpoch, Now, Offset};
 
@@ -230,7 +230,7 @@ pub(super) fn put<T>(
             return None;
         }
         MemberRequest::Offsets(partitions) => {
-            let wanted = OffsetsWanted {
+            let wanted = OffsetsQuery {
                 member_id: None,
                 member_epoch: -1,
                 topics: Some(vec![(TOPIC.to_owned(), partitions)]),
@@ -242,7 +242,7 @@ pub(super) fn put<T>(
         MemberRequest::Heartbeat(who) => shard.heartbeat(GROUP, &who, now),
         MemberRequest::Leave(who) => shard.leave(GROUP, &[who], now, fx).remove(0),
     };
-    Some(MemberResponse::Outcome(outcome.map(|()| Answer::Done)))
+    Some(MemberResponse::Outcome(outcome.map(|()| Response::Done)))
 }
 
 /// The commits among records of the groups' partition.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kuorum_coordinator::transaction::{Answer, Effects, Event as Told, Markers, Settings, Shard};
+use kuorum_coordinator::transaction::{Effects, Event as Told, Markers, Response, Settings, Shard};
 use kuorum_coordinator::{Machine, Write};
 use kuorum_protocol::Now;
 use kuorum_protocol::error_code::ErrorCode;
@@ -49,7 +49,7 @@ struct Batch {
 /// What the world is to hear of.
 #[derive(Default)]
 pub(super) struct Heard {
-    pub answers: Vec<(u64, Result<Answer, ErrorCode>)>,
+    pub answers: Vec<(u64, Result<Response, ErrorCode>)>,
     /// With the epoch in which they were decided.
     pub outcomes: Vec<(u32, Markers)>,
 }
@@ -138,7 +138,7 @@ impl Coordinators {
                 for shard in deposed.filter_map(|led| led.shard) {
                     let mut fx = Effects::default();
                     shard.resign(&mut fx);
-                    heard.answers.extend(fx.answers);
+                    heard.answers.extend(fx.responses);
                 }
             }
             Event::Replicated { epoch, until } => {
@@ -196,7 +196,7 @@ impl Coordinators {
         let mut fx = Effects::default();
         let result = act(shard, now, &mut fx);
         loop {
-            heard.answers.append(&mut fx.answers);
+            heard.answers.append(&mut fx.responses);
             for event in fx.events.drain(..) {
                 if let Told::Decided(markers) = event {
                     heard.outcomes.push((epoch, markers));

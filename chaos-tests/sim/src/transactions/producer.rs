@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use kuorum_coordinator::transaction::{
-    Add, Answer, Ask, End, Init, Partitions, Producer, RAISES_EPOCHS,
+    Add, End, Init, Partitions, Producer, RAISES_EPOCHS, Request, Response,
 };
 use kuorum_protocol::ProducerId;
 use kuorum_protocol::error_code::ErrorCode;
@@ -16,7 +16,7 @@ use crate::random::Random;
 /// What it wants next.
 #[derive(Clone, Debug)]
 pub(super) enum Want {
-    Ask(Ask),
+    Request(Request),
     /// Records for a partition.
     Write(i32, Written),
 }
@@ -73,7 +73,7 @@ impl Client {
         let fresh = Some(ProducerId(*numbers as i64));
         *numbers += 1;
         let (Some(producer), false) = (self.producer, matches!(self.phase, Phase::Begins)) else {
-            return Some(Want::Ask(Ask::Init(Init {
+            return Some(Want::Request(Request::Init(Init {
                 timeout_ms: 10_000,
                 expected: self.producer,
                 fresh,
@@ -101,7 +101,7 @@ impl Client {
                 let partition = left[0];
                 if !raises && !self.added.contains(&partition) {
                     let partitions = Partitions::from([(TOPIC.to_owned(), [partition].into())]);
-                    return Some(Want::Ask(Ask::Add(Add {
+                    return Some(Want::Request(Request::Add(Add {
                         producer,
                         partitions,
                         version: self.version,
@@ -115,7 +115,7 @@ impl Client {
                 };
                 Want::Write(partition, written)
             }
-            Phase::Ends { is_commit } => Want::Ask(Ask::End(End {
+            Phase::Ends { is_commit } => Want::Request(Request::End(End {
                 producer,
                 is_commit: *is_commit,
                 version: self.version,
@@ -129,7 +129,7 @@ impl Client {
     pub(super) fn hear(
         &mut self,
         want: &Want,
-        answer: Result<Answer, ErrorCode>,
+        answer: Result<Response, ErrorCode>,
     ) -> Option<(u64, bool)> {
         match (want, answer) {
             (_, Err(error)) if error.is_retriable() => {}
@@ -143,16 +143,18 @@ impl Client {
                     false => Phase::Begins,
                 };
             }
-            (Want::Ask(Ask::End(end)), Err(ErrorCode::InvalidTxnState)) if end.is_commit => {
+            (Want::Request(Request::End(end)), Err(ErrorCode::InvalidTxnState))
+                if end.is_commit =>
+            {
                 self.phase = Phase::Ends { is_commit: false };
             }
             (_, Err(_)) => self.is_over = true,
-            (Want::Ask(Ask::Init(init)), Ok(Answer::Producer(producer))) => {
+            (Want::Request(Request::Init(init)), Ok(Response::Producer(producer))) => {
                 self.producer = Some(producer);
                 self.phase = Phase::Rests;
                 return init.expected.map(|_| (self.transaction, false));
             }
-            (Want::Ask(Ask::Add(add)), Ok(_)) => {
+            (Want::Request(Request::Add(add)), Ok(_)) => {
                 self.added.extend(add.partitions.values().flatten());
             }
             (Want::Write(partition, _), Ok(_)) => {
@@ -160,12 +162,12 @@ impl Client {
                     left.retain(|one| one != partition);
                 }
             }
-            (Want::Ask(Ask::End(end)), Ok(Answer::Producer(producer))) => {
+            (Want::Request(Request::End(end)), Ok(Response::Producer(producer))) => {
                 self.producer = Some(producer);
                 self.phase = Phase::Rests;
                 return Some((self.transaction, end.is_commit));
             }
-            (Want::Ask(_), Ok(_)) => {}
+            (Want::Request(_), Ok(_)) => {}
         }
         None
     }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use kuorum_coordinator::group::consumer::topics::Topics;
 use kuorum_coordinator::{
-    Answer as Decided, Commit, Committer, Effects, FoundOffsets, Heartbeat, Join, Leaving, Machine,
-    OffsetsWanted, Outcome, Partitions, Protocol, Settings, Shard, Sync, TransactionalProducer,
-    Write,
+    Commit, Committer, Effects, FoundOffsets, Heartbeat, Join, Leaving, Machine, OffsetsQuery,
+    Outcome, Partitions, Protocol, Response as Decided, Settings, Shard, Sync,
+    TransactionalProducer, Write,
 };
 use kuorum_protocol::messages::consumer_group_heartbeat::{
     Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
@@ -32,7 +32,7 @@ use kuorum_protocol::{ErrorCode, LeaderEpoch, Now, Offset, ProducerEpoch, Produc
 use uuid::Uuid;
 
 use super::{GROUP, HEARTBEAT, MAX_POLL, SESSION, TOPICS};
-use crate::group::membership::{Answer, Question, millis};
+use crate::group::membership::{Question, Response, millis};
 
 pub(super) fn topic_id(name: &str) -> TopicId {
     TopicId(Uuid::from_u128(name.as_bytes()[0].into()))
@@ -173,7 +173,7 @@ impl Coordinator {
             Question::Locate(request) => {
                 let topics = request.topics.iter().flatten().cloned();
                 let topics = topics.map(|topic| (topic.name, topic.partition_indexes));
-                let wanted = OffsetsWanted {
+                let wanted = OffsetsQuery {
                     member_id: None,
                     member_epoch: -1,
                     topics: Some(topics.collect()),
@@ -204,7 +204,7 @@ impl Coordinator {
     }
 
     /// What the member hears. Without an outcome the call has timed out.
-    pub(super) fn answer(&self, question: &Question, outcome: Option<Outcome>) -> Answer {
+    pub(super) fn answer(&self, question: &Question, outcome: Option<Outcome>) -> Response {
         let (error_code, decided) = match outcome {
             Some(Ok(decided)) => (0, Ok(decided)),
             Some(Err(code)) => (code.code(), Ok(Decided::Done)),
@@ -214,17 +214,17 @@ impl Coordinator {
             Question::Count(topics) => {
                 let count = |name: &str| self.topics.0.get(name).copied().unwrap_or(0);
                 let counts = topics.iter().map(|name| (name.clone(), count(name)));
-                Answer::Count(decided.map(|_| counts.collect()))
+                Response::Count(decided.map(|_| counts.collect()))
             }
             Question::Names(topics) => {
                 let names = topics
                     .iter()
                     .map(|name| (topic_id(name), name.as_str().into()));
-                Answer::Names(decided.map(|_| names.collect()))
+                Response::Names(decided.map(|_| names.collect()))
             }
-            Question::Describe(_) => Answer::Describe(decided.map(|_| self.describe())),
-            Question::Join(_) => Answer::Join(decided.map(|decided| joined(decided, error_code))),
-            Question::Sync(_) => Answer::Sync(decided.map(|decided| match decided {
+            Question::Describe(_) => Response::Describe(decided.map(|_| self.describe())),
+            Question::Join(_) => Response::Join(decided.map(|decided| joined(decided, error_code))),
+            Question::Sync(_) => Response::Sync(decided.map(|decided| match decided {
                 Decided::Synced(synced) => SyncGroupResponse {
                     assignment: synced.assignment,
                     ..Default::default()
@@ -234,18 +234,18 @@ impl Coordinator {
                     ..Default::default()
                 },
             })),
-            Question::Heartbeat(_) => Answer::Heartbeat(decided.map(|_| HeartbeatResponse {
+            Question::Heartbeat(_) => Response::Heartbeat(decided.map(|_| HeartbeatResponse {
                 error_code,
                 ..Default::default()
             })),
-            Question::Leave(_) => Answer::Leave(decided.map(|_| LeaveGroupResponse {
+            Question::Leave(_) => Response::Leave(decided.map(|_| LeaveGroupResponse {
                 error_code,
                 ..Default::default()
             })),
             Question::ConsumerHeartbeat(_) => {
-                Answer::ConsumerHeartbeat(decided.map(|decided| standing(decided, error_code)))
+                Response::ConsumerHeartbeat(decided.map(|decided| standing(decided, error_code)))
             }
-            Question::Commit(_) => Answer::Commit(decided.map(|_| OffsetCommitResponse {
+            Question::Commit(_) => Response::Commit(decided.map(|_| OffsetCommitResponse {
                 topics: vec![OffsetCommitResponseTopic {
                     partitions: vec![OffsetCommitResponsePartition {
                         error_code,
@@ -255,7 +255,7 @@ impl Coordinator {
                 }],
                 ..Default::default()
             })),
-            Question::Locate(_) => Answer::Locate(decided.map(|decided| match decided {
+            Question::Locate(_) => Response::Locate(decided.map(|decided| match decided {
                 Decided::Offsets(found) => offsets(found),
                 _ => OffsetFetchResponse {
                     error_code,

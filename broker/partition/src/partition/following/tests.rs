@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use kuorum_protocol::record::{BatchBuilder, BatchMut, Codec};
 use kuorum_protocol::{BrokerEpoch, BrokerId, PartitionEpoch, Timestamp, TopicId};
-use kuorum_replication::{Assignment, Standing};
-use kuorum_storage::{DeletionReason, Known, Log, LogConfig, SimDir};
+use kuorum_replication::{Assignment, Registration};
+use kuorum_storage::{CheckpointedState, DeletionReason, Log, LogConfig, SimDir};
 
 use super::*;
-use crate::partition::{Identity, Terms};
+use crate::partition::{Identity, ReplicationSettings};
 
 const LEADER_EPOCH: LeaderEpoch = LeaderEpoch(1);
 
@@ -24,7 +24,7 @@ fn config() -> LogConfig {
     }
 }
 
-fn open(disk: &SimDir, known: Known) -> Log<SimDir> {
+fn open(disk: &SimDir, known: CheckpointedState) -> Log<SimDir> {
     let dir = disk.subdirectory("telemetry-0");
     Log::open(dir, config(), known, now(0)).unwrap().0
 }
@@ -32,7 +32,7 @@ fn open(disk: &SimDir, known: Known) -> Log<SimDir> {
 /// A follower of broker 1 that has so many records, each in a batch of its own, all of them
 /// flushed.
 fn follower(disk: &SimDir, records: i64) -> Partition<SimDir, ()> {
-    let mut log = open(disk, Known::default());
+    let mut log = open(disk, CheckpointedState::default());
     for at in 0..records {
         let batch = BatchBuilder::new(Codec::None).push(Timestamp(1), None, Some(b"a value"), &[]);
         let mut bytes = batch.build().to_vec();
@@ -51,8 +51,13 @@ fn follower(disk: &SimDir, records: i64) -> Partition<SimDir, ()> {
         index: 0,
         me: BrokerId(2),
     };
-    let mut follower = Partition::new(identity, log, Terms::default(), Offset(records));
-    let standing = Standing {
+    let mut follower = Partition::new(
+        identity,
+        log,
+        ReplicationSettings::default(),
+        Offset(records),
+    );
+    let standing = Registration {
         broker_epoch: BrokerEpoch(100),
         may_join: true,
     };
@@ -64,7 +69,7 @@ fn follower(disk: &SimDir, records: i64) -> Partition<SimDir, ()> {
         replicas: brokers.to_vec(),
         isr: brokers.into_iter().collect(),
         elr: BTreeSet::new(),
-        standing: brokers
+        registrations: brokers
             .into_iter()
             .map(|id| (id, standing))
             .collect::<BTreeMap<_, _>>(),
@@ -135,10 +140,10 @@ fn a_start_that_rose_outlasts_a_power_cut_once_something_is_deleted() {
             }
             drop(follower);
             disk.crash();
-            let known = Known {
+            let known = CheckpointedState {
                 recovery_point: Offset(60),
                 high_watermark: Offset(60),
-                ..Known::default()
+                ..CheckpointedState::default()
             };
             let dir = disk.subdirectory("telemetry-0");
             let (log, recovery) = Log::open(dir, config(), known, now(0)).unwrap();
@@ -203,7 +208,7 @@ fn delete_records_makes_a_start_last_that_was_only_heard_of() {
         assert_eq!(start.unwrap(), Offset(41));
         drop(replica);
         disk.crash();
-        let log = open(&disk, Known::default());
+        let log = open(&disk, CheckpointedState::default());
         assert_eq!(log.start_offset(), Offset(41), "seed {seed}");
     }
 }

@@ -1,7 +1,7 @@
 //! ConsumerGroupHeartbeat (API 68): joining, leaving, liveness and assignment for KIP-848 members.
 
-use kuorum_coordinator::group::consumer::JOINS;
-use kuorum_coordinator::{Answer, Heartbeat, Outcome, Partitions};
+use kuorum_coordinator::group::consumer::JOIN_EPOCH;
+use kuorum_coordinator::{Heartbeat, Outcome, Partitions, Response};
 use kuorum_protocol::TopicId;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::consumer_group_heartbeat::{
@@ -24,17 +24,17 @@ pub async fn consumer_group_heartbeat(
     version: i16,
 ) -> ConsumerGroupHeartbeatResponse {
     let group = request.group_id.clone();
-    let joins = request.member_epoch == JOINS;
+    let joins = request.member_epoch == JOIN_EPOCH;
     let beat = read(cx, request, version);
     let outcome = match beat.check() {
         Err(words) => return refusal(ErrorCode::InvalidRequest, words),
         Ok(()) => ask(cx, &group, beat).await,
     };
     match outcome {
-        Ok(Answer::Stands(standing)) => ConsumerGroupHeartbeatResponse {
+        Ok(Response::Heartbeat(standing)) => ConsumerGroupHeartbeatResponse {
             member_id: Some(standing.member_id),
             member_epoch: standing.epoch,
-            heartbeat_interval_ms: match standing.epoch < JOINS {
+            heartbeat_interval_ms: match standing.epoch < JOIN_EPOCH {
                 // It has left, and sends no more.
                 true => 0,
                 false => heartbeat_interval_ms(cx, &group),
@@ -60,7 +60,7 @@ fn heartbeat_interval_ms(cx: &Context, group: &str) -> i32 {
 }
 
 fn read(cx: &Context, request: ConsumerGroupHeartbeatRequest, version: i16) -> Heartbeat {
-    let is_new = request.member_epoch == JOINS && request.member_id.is_empty();
+    let is_new = request.member_epoch == JOIN_EPOCH && request.member_id.is_empty();
     Heartbeat {
         member_id: match is_new && version < OWN_ID {
             true => Uuid::from_u128(cx.clock.random_u128()).to_string(),

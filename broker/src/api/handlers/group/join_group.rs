@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kuorum_coordinator::{Answer, Join, Joined, Kind, Outcome, Protocol};
+use kuorum_coordinator::{Join, Joined, Kind, Outcome, Protocol, Response};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::join_group::{
     JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember,
@@ -80,8 +80,8 @@ async fn ask(cx: &Context, request: JoinGroupRequest, version: i16) -> Outcome {
 
 fn answer(outcome: Outcome, asked_as: String, version: i16) -> JoinGroupResponse {
     let error = match outcome {
-        Ok(Answer::Joined(joined)) => return success(joined, version),
-        Ok(Answer::JoinAs(member_id)) => {
+        Ok(Response::Joined(joined)) => return success(joined, version),
+        Ok(Response::MemberIdRequired(member_id)) => {
             return JoinGroupResponse {
                 error_code: ErrorCode::MemberIdRequired.code(),
                 member_id,

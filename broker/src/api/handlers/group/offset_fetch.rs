@@ -4,7 +4,7 @@
 //! clients then reset their position.
 
 use futures_util::future::join_all;
-use kuorum_coordinator::{Answer, CommittedOffset, FoundOffsets, OffsetsWanted};
+use kuorum_coordinator::{CommittedOffset, FoundOffsets, OffsetsQuery, Response};
 use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::TopicId;
 use kuorum_protocol::error_code::ErrorCode;
@@ -50,7 +50,7 @@ pub async fn offset_fetch(
             .map(|topic| (topic.name, topic.partition_indexes))
             .collect()
     });
-    let wanted = OffsetsWanted {
+    let wanted = OffsetsQuery {
         member_id: None,
         member_epoch: -1,
         topics: topics.clone(),
@@ -113,7 +113,7 @@ async fn of_group(
         });
         named.collect()
     });
-    let wanted = OffsetsWanted {
+    let wanted = OffsetsQuery {
         member_id: group.member_id,
         member_epoch: group.member_epoch,
         topics,
@@ -144,7 +144,7 @@ async fn of_group(
 
 /// Fetches a group's offsets once they are confirmed. On timeout, returns NOT_COORDINATOR so that
 /// the client rediscovers the coordinator.
-async fn fetch(cx: &Context, group: &str, wanted: OffsetsWanted) -> Result<Found, ErrorCode> {
+async fn fetch(cx: &Context, group: &str, wanted: OffsetsQuery) -> Result<Found, ErrorCode> {
     allowed(cx, Operation::Describe, group)?;
     let asked = cx
         .coordinators
@@ -152,7 +152,7 @@ async fn fetch(cx: &Context, group: &str, wanted: OffsetsWanted) -> Result<Found
             shard.fetch_offsets(group, wanted, token, fx);
         });
     match asked.await {
-        Ok(Answer::Offsets(found)) => Ok(entries(found)),
+        Ok(Response::Offsets(found)) => Ok(entries(found)),
         // Older Java clients treat this error as fatal here.
         Err(ErrorCode::CoordinatorNotAvailable) => Err(ErrorCode::NotCoordinator),
         Err(error) => Err(error),

@@ -1,6 +1,6 @@
 //! SyncGroup (API 14): answered when the leader's assignment is committed.
 
-use kuorum_coordinator::{Answer, Outcome, Sync};
+use kuorum_coordinator::{Outcome, Response, Sync};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
@@ -23,7 +23,7 @@ pub async fn sync_group(
         false => ask(cx, request).await,
     };
     let error = match outcome {
-        Ok(Answer::Synced(synced)) => {
+        Ok(Response::Synced(synced)) => {
             return SyncGroupResponse {
                 protocol_type: synced.protocol_type,
                 protocol_name: synced.protocol,

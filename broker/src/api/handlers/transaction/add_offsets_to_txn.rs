@@ -1,7 +1,7 @@
 //! AddOffsetsToTxn (API 25): the offsets that a group is about to commit become part of a
 //! transaction, as a partition like any other.
 
-use kuorum_coordinator::transaction::{Add, Ask, Producer};
+use kuorum_coordinator::transaction::{Add, Producer, Request};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::add_offsets_to_txn::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
@@ -38,7 +38,7 @@ async fn add(cx: &Context, request: &AddOffsetsToTxnRequest) -> Result<(), Error
     if !cx.may(Operation::Read, Resource::Group(group)) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
-    let add = Ask::Add(Add {
+    let add = Request::Add(Add {
         producer: Producer {
             id: ProducerId(request.producer_id),
             epoch: ProducerEpoch(request.producer_epoch),

@@ -3,7 +3,7 @@
 //! only want to know (KIP-890).
 
 use futures_util::future::join_all;
-use kuorum_coordinator::transaction::{Add, Ask, Partitions, Producer};
+use kuorum_coordinator::transaction::{Add, Partitions, Producer, Request};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -65,7 +65,7 @@ async fn for_client(cx: &Context, request: &AddPartitionsToTxnRequest) -> Verdic
     if let Some(refused) = refused(cx, &partitions) {
         return refused;
     }
-    let add = Ask::Add(Add {
+    let add = Request::Add(Add {
         producer: Producer {
             id: ProducerId(request.v3_and_below_producer_id),
             epoch: ProducerEpoch(request.v3_and_below_producer_epoch),

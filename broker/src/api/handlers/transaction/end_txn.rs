@@ -1,7 +1,7 @@
 //! EndTxn (API 26): commits or aborts. It is answered when that is decided for good; the partitions
 //! hear of it after that.
 
-use kuorum_coordinator::transaction::{Ask, End, Producer, RAISES_EPOCHS};
+use kuorum_coordinator::transaction::{End, Producer, RAISES_EPOCHS, Request};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
 use kuorum_protocol::{ProducerEpoch, ProducerId};
@@ -34,7 +34,7 @@ pub async fn end_txn(cx: &Context, request: EndTxnRequest, version: i16) -> EndT
 async fn end(cx: &Context, request: &EndTxnRequest, version: i16) -> Result<Producer, ErrorCode> {
     let id = &request.transactional_id;
     allowed(cx, Operation::Write, id)?;
-    let end = Ask::End(End {
+    let end = Request::End(End {
         producer: Producer {
             id: ProducerId(request.producer_id),
             epoch: ProducerEpoch(request.producer_epoch),

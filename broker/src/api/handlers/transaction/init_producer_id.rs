@@ -1,7 +1,7 @@
 //! InitProducerId (API 22): who a producer is. Without a transactional id, one that nobody was
 //! before; with it, the one that fences whoever had the id.
 
-use kuorum_coordinator::transaction::{Ask, Init, Producer};
+use kuorum_coordinator::transaction::{Init, Producer, Request};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use kuorum_protocol::{ProducerEpoch, ProducerId};
@@ -64,7 +64,7 @@ async fn take_over(
             epoch: ProducerEpoch(epoch),
         }),
     };
-    let init = Ask::Init(Init {
+    let init = Request::Init(Init {
         timeout_ms: request.transaction_timeout_ms,
         expected,
         fresh: None,

@@ -68,7 +68,7 @@ fn list(cx: &Context, filter: &Filter) -> Result<Vec<TransactionState>, ErrorCod
     cx.transactions.for_each(|shard| {
         let wanted = shard.iter().filter(|(id, known)| {
             let may_see = cx.may(Operation::Describe, Resource::TransactionalId(id));
-            may_see && filter.takes(id, known, now)
+            may_see && filter.matches(id, known, now)
         });
         found.extend(wanted.map(|(id, known)| TransactionState {
             transactional_id: id.to_owned(),

@@ -66,7 +66,7 @@ impl World {
             let replicas = &process.replicas;
             let left = replicas.apply(hands, &process.image, news);
             for aside in left.deleted.iter().filter(|_| removes) {
-                let _ = replicas.log_dirs().remove_aside(aside);
+                let _ = replicas.log_dirs().finish_deletion(aside);
             }
             let made = left.made.iter();
             made.map(|hosted| hosted.number).collect::<Vec<_>>()
@@ -153,7 +153,7 @@ impl World {
         let node = &self.nodes[&broker];
         let (run, process) = (node.run, node.process.as_ref()?);
         let result = act(process, &hands);
-        if !process.replicas.log_dirs().all_work() {
+        if !process.replicas.log_dirs().all_online() {
             let soon = Duration::from_millis(1);
             self.plan_in(soon, WorldEvent::DiskDied { broker, run });
         }

@@ -46,11 +46,11 @@ impl World {
                 return self.plan_in(again, WorldEvent::Restart { broker, run });
             }
         };
-        let _ = salvage::tidy(&disk.subdirectory(SALVAGE));
+        let _ = salvage::remove_leftovers(&disk.subdirectory(SALVAGE));
         let replicas = ReplicaSet::new(broker, log_dirs, defaults, 1);
         let opened = replicas.open_found(&self.hands(broker));
         self.note(|| format!("broker {broker} starts run {run}, and finds {opened:?}"));
-        let has_failed = !replicas.log_dirs().all_work();
+        let has_failed = !replicas.log_dirs().all_online();
         for found in replicas.log_dirs().found() {
             let key = found.topic_id.map(|topic| (topic, found.partition));
             if key.is_some_and(|key| replicas.get(key).is_none()) && !has_failed {

@@ -7,7 +7,7 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Now};
 use kuorum_replication::IsrReply;
 use kuorum_replication::follower::LogView;
 use kuorum_storage::SimDir;
-use kuorum_storage::salvage::Aside;
+use kuorum_storage::salvage::SalvageOutcome;
 
 use super::hosted::{Done, EffectQueue};
 use super::{Hosted, Token};
@@ -99,17 +99,17 @@ impl World {
     ) {
         // One item: here whole segments get names, and copying takes no time.
         let aside = fx.set_aside.pop().map(|aside| match aside {
-            Aside::Kept(item) => SetAside::Kept {
+            SalvageOutcome::Kept(item) => SetAside::Kept {
                 first: item.first_offset,
                 end: item.end_offset,
                 complete: item.complete,
             },
-            Aside::KeptBefore(item) => SetAside::KeptBefore {
+            SalvageOutcome::AlreadyKept(item) => SetAside::KeptBefore {
                 first: item.first_offset,
                 end: item.end_offset,
             },
-            Aside::OutOfBounds => SetAside::OutOfBounds,
-            Aside::Failed(_) => SetAside::Failed,
+            SalvageOutcome::OutOfBounds => SetAside::OutOfBounds,
+            SalvageOutcome::Failed(_) => SetAside::Failed,
         });
         let (first, end, unclean) = match (fx.truncated, &aside) {
             // Within the log its end is cut off; anywhere else it begins anew.

@@ -134,7 +134,7 @@ impl<'a> Reading<'a> {
                 }
                 Ok(Looked::Later(later)) => {
                     let outcome = later.planned.outcome.clone();
-                    expected += later.planned.plan.as_ref().map_or(0, ReadPlan::most_bytes);
+                    expected += later.planned.plan.as_ref().map_or(0, ReadPlan::size_bound);
                     on_disk.push((at, later));
                     Read::Found(outcome)
                 }
