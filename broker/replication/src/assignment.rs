@@ -56,11 +56,11 @@ impl Assignment {
                     let has_a_disk = partition
                         .directory(broker.id)
                         .is_none_or(|directory| broker.directories.contains(&directory));
-                    let registrations = Registration {
+                    let registration = Registration {
                         broker_epoch: broker.epoch,
                         may_join: broker.is_active() && has_a_disk,
                     };
-                    (broker.id, registrations)
+                    (broker.id, registration)
                 })
                 .collect(),
         }

@@ -63,7 +63,7 @@ pub enum FollowerStep {
 /// The truncation that a response requires.
 #[must_use]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Truncation {
+pub enum TruncationAction {
     /// No truncation: the response is stale, or another request is needed first.
     None,
     /// Truncate to this offset, including leader epoch entries, even if the log already ends there.
@@ -160,7 +160,7 @@ impl Follower {
     /// before that offset. The log therefore restarts at zero and learns the start offset from the
     /// current leader. This does not apply if the replica is `counted_on` (in the ISR or ELR),
     /// because its log was then complete under the current history.
-    pub fn initial_truncation(&mut self, log: &LogView, counted_on: bool) -> Truncation {
+    pub fn initial_truncation(&mut self, log: &LogView, counted_on: bool) -> TruncationAction {
         let holds_nothing = log.latest_epoch.is_none() && log.log_start == log.log_end;
         if holds_nothing
             && log.log_start > Offset::ZERO
@@ -168,9 +168,9 @@ impl Follower {
             && !counted_on
         {
             self.generation += 1;
-            return Truncation::Restart(Offset::ZERO);
+            return TruncationAction::Restart(Offset::ZERO);
         }
-        Truncation::None
+        TruncationAction::None
     }
 
     #[must_use]
@@ -262,9 +262,9 @@ impl Follower {
         response: Option<(LeaderEpoch, Offset)>,
         log: &LogView,
         own_end_of: impl Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
-    ) -> Truncation {
+    ) -> TruncationAction {
         if ticket.offset == Offset::UNKNOWN && self.phase != Phase::Truncating {
-            return Truncation::None; // duplicate of a response already handled
+            return TruncationAction::None; // duplicate of a response already handled
         }
         self.generation += 1;
         self.truncation_by_epochs(response, log, own_end_of)
@@ -273,19 +273,19 @@ impl Follower {
     /// Finds the truncation point from leader epochs, because the high watermark does not show
     /// where logs diverge (KIP-101).
     #[cfg_attr(feature = "mutations", without(
-        TruncateToHighWatermark => { self.phase = Phase::Fetching; Truncation::To(log.high_watermark) }
+        TruncateToHighWatermark => { self.phase = Phase::Fetching; TruncationAction::To(log.high_watermark) }
     ))]
     fn truncation_by_epochs(
         &mut self,
         response: Option<(LeaderEpoch, Offset)>,
         log: &LogView,
         own_end_of: impl Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
-    ) -> Truncation {
+    ) -> TruncationAction {
         let Some((epoch, leader_end)) = response else {
             // The log predates leader epochs, so only records below the high watermark are known to
             // match.
             self.phase = Phase::Fetching;
-            return Truncation::To(log.high_watermark.max(log.log_start));
+            return TruncationAction::To(log.high_watermark.max(log.log_start));
         };
         match own_end_of(epoch) {
             Some((own, own_end)) if own == epoch => {
@@ -313,7 +313,7 @@ impl Follower {
         response: (LeaderEpoch, Offset),
         log: &LogView,
         own_end_of: impl Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
-    ) -> Truncation {
+    ) -> TruncationAction {
         self.phase = Phase::Truncating;
         self.on_epoch_end(ticket, Some(response), log, own_end_of)
     }
@@ -329,14 +329,14 @@ impl Follower {
         failure: FetchFailure,
         log: &LogView,
         now: Monotonic,
-    ) -> Truncation {
+    ) -> TruncationAction {
         match failure {
             FetchFailure::OutOfRange {
                 leader_log_start: Some(start),
             } if start > log.log_end => {
                 self.generation += 1;
                 self.phase = Phase::Fetching;
-                Truncation::Restart(start)
+                TruncationAction::Restart(start)
             }
             // The local log is longer than the leader's, or the cause is unknown. Check for
             // divergence again.
@@ -344,15 +344,15 @@ impl Follower {
                 self.generation += 1;
                 self.restart_truncation();
                 self.not_before = now + BACKOFF;
-                Truncation::None
+                TruncationAction::None
             }
             FetchFailure::WaitForMetadata => {
                 self.not_before = now + METADATA_BACKOFF;
-                Truncation::None
+                TruncationAction::None
             }
             FetchFailure::Retry => {
                 self.not_before = now + BACKOFF;
-                Truncation::None
+                TruncationAction::None
             }
         }
     }
@@ -369,11 +369,11 @@ impl Follower {
     /// so the log restarts. It restarts at zero rather than `end`, so that it learns the leader's
     /// start offset and fetches the earlier records too. This never happens to an ISR or ELR
     /// member, since only the leader stays in the ISR after an unclean election.
-    fn truncation_to(&self, end: Offset, log: &LogView) -> Truncation {
+    fn truncation_to(&self, end: Offset, log: &LogView) -> TruncationAction {
         if self.shares_nothing(end, log) {
-            return Truncation::Restart(Offset::ZERO);
+            return TruncationAction::Restart(Offset::ZERO);
         }
-        Truncation::To(end.min(log.log_end).max(log.log_start))
+        TruncationAction::To(end.min(log.log_end).max(log.log_start))
     }
 
     #[cfg_attr(feature = "mutations", without(CutStopsAtLogStart => false))]

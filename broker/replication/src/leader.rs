@@ -299,11 +299,9 @@ impl Leader {
     /// Returns whether a later incarnation of this broker is registered.
     #[cfg_attr(feature = "mutations", without(JoinIgnoresBrokerEpoch => false))]
     fn is_replaced(&self, broker: BrokerId, broker_epoch: BrokerEpoch) -> bool {
-        self.registrations
-            .get(&broker)
-            .is_some_and(|registrations| {
-                broker_epoch != BrokerEpoch::UNKNOWN && broker_epoch < registrations.broker_epoch
-            })
+        self.registrations.get(&broker).is_some_and(|registration| {
+            broker_epoch != BrokerEpoch::UNKNOWN && broker_epoch < registration.broker_epoch
+        })
     }
 
     /// Records the log start offset from a follower's accepted fetch. Returns whether it changed.
@@ -322,8 +320,8 @@ impl Leader {
     #[must_use]
     pub fn all_begin_at(&self, start: Offset) -> bool {
         self.followers.iter().all(|(broker, progress)| {
-            let registrations = self.registrations.get(broker);
-            !registrations.is_some_and(|registrations| registrations.may_join)
+            let registration = self.registrations.get(broker);
+            !registration.is_some_and(|registration| registration.may_join)
                 || progress.log_start() >= Some(start)
         })
     }
@@ -344,12 +342,12 @@ impl Leader {
             self.follow_replica_set(now);
         }
         self.registrations.clone_from(&assignment.registrations);
-        for (broker, registrations) in &self.registrations {
+        for (broker, registration) in &self.registrations {
             if let Some(progress) = self.followers.get_mut(broker)
                 && progress.broker_epoch() != BrokerEpoch::UNKNOWN
-                && progress.broker_epoch() < registrations.broker_epoch
+                && progress.broker_epoch() < registration.broker_epoch
             {
-                progress.restart(registrations.broker_epoch);
+                progress.restart(registration.broker_epoch);
             }
         }
         self.recount(now, None)
@@ -502,11 +500,9 @@ impl Leader {
     /// Returns whether the controller would accept the follower into the ISR: it is registered, not
     /// fenced and not shutting down, and the registered incarnation is the one that fetched.
     fn is_eligible(&self, broker: BrokerId, progress: &FollowerProgress) -> bool {
-        self.registrations
-            .get(&broker)
-            .is_some_and(|registrations| {
-                is_in_service(registrations) && is_same_incarnation(registrations, progress)
-            })
+        self.registrations.get(&broker).is_some_and(|registration| {
+            is_in_service(registration) && is_same_incarnation(registration, progress)
+        })
     }
 
     /// Builds a proposal that lists each follower with the broker epoch from its fetch, not the
@@ -521,8 +517,8 @@ impl Leader {
         let own = self
             .registrations
             .get(&me)
-            .map_or(BrokerEpoch::UNKNOWN, |registrations| {
-                registrations.broker_epoch
+            .map_or(BrokerEpoch::UNKNOWN, |registration| {
+                registration.broker_epoch
             });
         let followers = &self.followers;
         self.isr.propose(pending, self.leader_epoch, |broker| {
@@ -631,14 +627,14 @@ impl Leader {
 /// Returns whether the broker is neither fenced nor shutting down (KIP-841), and the replica's
 /// directory is online.
 #[cfg_attr(feature = "mutations", without(LeavingIsProposed | LeavingMayJoin => true))]
-fn is_in_service(registrations: &Registration) -> bool {
-    registrations.may_join
+fn is_in_service(registration: &Registration) -> bool {
+    registration.may_join
 }
 
 /// Returns whether the incarnation that fetched is the registered one. A fetch without a broker
 /// epoch is assumed to match.
 #[cfg_attr(feature = "mutations", without(JoinIgnoresBrokerEpoch => true))]
-fn is_same_incarnation(registrations: &Registration, progress: &FollowerProgress) -> bool {
-    progress.broker_epoch() == registrations.broker_epoch
+fn is_same_incarnation(registration: &Registration, progress: &FollowerProgress) -> bool {
+    progress.broker_epoch() == registration.broker_epoch
         || progress.broker_epoch() == BrokerEpoch::UNKNOWN
 }

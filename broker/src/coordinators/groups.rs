@@ -124,7 +124,7 @@ impl Coordinators<Groups> {
             |shard, token, now, fx| match question.counts() {
                 true => shard.commit_in_transaction(group, who, producer, commits, token, now, fx),
                 false => fx
-                    .answers
+                    .responses
                     .push((token, Err(ErrorCode::TransactionAbortable))),
             },
         );

@@ -69,8 +69,8 @@ pub(crate) fn lines_of<'a, const N: usize>(text: &'a str) -> Option<Vec<[&'a str
     let mut lines = text.lines();
     let version = lines.next()?.trim();
     let count: usize = lines.next()?.trim().parse().ok()?;
-    let reason = |line: &'a str| line.split_whitespace().collect::<Vec<_>>().try_into().ok();
-    let lines: Vec<[&str; N]> = lines.map(reason).collect::<Option<_>>()?;
+    let words = |line: &'a str| line.split_whitespace().collect::<Vec<_>>().try_into().ok();
+    let lines: Vec<[&str; N]> = lines.map(words).collect::<Option<_>>()?;
     (version == "0" && lines.len() == count).then_some(lines)
 }
 

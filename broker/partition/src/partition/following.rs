@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use kuorum_protocol::{LeaderEpoch, Now, Offset};
-use kuorum_replication::follower::{FetchFailure, LogView, Truncation};
+use kuorum_replication::follower::{FetchFailure, LogView, TruncationAction};
 use kuorum_replication::{FollowerStep, Ticket};
 use kuorum_storage::{AppendError, Dir, LogError};
 
@@ -234,15 +234,15 @@ impl<D: Dir, T> Partition<D, T> {
         self.cut(cut, now, fx);
     }
 
-    pub(super) fn cut(&mut self, cut: Truncation, now: Now, fx: &mut Effects<T>) {
+    pub(super) fn cut(&mut self, cut: TruncationAction, now: Now, fx: &mut Effects<T>) {
         if let Role::Follower(follower) = &self.role {
             self.generation = follower.generation();
         }
         let before = self.log_view();
         let first_cut = match cut {
-            Truncation::None => return,
-            Truncation::To(end) => end,
-            Truncation::Restart(_) => before.log_start,
+            TruncationAction::None => return,
+            TruncationAction::To(end) => end,
+            TruncationAction::Restart(_) => before.log_start,
         };
         self.cut_from(first_cut, cut, before, now, fx);
     }
@@ -255,14 +255,14 @@ impl<D: Dir, T> Partition<D, T> {
     fn cut_from(
         &mut self,
         first_cut: Offset,
-        cut: Truncation,
+        cut: TruncationAction,
         before: LogView,
         now: Now,
         fx: &mut Effects<T>,
     ) {
         let (from, epoch) = (before.log_end, before.latest_epoch);
         let unclean = epoch < self.known.last_unclean_epoch;
-        let takes_committed = matches!(cut, Truncation::To(end) | Truncation::Restart(end) if end < self.high_watermark);
+        let takes_committed = matches!(cut, TruncationAction::To(end) | TruncationAction::Restart(end) if end < self.high_watermark);
         let unexplained = takes_committed && !unclean;
         let why = match unexplained {
             true => SalvageReason::Unexplained,
@@ -270,7 +270,7 @@ impl<D: Dir, T> Partition<D, T> {
         };
         let set_aside = self.set_aside(first_cut, epoch, why, now, fx);
         let done = set_aside.and_then(|()| match cut {
-            Truncation::Restart(start) => self.log.reset_to(start).map(|()| start),
+            TruncationAction::Restart(start) => self.log.reset_to(start).map(|()| start),
             _ => self.log.truncate_to(first_cut),
         });
         let to = match done {
@@ -282,7 +282,7 @@ impl<D: Dir, T> Partition<D, T> {
             }
         };
         self.high_watermark = match cut {
-            Truncation::Restart(start) => start,
+            TruncationAction::Restart(start) => start,
             _ => self.high_watermark.min(to),
         };
         if to != from {

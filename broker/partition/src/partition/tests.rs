@@ -8,7 +8,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::{BatchBuilder, BatchMut, BatchView, Codec};
 use kuorum_protocol::{BrokerEpoch, ProducerEpoch, ProducerId, Sequence};
 use kuorum_replication::acks::Acks;
-use kuorum_replication::follower::{FetchFailure, Truncation};
+use kuorum_replication::follower::{FetchFailure, TruncationAction};
 use kuorum_replication::{Durability, FollowerStep, IsrProposal, Registration};
 use kuorum_storage::salvage::SalvageOutcome;
 use kuorum_storage::{CheckpointedState, SimDir};
@@ -1151,7 +1151,7 @@ fn committed_records_are_set_aside_although_no_election_was_unclean() {
     };
     assert_eq!((item.first_offset, item.end_offset), (Offset(5), Offset(9)));
     // What is left is committed, too, if the leader seems to share nothing at all.
-    replica.step(|it, now, fx| it.cut(Truncation::Restart(Offset::ZERO), now, fx));
+    replica.step(|it, now, fx| it.cut(TruncationAction::Restart(Offset::ZERO), now, fx));
     assert!(replica.last.truncated.unwrap().unexplained);
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use kuorum_metadata::{LogState, LogStates, MetadataImage};
 use kuorum_protocol::{DirectoryId, TopicId};
 use kuorum_replication::{Durability, ReplicationSettings};
-use kuorum_storage::salvage::{self, SALVAGE};
+use kuorum_storage::salvage::SALVAGE;
 use kuorum_storage::{CheckpointedState, Dir, FoundLog, Log, LogConfig, LogError, Recovery};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};

@@ -6,7 +6,7 @@
 
 use kuorum_protocol::record::{BatchBuilder, Codec, batches};
 use kuorum_protocol::{LeaderEpoch, Now, Offset, Timestamp};
-use kuorum_storage::{Dir, DirFile, CheckpointedState, Log, LogConfig, SimDir};
+use kuorum_storage::{CheckpointedState, Dir, DirFile, Log, LogConfig, SimDir};
 use libfuzzer_sys::fuzz_target;
 
 /// Takes the test's choices from the fuzzer's input.
@@ -28,8 +28,13 @@ fn config(plan: &Plan) -> LogConfig {
 }
 
 fn write(dir: &SimDir, plan: &Plan) -> CheckpointedState {
-    let (mut log, _) = Log::open(dir.clone(), config(plan), CheckpointedState::default(), Now::default())
-        .expect("an empty directory opens");
+    let (mut log, _) = Log::open(
+        dir.clone(),
+        config(plan),
+        CheckpointedState::default(),
+        Now::default(),
+    )
+    .expect("an empty directory opens");
     let mut known = CheckpointedState {
         clean: plan.clean,
         ..CheckpointedState::default()

@@ -65,7 +65,7 @@ fn reconcile(follower: &mut Follower, own: &mut History, leader: &History) -> us
                 let cut = follower.on_epoch_end(&ticket, leader.end_of(epoch), &own.view(), |e| {
                     before.end_of(e)
                 });
-                let Truncation::To(to) = cut else {
+                let TruncationAction::To(to) = cut else {
                     panic!("an answer about epochs always cuts: {cut:?}")
                 };
                 own.cut(to);
@@ -241,7 +241,7 @@ fn a_divergence_in_a_fetch_sends_back_to_truncating() {
     assert_eq!(answer, (LeaderEpoch(2), Offset(25)));
     let before = own.clone();
     let cut = follower.on_diverging(&ticket, answer, &own.view(), |epoch| before.end_of(epoch));
-    assert_eq!(cut, Truncation::To(Offset(20)));
+    assert_eq!(cut, TruncationAction::To(Offset(20)));
     own.cut(Offset(20));
     assert!(follower.is_truncating());
     reconcile(&mut follower, &mut own, &leader);
@@ -259,7 +259,7 @@ fn a_log_of_which_nothing_is_left_begins_anew_after_an_unclean_election() {
             50,
             Some(7),
             (3, 70),
-            Truncation::Restart(Offset(0)),
+            TruncationAction::Restart(Offset(0)),
         ),
         (
             &[(5, 50)],
@@ -267,7 +267,7 @@ fn a_log_of_which_nothing_is_left_begins_anew_after_an_unclean_election() {
             50,
             Some(7),
             (3, 70),
-            Truncation::Restart(Offset(0)),
+            TruncationAction::Restart(Offset(0)),
         ),
         (
             &[(5, 50)],
@@ -275,7 +275,7 @@ fn a_log_of_which_nothing_is_left_begins_anew_after_an_unclean_election() {
             50,
             Some(5),
             (3, 70),
-            Truncation::To(Offset(50)),
+            TruncationAction::To(Offset(50)),
         ),
         (
             &[(5, 50)],
@@ -283,7 +283,7 @@ fn a_log_of_which_nothing_is_left_begins_anew_after_an_unclean_election() {
             50,
             None,
             (3, 70),
-            Truncation::To(Offset(50)),
+            TruncationAction::To(Offset(50)),
         ),
         (
             &[(3, 50), (5, 55)],
@@ -291,7 +291,7 @@ fn a_log_of_which_nothing_is_left_begins_anew_after_an_unclean_election() {
             50,
             Some(7),
             (3, 70),
-            Truncation::To(Offset(55)),
+            TruncationAction::To(Offset(55)),
         ),
         (
             &[(5, 0)],
@@ -299,7 +299,7 @@ fn a_log_of_which_nothing_is_left_begins_anew_after_an_unclean_election() {
             0,
             Some(7),
             (3, 70),
-            Truncation::To(Offset(0)),
+            TruncationAction::To(Offset(0)),
         ),
     ];
     for (row, (epochs, end, log_start, unclean, answer, expected)) in rows.into_iter().enumerate() {
@@ -337,7 +337,7 @@ fn a_log_that_begins_beyond_its_leaders_end_begins_anew() {
     let cut = follower.on_epoch_end(&ticket, answer, &view, |epoch| own.end_of(epoch));
     assert_eq!(
         cut,
-        Truncation::Restart(Offset(0)),
+        TruncationAction::Restart(Offset(0)),
         "what the leader has before 20 is not here either"
     );
     assert!(!follower.is_truncating());
@@ -353,18 +353,25 @@ fn an_empty_log_that_was_begun_for_another_leader_begins_at_the_beginning() {
         i64,
         Option<i32>,
         bool,
-        Truncation,
+        TruncationAction,
     );
     let rows: [Row; 6] = [
-        (&[], 50, 50, Some(2), false, Truncation::Restart(Offset(0))),
+        (
+            &[],
+            50,
+            50,
+            Some(2),
+            false,
+            TruncationAction::Restart(Offset(0)),
+        ),
         // It was complete under this history.
-        (&[], 50, 50, Some(2), true, Truncation::None),
+        (&[], 50, 50, Some(2), true, TruncationAction::None),
         // Without an unclean election, the log start offset can be trusted.
-        (&[], 50, 50, None, false, Truncation::None),
+        (&[], 50, 50, None, false, TruncationAction::None),
         // The log has epochs to compare with the leader's.
-        (&[(1, 50)], 50, 50, Some(2), false, Truncation::None),
-        (&[(1, 50)], 60, 50, Some(2), false, Truncation::None),
-        (&[], 0, 0, Some(2), false, Truncation::None),
+        (&[(1, 50)], 50, 50, Some(2), false, TruncationAction::None),
+        (&[(1, 50)], 60, 50, Some(2), false, TruncationAction::None),
+        (&[], 0, 0, Some(2), false, TruncationAction::None),
     ];
     for (row, (epochs, end, log_start, unclean, counted_on, expected)) in
         rows.into_iter().enumerate()
@@ -391,16 +398,21 @@ fn out_of_range_rows() {
         (
             "the leader begins after this log ends",
             Some(50),
-            Truncation::Restart(Offset(50)),
+            TruncationAction::Restart(Offset(50)),
             false,
         ),
         (
             "the leader is the shorter one",
             Some(5),
-            Truncation::None,
+            TruncationAction::None,
             true,
         ),
-        ("the answer does not tell", None, Truncation::None, true),
+        (
+            "the answer does not tell",
+            None,
+            TruncationAction::None,
+            true,
+        ),
     ] {
         let mut follower = Follower::new(LEADER, LeaderEpoch(1), 0);
         follower.on_fetched();

@@ -36,11 +36,11 @@ fn assignment(isr: &[i32], partition_epoch: i32) -> Assignment {
         registrations: [(1, 101), (2, 102), (3, 103)]
             .into_iter()
             .map(|(id, epoch)| {
-                let registrations = Registration {
+                let registration = Registration {
                     broker_epoch: BrokerEpoch(epoch),
                     may_join: true,
                 };
-                (BrokerId(id), registrations)
+                (BrokerId(id), registration)
             })
             .collect(),
     }
@@ -202,7 +202,7 @@ fn who_may_join_rows() {
         story: &'static str,
         from: i64,
         broker_epoch: i64,
-        registrations: Option<Registration>,
+        registration: Option<Registration>,
         proposed: bool,
     }
     let good = Registration {
@@ -213,7 +213,7 @@ fn who_may_join_rows() {
         story: "at the start of the epoch, the right incarnation",
         from: 10,
         broker_epoch: 103,
-        registrations: Some(good),
+        registration: Some(good),
         proposed: true,
     };
     let rows = [
@@ -232,7 +232,7 @@ fn who_may_join_rows() {
         },
         Row {
             story: "fenced or shutting down (KIP-841)",
-            registrations: Some(Registration {
+            registration: Some(Registration {
                 may_join: false,
                 ..good
             }),
@@ -252,15 +252,15 @@ fn who_may_join_rows() {
         },
         Row {
             story: "not registered",
-            registrations: None,
+            registration: None,
             proposed: false,
             ..whole
         },
     ];
     for row in rows {
         let mut leader = leader(&[1, 2], 1);
-        match row.registrations {
-            Some(registrations) => leader.registrations.insert(F3, registrations),
+        match row.registration {
+            Some(registration) => leader.registrations.insert(F3, registration),
             None => leader.registrations.remove(&F3),
         };
         let fetch = FollowerFetch {
@@ -589,11 +589,11 @@ fn the_replica_set_changes_under_a_leader_that_stays() {
     let mut moving = assignment(&[1, 2, 3], 8);
     moving.replicas = vec![ME, F4, F2, F3];
     moving.removing = brokers(&[2, 3]);
-    let registrations = Registration {
+    let registration = Registration {
         broker_epoch: BrokerEpoch(104),
         may_join: true,
     };
-    moving.registrations.insert(F4, registrations);
+    moving.registrations.insert(F4, registration);
     let _ = leader.on_metadata(&moving, at(2));
     assert_eq!(leader.min_isr(), 2);
     let behind = fetch(&mut leader, F4, 0, 2);

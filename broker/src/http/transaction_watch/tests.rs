@@ -19,7 +19,7 @@ use crate::testing::{CLUSTER, TestBroker, Topic, topic_id};
 
 const ID: &str = "shop";
 
-async fn take(broker: &TestBroker, ask: Request) -> Response {
+async fn take(broker: &TestBroker, ask: Request) -> transaction::Response {
     let services = &broker.services;
     let taken = async {
         loop {

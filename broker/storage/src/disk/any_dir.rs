@@ -208,7 +208,7 @@ impl Dir for AnyDir {
     }
 
     fn remove_all(&self, name: &str) -> io::Result<()> {
-        // Not tracked by the pulse, because removing many files is slow even on a healthy disk.
+        // Not tracked as activity, because removing many files is slow even on a healthy disk.
         self.inner.remove_all(name)
     }
 

@@ -128,8 +128,8 @@ impl Fault {
     /// Parses one line. Returns `None` if it is malformed.
     #[must_use]
     pub fn parse(line: &str) -> Option<Self> {
-        let mut reason = line.split_whitespace();
-        let (operation, path, effect) = (reason.next()?, reason.next()?, reason.next()?);
+        let mut words = line.split_whitespace();
+        let (operation, path, effect) = (words.next()?, words.next()?, words.next()?);
         let effect = match effect {
             "eio" => Effect::InputOutput,
             "enospc" => Effect::NoSpace,
@@ -139,7 +139,7 @@ impl Fault {
             )),
         };
         let known =
-            matches!(operation, "read" | "write" | "sync" | "any") && reason.next().is_none();
+            matches!(operation, "read" | "write" | "sync" | "any") && words.next().is_none();
         known.then(|| Self {
             operation: operation.to_owned(),
             path: path.to_owned(),
@@ -206,7 +206,7 @@ impl ChaosState {
         })
     }
 
-    fn configured_faults(&self, operation: &str, path: &Path) -> Option<Effect> {
+    fn configured_fault(&self, operation: &str, path: &Path) -> Option<Effect> {
         let text = fs::read_to_string(self.home.join(FAULTS)).ok()?;
         let mut faults = text.lines().filter_map(Fault::parse);
         let hit = faults.find(|fault| fault.hits(operation, path));
@@ -214,12 +214,12 @@ impl ChaosState {
     }
 
     fn is_disturbed(&self, operation: &str, path: &Path) -> bool {
-        self.configured_faults(operation, path).is_some()
+        self.configured_fault(operation, path).is_some()
     }
 
     /// Applies the fault, if any, that the `faults` file specifies for an operation.
     fn fault(&self, operation: &str, path: &Path) -> io::Result<Option<Effect>> {
-        match self.configured_faults(operation, path) {
+        match self.configured_fault(operation, path) {
             Some(Effect::InputOutput) => Err(io::Error::from_raw_os_error(5)),
             Some(Effect::NoSpace) => Err(io::Error::new(
                 io::ErrorKind::StorageFull,

@@ -552,8 +552,8 @@ fn only_committed_records_count() {
     let summary = contents.summarise().unwrap();
     assert_eq!(summary.records, 5);
     let seen = values(&contents, &summary, 3);
-    let reason: Vec<&str> = seen.iter().map(|(_, _, value)| value.as_str()).collect();
-    assert_eq!(reason, ["committed", "committed later"]);
+    let values: Vec<&str> = seen.iter().map(|(_, _, value)| value.as_str()).collect();
+    assert_eq!(values, ["committed", "committed later"]);
     let skipped: Vec<(i64, i64, Option<i64>)> = summary
         .skipped
         .iter()

@@ -1,5 +1,7 @@
 //! What consumers receive from a compacted log.
 
+use kuorum_protocol::record::is_filler;
+
 use super::*;
 use crate::{FoundRecords, ReadError};
 
