@@ -21,6 +21,7 @@ use kuorum_protocol::{
     BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LeaderEpoch, PartitionEpoch, Timestamp,
     TopicId,
 };
+use kuorum_security::Principal;
 use kuorum_storage::{AnyDir, Flusher, LogDirs, RealDir};
 use kuorum_transport::tcp::{self, Dialed, Dialing};
 use kuorum_transport::{
@@ -32,7 +33,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::api::context::{ANONYMOUS, Context};
+use crate::api::context::Context;
 use crate::api::dispatch::Dispatch;
 use crate::api::handlers::log;
 use crate::api::reply::Reply;
@@ -275,13 +276,16 @@ impl TestBroker {
 
     /// A request from another broker.
     pub(crate) fn internal(&self) -> Context {
-        self.context(INTERNAL)
+        let mut cx = self.context(INTERNAL);
+        cx.is_node = true;
+        cx
     }
 
     fn context(&self, listener: &str) -> Context {
         Context::new(
             Arc::clone(&self.services),
-            ANONYMOUS.into(),
+            Principal::anonymous(),
+            [127, 0, 0, 1].into(),
             listener.into(),
             Some("test".into()),
             "/127.0.0.1".into(),

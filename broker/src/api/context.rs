@@ -2,24 +2,28 @@
 //!
 //! Invariant: handlers access all state through the context, never through globals.
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Deref;
 use std::sync::Arc;
+
+use kuorum_security::Principal;
 
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::pending_writes::PendingWrites;
 use crate::api::services::BrokerServices;
 use crate::config::INTERNAL;
 
-/// The principal of every connection, since there is no authentication yet.
-pub const ANONYMOUS: &str = "User:ANONYMOUS";
-
 /// One request's view of the broker. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Context {
     services: Arc<BrokerServices>,
     /// The caller's principal.
-    pub principal: Arc<str>,
-    /// The listener that received the request: [`CLIENT`](crate::config::CLIENT) or [`INTERNAL`].
+    pub principal: Principal,
+    /// The address that the caller connected from.
+    pub address: IpAddr,
+    /// Whether the caller is a broker or a controller of this cluster.
+    pub is_node: bool,
+    /// The name of the listener that received the request.
     pub listener: Arc<str>,
     /// The client id from the request header.
     pub client_id: Option<Arc<str>>,
@@ -32,10 +36,11 @@ pub struct Context {
 }
 
 impl Context {
-    /// Creates the context for a request received on `listener`.
+    /// Creates the context for a client's request received on `listener`.
     pub fn new(
         services: Arc<BrokerServices>,
-        principal: Arc<str>,
+        principal: Principal,
+        address: IpAddr,
         listener: Arc<str>,
         client_id: Option<Arc<str>>,
         client_host: Arc<str>,
@@ -43,6 +48,8 @@ impl Context {
         Self {
             services,
             principal,
+            address,
+            is_node: false,
             listener,
             client_id,
             client_host,
@@ -51,14 +58,26 @@ impl Context {
         }
     }
 
-    /// Whether the request arrived on the inter-broker listener.
-    pub fn is_internal(&self) -> bool {
-        &*self.listener == INTERNAL
+    /// Creates the context for a request that this broker makes to itself.
+    pub fn local(services: Arc<BrokerServices>) -> Self {
+        let (principal, address) = (Principal::anonymous(), Ipv4Addr::LOCALHOST.into());
+        Self {
+            is_node: true,
+            ..Self::new(
+                services,
+                principal,
+                address,
+                INTERNAL.into(),
+                None,
+                "".into(),
+            )
+        }
     }
 
     /// Whether the caller may perform `operation` on `resource`.
     pub fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.authorizer.allows(&self.principal, operation, resource)
+        self.authorizer
+            .allows(self.principal.as_str(), operation, resource)
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod admin_client;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,14 +14,15 @@ use bytes::Bytes;
 use kuorum_protocol::api_key::ApiKey;
 use kuorum_protocol::frame::{self, RequestHeader};
 use kuorum_protocol::messages::Request;
+use kuorum_security::Principal;
 use kuorum_transport::{Instant, Outcome, Peer, Service};
 
 use crate::api::authorizer::{Resource, ResourceKind};
-use crate::api::context::{ANONYMOUS, Context};
+use crate::api::context::Context;
 use crate::api::handlers::{self, Row};
 use crate::api::pending_writes::PendingWrites;
 use crate::api::services::BrokerServices;
-use crate::config::CLIENT;
+use crate::config::INTERNAL;
 use crate::metrics::clients::Counted;
 
 use admin_client::AdminClient;
@@ -34,12 +36,14 @@ const PATIENCE_WITH_OFFSETS: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct Dispatch {
     services: Arc<BrokerServices>,
-    principal: Arc<str>,
 }
 
 /// Per-connection state.
 #[derive(Debug)]
 pub struct Session {
+    principal: Principal,
+    address: IpAddr,
+    is_node: bool,
     listener: Arc<str>,
     host: Arc<str>,
     connection: u64,
@@ -56,10 +60,7 @@ pub struct Session {
 impl Dispatch {
     /// Creates a service that dispatches requests to these components.
     pub fn new(services: Arc<BrokerServices>) -> Self {
-        Self {
-            services,
-            principal: ANONYMOUS.into(),
-        }
+        Self { services }
     }
 
     fn context(&self, session: &mut Session, client_id: Option<String>) -> Context {
@@ -68,11 +69,13 @@ impl Dispatch {
         }
         let mut cx = Context::new(
             Arc::clone(&self.services),
-            Arc::clone(&self.principal),
+            session.principal.clone(),
+            session.address,
             Arc::clone(&session.listener),
             session.client_id.clone(),
             Arc::clone(&session.host),
         );
+        cx.is_node = session.is_node;
         cx.connection = session.connection;
         cx.pending_writes = Arc::clone(&session.pending_writes);
         cx
@@ -137,8 +140,11 @@ impl Service for Dispatch {
             .connections(&peer.listener)
             .inc();
         self.services.metrics.connections_created.inc();
-        let is_client = *peer.listener == *CLIENT;
+        let is_node = *peer.listener == *INTERNAL;
         Session {
+            principal: Principal::anonymous(),
+            address: peer.address.ip().to_canonical(),
+            is_node,
             listener: Arc::clone(&peer.listener),
             host: format!("/{}", peer.address.ip()).into(),
             connection: peer.number,
@@ -146,7 +152,7 @@ impl Service for Dispatch {
             client_id: None,
             has_offsets: false,
             admin_client: AdminClient::new(self.services.metadata.departures()),
-            software: is_client.then(|| self.services.metrics.clients.connected()),
+            software: (!is_node).then(|| self.services.metrics.clients.connected()),
         }
     }
 

@@ -20,11 +20,10 @@ use kuorum_protocol::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use kuorum_storage::ProducerStates;
 use serde::Serialize;
 
-use crate::api::context::{ANONYMOUS, Context};
+use crate::api::context::Context;
 use crate::api::handlers::log::write_txn_markers::write_txn_markers;
 use crate::api::reply::Reply;
 use crate::api::services::BrokerServices;
-use crate::config::INTERNAL;
 use crate::http::common::{HttpServices, WeakServices, going_down, is_of, reply, stranger};
 
 /// Maximum number of producers per response.
@@ -148,7 +147,7 @@ async fn end(services: Arc<BrokerServices>, hanging: AbortHangingRequest) -> Res
             transaction_version: 0,
         }],
     };
-    let asks = Context::new(services, ANONYMOUS.into(), INTERNAL.into(), None, "".into());
+    let asks = Context::local(services);
     let answer = match write_txn_markers(&asks, request, 1).await {
         Reply::Now(answer) => answer,
         Reply::Later(answer) => answer.await,

@@ -78,7 +78,7 @@ pub async fn create_token(
     request: CreateDelegationTokenRequest,
     _version: i16,
 ) -> CreateDelegationTokenResponse {
-    let (kind, name) = cx.principal.split_once(':').unwrap_or_default();
+    let (kind, name) = (cx.principal.kind(), cx.principal.name());
     let (principal_type, principal_name) = match request.owner_principal_name {
         Some(owner) if !owner.is_empty() => {
             (request.owner_principal_type.unwrap_or_default(), owner)

@@ -42,7 +42,7 @@ const READ_COMMITTED: i8 = 1;
 pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<FetchResponse> {
     let asker = Asker::read(cx, &request, version);
     cx.metrics.fetch_requests.inc();
-    if asker.is_replica() && !cx.is_internal() {
+    if asker.is_replica() && !cx.is_node {
         return refused(&request, ErrorCode::ClusterAuthorizationFailed);
     }
     await_own_writes(cx).await;

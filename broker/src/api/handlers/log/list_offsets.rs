@@ -34,7 +34,7 @@ pub async fn list_offsets(
     let twice = named_twice(&request);
     let reader = match request.replica_id {
         // Ignore a replica id from clients: kafka-python 3.0.0 to 3.0.11 sends one.
-        0.. if cx.is_internal() => Reader::Replica {
+        0.. if cx.is_node => Reader::Replica {
             broker: BrokerId(request.replica_id),
             broker_epoch: BrokerEpoch::UNKNOWN,
         },

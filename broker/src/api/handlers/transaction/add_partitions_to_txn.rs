@@ -42,7 +42,7 @@ pub async fn add_partitions_to_txn(
             ..AddPartitionsToTxnResponse::default()
         };
     }
-    if !cx.is_internal() || !cx.may(Operation::ClusterAction, Resource::Cluster) {
+    if !cx.is_node || !cx.may(Operation::ClusterAction, Resource::Cluster) {
         return AddPartitionsToTxnResponse {
             error_code: ErrorCode::ClusterAuthorizationFailed.code(),
             ..AddPartitionsToTxnResponse::default()
