@@ -1,4 +1,4 @@
-//! The life of brokers, as stories.
+//! The lifecycle of brokers.
 
 use std::collections::BTreeMap;
 
@@ -221,7 +221,7 @@ fn streams() {
     world.pass(GRACE);
     assert_eq!(world.tick(), []);
 
-    // The late news of the first stream's end says nothing of the second.
+    // The late close of the first stream does not affect the second.
     world.soft.session_closed(one, session, world.now);
     world.pass(GRACE);
     assert_eq!(world.tick(), []);
@@ -240,7 +240,7 @@ fn streams() {
 }
 
 #[test]
-fn who_may_be_dead_is_told_before_it_is_fenced() {
+fn a_silent_broker_is_reported_before_it_is_fenced() {
     let silent = |world: &World| -> Vec<(i32, u128)> {
         let ids = (1..=3).map(BrokerId);
         ids.filter_map(|id| {
@@ -491,7 +491,7 @@ fn not_intact_leaves_even_as_the_last_member() {
         ids("1"),
         "for the operator to know"
     );
-    // Whoever accepts the loss may say so.
+    // An operator who accepts the loss can force the election.
     world.set(
         ConfigResource::Topic("t".to_owned()),
         "unclean.leader.election.enable",
@@ -502,7 +502,7 @@ fn not_intact_leaves_even_as_the_last_member() {
     assert_eq!(world.partition("t", 0).last_known_elr, []);
 }
 
-/// Whoever followed it would cut all that it has (found by replacing a disk after a power cut).
+/// Its followers would truncate their entire logs (found by replacing a disk after a power cut).
 #[test]
 fn a_replica_without_its_log_leads_only_when_nobody_may_have_more() {
     for is_same_directory in [true, false] {
@@ -710,7 +710,7 @@ fn a_directory_that_answers_again_is_online() {
 }
 
 #[test]
-fn a_replica_told_of_after_its_directory_failed_leads_no_more() {
+fn a_replica_assigned_to_a_failed_directory_stops_leading() {
     let (mut world, topics) = two_directories(&["here", "there"]);
     let mut beat = world.heartbeat(2);
     beat.offline_directories = vec![other_place()];
@@ -923,7 +923,7 @@ fn a_session_follows_the_heartbeat_interval_unless_it_is_set() {
 }
 
 #[test]
-fn who_died_with_the_controller_is_fenced_as_soon_as_its_host_says_so() {
+fn a_broker_that_died_with_the_controller_is_fenced_on_connection_refused() {
     let (one, two) = (BrokerId(1), BrokerId(2));
     let missing = |world: &World| -> Vec<BrokerId> {
         let missing = world.soft.missing(&world.image);
@@ -955,7 +955,7 @@ fn who_died_with_the_controller_is_fenced_as_soon_as_its_host_says_so() {
 }
 
 #[test]
-fn a_refusal_says_nothing_about_who_was_heard_from_or_about_its_successor() {
+fn a_refused_connection_does_not_fence_a_live_broker_or_its_successor() {
     let mut world = World::with_brokers(2);
     world.new_controller(2, &BTreeMap::new());
     let epoch = world.image.broker(BrokerId(1)).unwrap().epoch;
@@ -1112,7 +1112,7 @@ fn a_living_broker_is_not_forgotten() {
 }
 
 #[test]
-fn a_stream_that_broke_is_forgiven_once_the_broker_is_heard_again() {
+fn a_broken_stream_is_cleared_by_the_next_heartbeat() {
     let mut world = World::with_brokers(1);
     world.topic("t", "1");
     let session = world.open(1);
@@ -1131,7 +1131,7 @@ fn a_stream_that_broke_is_forgiven_once_the_broker_is_heard_again() {
 }
 
 #[test]
-fn nobody_is_elected_uncleanly_over_the_head_of_a_member_that_is_starting() {
+fn an_unclean_election_waits_for_a_member_that_is_starting() {
     let mut world = World::with_brokers(2);
     world.topic("t", "1,2");
     let resource = ConfigResource::Topic("t".to_owned());
@@ -1229,7 +1229,7 @@ fn the_unclean_policy_counts_from_the_moment_it_is_changed() {
             };
             assert_eq!(partition.last_unclean_epoch, epoch, "{resource:?} {name}");
         }
-        // Who was complete comes back as a follower, under an epoch that is newer than all it had.
+        // The complete replica returns as a follower, under an epoch above all of its own.
         world.start(1);
         assert_eq!(world.line("telemetry-logs"), "leader=2 epoch=2 isr=2");
         assert_eq!(world.line("bank-transfers"), "leader=1 epoch=2 isr=1");

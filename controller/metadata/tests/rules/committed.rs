@@ -22,7 +22,7 @@ const TOPIC: &str = "t";
 enum Event {
     /// The process ends; its disk stays.
     Kill(i32),
-    /// A new incarnation with its disk as it was, or with less of it, which it tells.
+    /// A new incarnation with its disk as it was, or with a truncated log, which it reports.
     Start {
         broker: i32,
         kept: Option<usize>,
@@ -34,7 +34,7 @@ enum Event {
     },
     /// One that thinks that it leads writes a record.
     Append(i32),
-    /// A follower asks whom it thinks the leader is, and gets what it lacks.
+    /// A follower fetches from the broker that it believes to be the leader.
     Fetch(i32),
     /// A leader asks for an ISR without these; the answer may be lost.
     Shrink {
@@ -84,7 +84,7 @@ struct Leading {
     partition_epoch: PartitionEpoch,
     isr: BTreeSet<BrokerId>,
     elr: Vec<BrokerId>,
-    /// Who is in the ISR too if the proposal on its way was accepted.
+    /// The replicas that are also in the ISR if the pending proposal was accepted.
     joining: Option<BrokerId>,
     pending: bool,
     start: usize,
@@ -303,7 +303,7 @@ impl History {
                 leading.settle(result.partition_epoch, &result.isr, &result.elr);
                 self.commit(id);
             }
-            // Whether it was applied the metadata will tell.
+            // The metadata will show whether it was applied.
             _ => {}
         }
     }
@@ -341,7 +341,7 @@ impl History {
                 }
                 self.world.register(&request).unwrap();
                 self.world.beat(*id);
-                // What it was told before it started says nothing of its roles.
+                // Metadata from before this incarnation does not give it any role.
                 let broker = self.brokers.get_mut(id).unwrap();
                 broker.image = MetadataImage::default();
                 broker.read = self.world.log.len() - 1;
@@ -429,7 +429,7 @@ impl History {
         self.world.tick();
     }
 
-    /// Whoever may lead has everything.
+    /// Every replica that may lead has all committed records.
     fn check(&self) {
         let decided = self.decided();
         for member in decided.isr.iter().chain(&decided.elr) {

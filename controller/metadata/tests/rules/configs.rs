@@ -660,7 +660,7 @@ fn one_effective_value() {
     assert!(world.set(topic("t"), "retention.ms", Some("-1")).is_ok());
     assert_eq!(world.image.effective_topic_config("t").retention_ms, None);
 
-    // The next controller's file says nothing any more.
+    // The next controller's file sets no values.
     world.new_controller(3, &BTreeMap::new());
     assert_eq!(
         world.image.configs_of(&ConfigResource::ControllerFile),

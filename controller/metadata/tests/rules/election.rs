@@ -1,6 +1,6 @@
 //! Who leads. The partition has replicas 1,2,3 in that order, leader epoch 5 and partition epoch 7;
 //! who is named under none of `active`, `draining`, `suspect`, `leaving` and `returning` is out.
-//! What a row does not say is not so; min.insync.replicas is 1 unless `min` says otherwise.
+//! Whatever a row omits is empty or false; min.insync.replicas is 1 unless `min` says otherwise.
 
 use kuorum_metadata::PartitionImage;
 use kuorum_metadata::control::election::{ElectionConfig, Eligibility, Policy, change, elect};

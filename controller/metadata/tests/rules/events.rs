@@ -1,4 +1,4 @@
-//! What is told of the cluster's history: each decision's events, and the bounded list of them.
+//! The events of each decision, and the bounded history that keeps them.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ fn told(world: &World, after: EventId) -> Vec<String> {
 type Step = fn(&mut World);
 
 #[test]
-fn a_story_and_what_is_told_of_it() {
+fn a_scenario_and_its_events() {
     let story: [(&str, Step, &[&str]); 12] = [
         (
             "a topic with a setting",
@@ -385,7 +385,7 @@ fn a_reassignment_ends_one_way_or_the_other() {
 }
 
 #[test]
-fn a_recovered_leader_is_told() {
+fn a_recovered_leader_is_an_event() {
     let mut world = World::with_brokers(2);
     world.topic("a", "1,2");
     world.put(change(&world, 1, |change| {
@@ -513,7 +513,7 @@ fn a_report_is_recorded_once() {
     world.start(2);
     assert_eq!(report(&mut world, &[1]), 1);
 
-    // What could not be kept is told, too.
+    // A failed salvage is an event too.
     let before = world.history.end();
     let reason = "no room".to_owned();
     let failed = [(9, BrokerEventKind::SalvageFailed { reason })];
@@ -550,7 +550,7 @@ fn deletion(world: &World, reason: DeletionReason, newest: Option<i64>) -> Delet
 }
 
 #[test]
-fn what_retention_deletes_is_told_with_its_reason() {
+fn what_retention_deletes_is_an_event_with_its_reason() {
     let mut world = World::with_brokers(1);
     world.topic("a", "1");
     let digest = world.image.digest();
@@ -595,7 +595,7 @@ fn what_retention_deletes_is_told_with_its_reason() {
 }
 
 #[test]
-fn a_groups_rebalance_is_told_with_its_cause() {
+fn a_groups_rebalance_is_an_event_with_its_cause() {
     let mut world = World::with_brokers(1);
     world.topic("a", "1");
     let rebalance = |group: &str, cause: &str| GroupRebalance {
@@ -634,7 +634,7 @@ fn a_groups_rebalance_is_told_with_its_cause() {
 }
 
 #[test]
-fn a_producer_that_is_cut_off_is_told_with_its_cause() {
+fn a_producer_that_is_cut_off_is_an_event_with_its_cause() {
     let mut world = World::with_brokers(1);
     world.topic("a", "1");
     let fenced = |timeout_ms, cause: &str| FencedProducer {
@@ -672,10 +672,10 @@ fn a_producer_that_is_cut_off_is_told_with_its_cause() {
     );
 }
 
-/// A build that does not know a record which only tells reads all others of its batch, and so does
-/// this one of what later builds will tell.
+/// A build that does not know an informational record still reads the rest of its batch. This
+/// build does the same with the informational records of later builds.
 #[test]
-fn what_only_tells_is_passed_over_by_builds_that_do_not_know_it() {
+fn unknown_informational_records_are_skipped() {
     let mut world = World::with_brokers(1);
     world.topic("a", "1");
     let topic_id = world.image.topic("a").unwrap().id;

@@ -41,7 +41,7 @@ fn record_0_says_the_version_and_the_controller_is_in_office_after_it() {
 }
 
 #[test]
-fn a_controller_that_left_office_changes_nothing() {
+fn a_deposed_controller_changes_nothing() {
     let mut world = some_cluster();
     let late = RecordBatch {
         controller_epoch: ControllerEpoch(1),
@@ -69,7 +69,7 @@ fn a_controller_that_left_office_changes_nothing() {
 }
 
 #[test]
-fn of_two_that_take_office_at_once_the_log_lets_one_through() {
+fn the_first_of_two_concurrent_activations_wins() {
     use crate::world::activate;
     let mut image = MetadataImage::default();
     let one = activate(&image, 1, &BTreeMap::new());
@@ -117,14 +117,14 @@ fn a_file_is_compared_with_what_is_recorded() {
             "min.insync.replicas: – not 2"
         ]
     );
-    // Whoever takes office makes its own file the one that holds.
+    // The config file of the newly active controller takes effect.
     let batch = activate(&image, 2, &other);
     assert!(matches!(image.apply_batch(1, &batch), Applied::Done(_)));
     assert_eq!(differences(&image, &other), []);
 }
 
 #[test]
-fn nothing_is_accepted_before_a_controller_is_in_office() {
+fn nothing_is_accepted_before_a_controller_is_active() {
     let mut image = MetadataImage::default();
     let batch = RecordBatch {
         controller_epoch: ControllerEpoch(0),
@@ -224,7 +224,7 @@ fn the_delta_names_what_changed() {
 }
 
 #[test]
-fn a_jump_says_everything_that_is_different() {
+fn a_delta_between_images_lists_every_change() {
     let world = some_cluster();
     let delta = world.image.changed_since(&MetadataImage::default());
     assert_eq!(delta.topics_created.len(), 2);

@@ -243,7 +243,7 @@ fn the_elr_is_empty_once_enough_are_in_sync() {
     elr(&mut world, "2,3");
     assert_eq!(propose(&mut world, "1,2"), "3");
     assert_eq!(propose(&mut world, "1,2,3"), "");
-    // Who leaves while fewer than the minimum stay can lead as well as those who stay.
+    // A replica that leaves an ISR below the minimum size remains eligible to lead.
     assert_eq!(propose(&mut world, "1,3"), "2");
     assert_eq!(propose(&mut world, "1"), "2,3");
     assert_eq!(propose(&mut world, "1,2"), "3");

@@ -14,7 +14,7 @@
 //! | `elect`: who is only suspected keeps its leadership, and is not elected | `election::rows`, `brokers::all_killed_at_once_the_first_to_return_leads` |
 //! | `elect`: fenced members leave the ISR only under a live leader | `election::rows`, `brokers::the_last_member_keeps_its_place` |
 //! | `elect`: an unclean leader only when all known-good members are out | `election::rows` |
-//! | `elect`: nobody uncleanly over the head of a member that is starting | `election::rows`, `brokers::nobody_is_elected_uncleanly_over_the_head_of_a_member_that_is_starting` |
+//! | `elect`: nobody uncleanly over the head of a member that is starting | `election::rows`, `brokers::an_unclean_election_waits_for_a_member_that_is_starting` |
 //! | `change`: a change of leader raises the leader epoch, leaderless too | `election::rows`, `properties::histories` |
 //! | `replica_eligibility`: an offline directory cannot lead | `brokers::an_offline_directory_gives_up_its_leaders` |
 //! | `revoke_roles`: a new incarnation loses leadership | `brokers::a_fast_restart_is_another_replica` |
@@ -25,18 +25,18 @@
 //! | `heartbeat`: unfence only once its own registration is known | `brokers::unfenced_once_it_has_seen_its_own_registration` |
 //! | `may_shut_down`: everybody active has seen the move | `brokers::a_controlled_shutdown_waits_for_those_who_must_know` |
 //! | `activate`: a full session for everybody | `brokers::a_new_controller_fences_nobody_and_still_notices_a_death` |
-//! | `refused`: only of who was not heard from or whose stream broke, and forgotten when it is | `brokers::who_died_with_the_controller_is_fenced_as_soon_as_its_host_says_so`, `brokers::a_refusal_says_nothing_about_who_was_heard_from_or_about_its_successor` |
+//! | `refused`: only of who was not heard from or whose stream broke, and forgotten when it is | `brokers::a_broker_that_died_with_the_controller_is_fenced_on_connection_refused`, `brokers::a_refused_connection_does_not_fence_a_live_broker_or_its_successor` |
 //! | `deadline`: a refusal ends the grace of a broken stream, but not at once | `brokers::a_broken_stream_and_an_address_that_refuses_are_a_death`, `brokers::whoever_is_killed_together_with_the_leader_is_not_elected` |
 //! | `session_closed`: only the newest stream counts | `brokers::streams` |
-//! | `clear_disconnect`: a broken stream fences once | `brokers::a_stream_that_broke_is_forgiven_once_the_broker_is_heard_again` |
+//! | `clear_disconnect`: a broken stream fences once | `brokers::a_broken_stream_is_cleared_by_the_next_heartbeat` |
 //! | AlterPartition: each check, and their order | `isr::rows` |
 //! | AlterPartition: the incarnation the leader heard from | `isr::rows` |
 //! | `complete`: all that is to stay is in sync, not only what is added | `reassignment::stories` |
 //! | `settle`: a set that shrinks raises the leader epoch | `reassignment::stories`, `reassignment::histories` |
 //! | `cancel`: the last complete replica does not go | `reassignment::stories`, `reassignment::histories` |
 //! | `begin`: what the running move added stays until the end | `reassignment::stories`, `reassignment::histories` |
-//! | `apply_batch`: the controller epoch | `image::a_controller_that_left_office_changes_nothing` |
-//! | `apply_batch`: of two that open one epoch the first does | `image::of_two_that_take_office_at_once_the_log_lets_one_through` |
+//! | `apply_batch`: the controller epoch | `image::a_deposed_controller_changes_nothing` |
+//! | `apply_batch`: of two that open one epoch the first does | `image::the_first_of_two_concurrent_activations_wins` |
 //! | `decode`: the checksum | `image::a_damaged_snapshot_is_refused` |
 //! | `apply`: an older incarnation's change is passed over | `image::changes_of_an_older_incarnation_are_passed_over` |
 //! | `producer_ids`: blocks do not overlap | `topics::producer_id_blocks_never_overlap` |

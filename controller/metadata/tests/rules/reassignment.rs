@@ -1,6 +1,6 @@
 //! Reassignment. In the table, brokers 1 to 6 are active unless `dead`; the partition begins with
-//! `on`, its ISR is `isr` (or all), and each step is told as
-//! `replicas/adding/removing leader epoch isr`. What a row does not say is not so.
+//! `on`, its ISR is `isr` (or all), and each step is written as
+//! `replicas/adding/removing leader epoch isr`. Whatever a row omits is empty or false.
 
 use std::collections::BTreeMap;
 

@@ -655,7 +655,7 @@ fn a_full_cluster_goes_on() {
         "{message}"
     );
     assert!(small.outcome.is_ok(), "there was room for this one");
-    // Whoever places by hand is told the same.
+    // A manual assignment gets the same error.
     let mut by_hand = new_topic("hand", -1, -1);
     by_hand.assignments = vec![(0, ids("2"))];
     assert_eq!(world.create(&by_hand).0, ErrorCode::PolicyViolation);

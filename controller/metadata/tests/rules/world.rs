@@ -72,8 +72,8 @@ pub fn line(partition: &PartitionImage) -> String {
     )
 }
 
-/// Brokers with a single directory tell where a replica lies as soon as there is one: here in the
-/// record that makes it.
+/// A broker with one directory reports a new replica's directory at once. This puts it in the
+/// record that creates the replica.
 fn assign_directories(image: &MetadataImage, record: &mut MetadataRecord) {
     let (replicas, directories) = match record {
         MetadataRecord::Partition(partition) => (&partition.replicas, &mut partition.directories),
@@ -95,7 +95,7 @@ fn assign_directories(image: &MetadataImage, record: &mut MetadataRecord) {
 }
 
 impl World {
-    /// A cluster whose first controller is in office.
+    /// A cluster whose first controller is active.
     pub fn new() -> Self {
         let mut world = Self {
             image: MetadataImage::default(),
