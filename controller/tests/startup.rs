@@ -1,4 +1,4 @@
-//! What the program says when it cannot start, or not go on: one line, and what to do.
+//! A controller that cannot start or continue prints one line with the cause and the remedy.
 
 use std::fs;
 use std::net::TcpListener;
@@ -54,7 +54,7 @@ fn format(config: &Path, cluster: &str) -> Output {
     controller(&["format", "--cluster-id", cluster], config)
 }
 
-/// That it gives up with one line, which says all this.
+/// Asserts that the program fails with one line that contains all of these texts.
 #[track_caller]
 fn complains(output: &Output, words: &[&str]) {
     assert!(!output.status.success(), "{output:?}");
@@ -151,8 +151,7 @@ fn ports() {
     }
 }
 
-/// Nothing goes on without them. Programs with assertions, as this one is, can be told to let one
-/// panic.
+/// The process exits if an essential task ends. Debug builds can be told to make one panic.
 #[test]
 fn essential_tasks() {
     let rows = [

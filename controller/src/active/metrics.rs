@@ -144,7 +144,7 @@ mod tests {
                 }),
             ],
         );
-        /// Who is made leader, in which unclean epoch; then what is counted.
+        /// Test case: the new leader, the unclean epoch, and the expected counts.
         type Row = (Option<Option<i32>>, Option<i32>, [u64; 3]);
         let rows: [Row; 6] = [
             (None, None, [0, 0, 0]),

@@ -233,7 +233,7 @@ mod tests {
         let of_the_topic = set(ConfigResource::Topic("t".to_owned()), "3");
         let of_the_cluster = set(ConfigResource::ClusterDefault, "2");
         let of_the_file = set(ConfigResource::ControllerFile, "4");
-        // (what is set, then what the topic's value and the cluster's go back to)
+        // Test case: the configs that are set, and the expected topic and cluster fallbacks.
         let rows = [
             (vec![], "1", "1"),
             (vec![of_the_topic.clone()], "1", "1"),

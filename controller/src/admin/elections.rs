@@ -269,7 +269,7 @@ mod tests {
                 Some(0),
                 "has all that was known 43 s ago",
             ),
-            // What a broker says is not trusted to be sound.
+            // A broker's report may be inconsistent.
             (
                 Some(i64::MIN),
                 Some(report(Some(i64::MAX), Some(0))),

@@ -286,11 +286,11 @@ mod tests {
         assert_eq!(title(""), "");
     }
 
-    /// How the page's tables begin: our own codes, and the statuses of Kafka's.
+    /// The headers of the two error tables in docs/admin-api.md.
     const OWN_TABLE: &str = "| `code` | status | it means |\n|---|--:|---|\n";
     const KAFKA_TABLE: &str = "| status | `code` |\n|--:|---|\n";
 
-    /// The page, whose table that begins with `head` has these rows.
+    /// Replaces the rows of the table that begins with `head`.
     fn with_rows(page: &str, head: &str, rows: &str) -> String {
         let (before, behind) = page.split_once(head).expect("the table is there");
         let after = behind.split_inclusive('\n');

@@ -253,7 +253,7 @@ mod tests {
 
     use super::*;
 
-    /// `name generation` of each group, the partitions, and who did not answer the coordinator.
+    /// A broker's response: its groups with their generations, partitions, and unreachable leaders.
     type Reported<'a> = Option<(&'a [(&'a str, i32)], &'a [i32], &'a [i32])>;
 
     fn coordinated(reported: Reported<'_>) -> Option<CoordinatorPage<Group>> {
@@ -272,8 +272,8 @@ mod tests {
 
     #[test]
     fn merging_reports_missing_partitions_and_unreachable_brokers() {
-        // What brokers 1 and 2 say; then the groups with their coordinators, who did not answer,
-        // and what is missing of partitions 0 to 2.
+        // Test case: the responses of brokers 1 and 2, then the expected groups with their
+        // coordinators, unreachable brokers, and missing partitions.
         type Row<'a> = (
             [Reported<'a>; 2],
             &'a [(&'a str, i32)],
@@ -296,7 +296,7 @@ mod tests {
                 &[2],
                 &[1],
             ),
-            // One is still loading a partition; a leader did not answer it.
+            // Broker 1 is still loading a partition and could not reach a leader.
             (
                 [Some((&[], &[0], &[3])), Some((&[], &[1], &[]))],
                 &[],

@@ -278,7 +278,7 @@ mod tests {
                 holder("it's", "Ongoing", Some(9 * MINUTE), true),
                 Some(r"abort -- 'it'\''s'"),
             ),
-            // Its end is decided, and goes on being told until the partition takes it.
+            // The outcome is decided, so the coordinator retries the marker until it is written.
             (holder("a", "PrepareCommit", Some(9 * MINUTE), true), None),
         ] {
             let location = "--topic t --partition 0 --start-offset 7";

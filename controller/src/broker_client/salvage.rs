@@ -278,10 +278,9 @@ impl BrokerClient {
 mod tests {
     use super::*;
 
-    /// Copies of items from offset 10 on: who holds each, where it ends, and where its epochs
-    /// begin.
+    /// Copies that start at offset 10: each one's broker, end offset and epoch start offsets.
     type Copies<'a> = &'a [(i32, i64, &'a [(i32, i64)])];
-    /// An item's id, where it ends, who holds a copy, and who one as long as that.
+    /// An item's id, end offset, brokers with any copy, and brokers with a longest copy.
     type Shown<'a> = (&'a str, i64, &'a [i32], &'a [i32]);
 
     fn survey(copies: Copies<'_>) -> SalvageSurvey {
@@ -327,7 +326,7 @@ mod tests {
                 &[(1, 200, &[(3, 10)]), (2, 180, &[(5, 10)])],
                 &[("a.3", 200, &[1], &[1]), ("a.5", 180, &[2], &[2])],
             ),
-            // They part in the middle; what ends before that is a beginning of both.
+            // Two copies diverge in the middle, and a shorter one is a prefix of both.
             (
                 &[
                     (1, 30, &[(3, 10)]),

@@ -1,4 +1,4 @@
-//! Streams of events under a clock that stands still until somebody waits.
+//! Tests of event streams, with tokio's clock paused.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,7 +33,7 @@ impl Story {
         }
     }
 
-    /// So many entries more, with one event each.
+    /// Applies more entries, with one event each.
     fn happen(&mut self, entries: i64) {
         for _ in 0..entries {
             self.happen_to("a");
@@ -122,7 +122,7 @@ async fn a_reader_that_was_too_slow_is_told_and_stops_nobody() {
     next(&mut slow).await;
     next(&mut quick).await;
     assert_eq!(offsets(&next(&mut quick).await), [0]);
-    // The slow one does not read; what happens does not wait for it.
+    // The slow client does not read, which must not block new events.
     for round in 0..20 {
         story.happen(1);
         assert_eq!(offsets(&next(&mut quick).await), [round + 1]);
@@ -140,7 +140,7 @@ async fn a_silent_stream_says_that_it_is_there_and_where_it_is() {
     let mut frames = story.read(0, Some("a"));
     next(&mut frames).await;
     assert_eq!(offsets(&next(&mut frames).await), [0, 1]);
-    // Entries that nobody here wants to hear of do not put the heartbeat off.
+    // Entries that the filter excludes do not delay the heartbeat.
     let begun = tokio::time::Instant::now();
     let beat = next(&mut frames);
     tokio::pin!(beat);

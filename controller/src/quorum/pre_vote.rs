@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn a_member_votes_for_nobody_while_it_trusts_another_or_knows_more() {
-        // The defaults: a leader is trusted for 500 ms, one who stands for election for 250.
+        // By default, a leader is trusted for 500 ms and a candidate for 250 ms.
         let config = QuorumConfig::default();
         let mine = id(2, 7);
         for (silent, elected, candidate, granted) in [

@@ -1,4 +1,4 @@
-//! The stores of the quorum: openraft's own suite, and what is left after the power fails.
+//! Tests of the quorum's stores: openraft's own suite, and recovery after a power failure.
 
 mod elections;
 mod members;
@@ -62,13 +62,13 @@ fn try_open<D: Dir>(dir: &D, supervisor: Supervisor, covered: Covered) -> io::Re
     LogStore::open(dir.clone(), clock, supervisor, Threads::Own, covered)
 }
 
-/// As if there were a snapshot of whatever is purged.
+/// Behaves as if a snapshot covered all purged entries.
 fn everything() -> Covered {
     watch::channel(Some(id(u64::MAX, u64::MAX))).1
 }
 
-/// openraft's suite appends entries with gaps, and entries that were purged, which our log refuses
-/// by law: here blank entries fill the gaps and what was purged is left out.
+/// openraft's suite appends entries with gaps and below the purge point, which our log rejects.
+/// This adapter fills gaps with blank entries and skips purged ones.
 struct Filled<D: Dir>(LogStore<D>);
 
 impl<D: Dir> RaftLogReader<TypeConfig> for Filled<D> {
@@ -258,9 +258,8 @@ async fn the_power_may_fail_anywhere_in_a_purge_beyond_the_end() {
     }
 }
 
-/// A lagging controller gets a snapshot while its log lies in several files, and is killed at any
-/// moment of that: it must not take what is left for damage, because there is no way back from
-/// that.
+/// A lagging controller with several log segments is killed at each step of installing a snapshot.
+/// Recovery must not report corruption, which would exclude it from the quorum.
 #[tokio::test]
 async fn a_purge_beyond_the_end_may_be_cut_short_between_two_files() {
     let sized = |dir: &SimDir| {
@@ -320,9 +319,8 @@ async fn a_purge_beyond_the_end_may_be_cut_short_between_two_files() {
     }
 }
 
-/// openraft has a received snapshot installed and the entries in it purged side by side. Whatever
-/// is left when the power fails, the log goes on where the snapshot ends, and nothing is missing
-/// between them.
+/// openraft installs a snapshot and purges its entries concurrently. After a power failure at any
+/// point, there must be no gap between the snapshot and the log.
 #[tokio::test]
 async fn the_power_may_fail_anywhere_while_a_snapshot_is_received() {
     let mut sender = StateMachine::open(fresh(1), Supervisor::new(), 100).unwrap();
@@ -379,7 +377,7 @@ async fn the_power_may_fail_anywhere_while_a_snapshot_is_received() {
 
 #[tokio::test]
 async fn entries_that_were_durable_are_missed() {
-    // What becomes of the log while the process is down, and whether it may run again.
+    // Test case: the damage done while the process is down, and whether it may start again.
     type Row = (&'static str, fn(&SimDir), bool);
     let rows: [Row; 4] = [
         ("nothing", |_| (), true),
@@ -554,7 +552,7 @@ async fn a_snapshot_survives_and_is_replaced_whole() {
     assert_eq!(machine.applied_state().await.unwrap().0, Some(id(1, 2)));
     assert_eq!(machine.published().image().digest(), digest_at_two);
     assert_eq!(machine.published().applied_end(), 3);
-    // What comes from a controller that has left office changes nothing.
+    // An entry from a stale controller epoch changes nothing.
     let stale = RecordBatch {
         controller_epoch: ControllerEpoch(0),
         decided_at: Timestamp::NONE,
@@ -621,7 +619,7 @@ async fn the_history_has_neither_gaps_nor_repeats_after_a_restart_or_a_snapshot_
     let mut builder = machine.get_snapshot_builder().await;
     machine.apply([topic(3)]).await.unwrap();
     assert_eq!(told(&machine), ["0@1000", "1@1001", "2@1002", "3@1003"]);
-    // Of the moment at which it was begun, whatever is applied meanwhile.
+    // A snapshot reflects the time when it was begun, whatever is applied meanwhile.
     let snapshot = builder.build_snapshot().await.unwrap();
     drop(machine);
     dir.crash();
@@ -634,7 +632,7 @@ async fn the_history_has_neither_gaps_nor_repeats_after_a_restart_or_a_snapshot_
     machine.apply([topic(4)]).await.unwrap();
     assert_eq!(told(&machine), ["1@1001", "2@1002", "3@1003", "4@1004"]);
 
-    // One that was away for long gets the snapshot, and with it what happened meanwhile.
+    // A lagging member gets the missed events with the snapshot.
     let other_dir = fresh(10);
     let mut other = open(&other_dir);
     let mut receiving = other.begin_receiving_snapshot().await.unwrap();

@@ -1,4 +1,4 @@
-//! The admin API as an operator meets it.
+//! The admin API's general behaviour.
 
 use kuorum_admin_api::{
     AddPartitionsReport, Broker, ConfigEntry, ConfigSource, Health, Page, PartitionPage, Problem,
@@ -54,7 +54,7 @@ async fn every_controller_answers_and_the_active_one_decides() {
     let other = (1..=3).find(|id| *id != active).unwrap();
     cluster.join(1).await;
     cluster.join(2).await;
-    // Asked of one that is not active.
+    // Send the requests to a standby controller.
     let body = json!({"name": "payments", "partitions": 3, "replication_factor": 2, "configs": {"retention.ms": "1000"}});
     let response = send(&cluster, other, Method::POST, "/api/v1/topics", Some(body)).await;
     assert_eq!(response.status().as_u16(), 201);
@@ -96,8 +96,7 @@ async fn every_controller_answers_and_the_active_one_decides() {
         .unwrap();
     assert!(health.healthy, "{health:?}");
 
-    // The brokers of this story serve nothing: their offsets are unknown, and the page says whom it
-    // asked.
+    // These brokers serve no HTTP, so offsets are unknown and the page lists them as unreachable.
     let page: PartitionPage = get(&cluster, other, "/api/v1/topics/payments/partitions")
         .await
         .json()
@@ -420,7 +419,7 @@ async fn a_problem_names_the_field_and_says_what_to_do() {
         );
     }
 
-    // A browser that was lured here is refused.
+    // A cross-site request is rejected.
     for (name, value) in [("host", "evil.example"), ("origin", "https://evil.example")] {
         let request = cluster
             .client

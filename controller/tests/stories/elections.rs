@@ -1,4 +1,4 @@
-//! Who leads, as an operator meets it: drained, given back, and elected uncleanly by hand.
+//! The admin API for draining brokers and for preferred and unclean elections.
 
 use kuorum_admin_api::{Broker, BrokerState, ElectionReport, Health, PartitionPage, Problem};
 use kuorum_metadata::rpc::{HeartbeatReply, PATH_HEARTBEAT, PATH_SESSION, SessionRequest};
@@ -160,7 +160,7 @@ async fn an_unclean_election_by_hand_is_confirmed_by_name_and_tells_the_loss() {
     let item = &report.items[0];
     assert_eq!((item.elected, item.leader), (true, Some(other)));
     let loss = item.loss.as_ref().unwrap();
-    // The brokers of this story serve nothing, so nobody knows.
+    // These brokers serve no HTTP, so the loss is unknown.
     assert_eq!((loss.records, loss.elected_end_offset), (None, None));
     assert!(loss.summary.contains("unknown"), "{loss:?}");
     assert_eq!(

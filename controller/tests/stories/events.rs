@@ -1,5 +1,4 @@
-//! What happened, as an operator asks for it and follows it: through a failover, a restart and a
-//! snapshot.
+//! Listing and streaming events across a failover, a restart and a snapshot.
 
 use kuorum_admin_api::{EpochPage, Event, EventPage, Problem};
 use kuorum_metadata::record::BrokerEventKind;
@@ -25,7 +24,7 @@ async fn page(cluster: &Cluster, to: u64, query: &str) -> EventPage {
     response.json().await.unwrap()
 }
 
-/// Everything a controller tells, by small pages.
+/// Lists all of a controller's events, in small pages.
 async fn all(cluster: &Cluster, to: u64) -> Vec<Event> {
     let mut items = Vec::new();
     let mut query = "?page_size=3".to_owned();
@@ -148,7 +147,7 @@ async fn report(cluster: &Cluster, broker: i32, epoch: BrokerEpoch, topic: &str,
 async fn a_stream_goes_on_at_another_controller_with_the_same_ids() {
     let mut cluster = Cluster::start(3).await;
     let first = cluster.active().await;
-    // Of the whole history; another one listens to a single topic, and one never reads.
+    // One stream has all events, one has a single topic's, and one is never read.
     let mut follow = Follow::open(&cluster, first, "?after=0", None).await;
     let mut topic = Follow::open(&cluster, first, "?topic=wanted&since=0", None).await;
     let mut deaf = Follow::open(&cluster, first, "?after=0", None).await;
@@ -213,8 +212,7 @@ async fn a_stream_goes_on_at_another_controller_with_the_same_ids() {
             .all(|event| event.at_ms > 0 && event.id < 1 << 53)
     );
 
-    // Both tell the same history as a list, which is asked of the active one; the report sent twice
-    // is in it once.
+    // Both controllers list the same history, and the report that was sent twice appears once.
     cluster.start_one(first).await;
     let end = cluster.running[&second].quorum().published().applied_end() - 1;
     cluster.caught_up(end).await;
@@ -226,7 +224,7 @@ async fn a_stream_goes_on_at_another_controller_with_the_same_ids() {
     for event in &seen {
         assert_eq!(again.event().await.as_ref(), Some(event));
     }
-    // Whoever does not read has kept nobody from anything.
+    // The stream that was never read has blocked nothing.
     assert!(deaf.event().await.is_some());
     for id in 1..=3 {
         cluster.stop_one(id).await;
@@ -343,7 +341,7 @@ async fn a_partitions_epochs_and_what_is_refused() {
     );
     assert_eq!(epochs.items[1].event_id, Some(changed.id));
     assert_eq!(epochs.items[1].since_ms, Some(changed.at_ms));
-    // The brokers of this story serve nothing.
+    // These brokers serve no HTTP.
     assert_eq!(epochs.unreachable_brokers, [3 - leader]);
     assert_eq!(epochs.items[0].start_offset, None);
 
@@ -381,7 +379,7 @@ async fn a_partitions_epochs_and_what_is_refused() {
         assert_eq!(response.status().as_u16(), 404, "{path}");
     }
 
-    // A report of nobody's is refused, and so is one with nonsense in it.
+    // A report from an unknown broker is rejected, and so is an invalid one.
     let response = cluster
         .post(1, PATH_REPORT_EVENTS)
         .header(HEADER_CLUSTER_ID, CLUSTER)

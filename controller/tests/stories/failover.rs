@@ -28,7 +28,7 @@ async fn the_active_controller_is_lost_and_the_others_go_on() {
     let reply = cluster.create_topic("before", 3, 1).await;
     assert!(created(&reply), "{reply:?}");
 
-    // Those who are not in office say who is.
+    // Standby controllers name the active one.
     let other = (1..=3).find(|id| *id != first).unwrap();
     let empty = Command::CreateTopics(CreateTopics::default());
     let refused = cluster
@@ -189,7 +189,7 @@ async fn decisions_made_at_once_see_each_other() {
     let cluster = std::sync::Arc::new(Cluster::start(1).await);
     cluster.active().await;
     cluster.join(1).await;
-    // Of many who ask for the same name at once exactly one gets it.
+    // Exactly one of many concurrent requests for the same name succeeds.
     let mut asking = tokio::task::JoinSet::new();
     for round in 0..40 {
         let cluster = std::sync::Arc::clone(&cluster);
@@ -228,7 +228,7 @@ async fn a_member_formatted_anew_gets_no_vote() {
     cluster.start_one(wiped).await;
     // The other two go on.
     assert!(created(&cluster.create_topic("without-it", 1, 1).await));
-    // What is meant for its former self is refused, and what it says under its old number too.
+    // Requests to and from the reformatted controller are rejected.
     let leader = cluster.active().await;
     let directory = |id: u64| cluster.running[&id].quorum().identity().directory_id;
     for (from, from_directory, to, to_directory) in [
@@ -278,8 +278,8 @@ async fn a_controller_that_was_away_for_long_gets_a_snapshot() {
         "{status:?}: the log no longer reaches back"
     );
 
-    // Nor does anybody's memory after a restart: a reader of old offsets begins with the whole
-    // image.
+    // After a restart, old entries are not in memory either, so a feed from an old offset starts
+    // with a snapshot.
     cluster.start_one(away).await;
     cluster.caught_up(status.applied_end - 1).await;
     let mut feed = cluster.follow(away, 0).await;

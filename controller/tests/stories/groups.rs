@@ -1,4 +1,4 @@
-//! Consumer groups as an operator meets them; the brokers are told what to say.
+//! The admin API for consumer groups, against mock brokers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

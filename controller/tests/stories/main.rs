@@ -1,4 +1,4 @@
-//! Controllers in one process, on loopback, as brokers and operators meet them.
+//! Integration tests that run controllers in one process, on loopback.
 
 #![allow(clippy::unwrap_used)] // a story that cannot be set up has failed
 

@@ -1,4 +1,4 @@
-//! Reassignment as an operator meets it: planned, begun, watched, taken back, and refused.
+//! The admin API for planning, starting, listing and cancelling reassignments.
 
 use kuorum_admin_api::{Problem, ReassignmentPage, ReassignmentReport, Topic};
 use reqwest::Method;
@@ -45,7 +45,7 @@ async fn a_move_is_planned_begun_watched_and_taken_back() {
         (&first.replicas, &first.target, &first.original),
         (&vec![2, 1], &vec![2], &vec![1])
     );
-    // The leader is a registration without a broker behind it: nobody says how far it is.
+    // The leader is registered but not running, so the progress is unknown.
     let progress = &first.progress[0];
     assert_eq!((progress.broker, progress.in_sync), (2, false));
     assert_eq!(
@@ -189,7 +189,7 @@ async fn a_refused_move_names_the_field_and_changes_nothing() {
             Some("/throttle"),
         ),
         (
-            // One that could be, and one that cannot: neither is.
+            // If one of two partitions is invalid, neither is reassigned.
             post(json!({"partitions": [
                 {"topic": "payments", "partition": 0, "replicas": [3, 1]},
                 {"topic": "payments", "partition": 7, "replicas": [3, 1]},

@@ -1,4 +1,4 @@
-//! Salvaged items as an operator meets them; the brokers are told what to say.
+//! The admin API for salvaged items, against mock brokers.
 
 use axum::Router;
 use axum::http::StatusCode;
@@ -163,7 +163,7 @@ async fn what_brokers_hold_is_one_list_and_a_mistake_changes_nothing() {
             "RESOURCE_NOT_FOUND",
             None,
         ),
-        // The topic it was of does not exist.
+        // The item's original topic does not exist.
         (
             Method::POST,
             replay.clone(),

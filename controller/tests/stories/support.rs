@@ -1,4 +1,4 @@
-//! Three controllers on ports of their own, and somebody who talks to them like a broker.
+//! A cluster of controllers on loopback, and a client that acts as a broker.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -24,7 +24,7 @@ use tempfile::TempDir;
 use uuid::Uuid;
 
 pub const CLUSTER: &str = "stories-of-controllers";
-/// Nothing here takes as long as this, even on a busy machine.
+/// The timeout for any wait, long enough for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 pub struct Cluster {
@@ -107,7 +107,7 @@ impl Cluster {
         self.running.remove(&id).unwrap().stop().await;
     }
 
-    /// The controller in office, once there is one.
+    /// Waits for an active controller and returns it.
     pub async fn active(&self) -> u64 {
         let waiting = async {
             let mut offices: Vec<_> = self
@@ -123,7 +123,7 @@ impl Cluster {
                 if let Some((id, _)) = self.running.iter().find(|(_, one)| decides(one)) {
                     return *id;
                 }
-                // In office, or heard by a majority again: the latter is seen by the next look.
+                // Regaining a majority sends no notification, so poll for it.
                 let changes = offices.iter_mut().map(|office| Box::pin(office.changed()));
                 let _ = tokio::time::timeout(
                     Duration::from_millis(100),
@@ -181,7 +181,7 @@ impl Cluster {
         }
     }
 
-    /// Asks whoever is in office, again if that changes.
+    /// Sends a request to the active controller, retrying if that changes.
     pub async fn ask<Q: Serialize, A: DeserializeOwned>(&self, path: &str, request: &Q) -> A {
         loop {
             match self.call(self.active().await, path, request).await {
@@ -283,7 +283,7 @@ pub fn registration(id: i32) -> RegisterRequest {
         broker_id: BrokerId(id),
         incarnation_id: IncarnationId(Uuid::new_v4()),
         listeners: vec![listener("CLIENT", 9091), listener("INTERNAL", 9101)],
-        // Nobody listens there: what is asked of it stays unanswered.
+        // Nothing listens there, so requests to this broker fail.
         http: "127.0.0.1:1".to_owned(),
         rack: None,
         directories: vec![DirectoryId(Uuid::from_u128(id as u128))],

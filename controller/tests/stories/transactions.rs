@@ -1,4 +1,4 @@
-//! Transactions as an operator meets them; the brokers are told what to say.
+//! The admin API for transactions, against mock brokers.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ const LOST: i64 = 4_000;
 const BUSY: i64 = 4_001;
 const LOST_TOO: i64 = 4_002;
 
-/// The transactions that are open in `payments-0`: where each begins, and whose it is.
+/// The open transactions in `payments-0`, with their start offsets and producers.
 type Open = Arc<Mutex<Vec<(i64, i64)>>>;
 
 #[derive(Deserialize)]
@@ -112,7 +112,7 @@ async fn end(State(open): State<Open>, Json(asked): Json<Value>) -> Json<Reply<(
     Json(Reply::Ok(()))
 }
 
-/// Where a broker listens that leads `payments-0` and coordinates transactions.
+/// Starts a mock leader of `payments-0` and transaction coordinator, and returns its address.
 async fn listen(open: Open) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -31,7 +31,7 @@ fn directory(broker: i32) -> DirectoryId {
     DirectoryId(Uuid::from_u128(100 + broker as u128))
 }
 
-/// Brokers 1, 2 and 3, of which `alive` are; topic `t` with one partition as the words say.
+/// Builds an image with brokers 1 to 3 and a one-partition topic `t`, from `key=value` pairs.
 fn image(words: &str) -> MetadataImage {
     let get = |key: &str| {
         let mut words = words.split_whitespace();

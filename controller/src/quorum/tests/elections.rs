@@ -1,4 +1,4 @@
-//! Who leads when members are cut off, come back, or are lost.
+//! Tests of elections when members are partitioned, return, or fail.
 
 use std::time::Duration;
 
@@ -14,9 +14,8 @@ fn others(id: u64) -> Vec<u64> {
     ALL.into_iter().filter(|other| *other != id).collect()
 }
 
-/// A follower that hears nobody would raise its term again and again, and with that end its leader
-/// when it is back. Where all say yes without being asked, as before there were pre-votes, the same
-/// isolation does so: the test would notice.
+/// Without pre-vote, an isolated follower keeps raising its term and deposes the leader when it
+/// returns. Members without pre-vote support serve as the control case.
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_was_cut_off_a_hundred_times_deposes_nobody() {
     for (old, times, stays) in [(&[][..], 100, true), (&ALL, 3, false)] {
@@ -53,8 +52,8 @@ async fn a_lost_leader_is_replaced_within_a_second() {
     }
 }
 
-/// It is cut off when it has proposed to take office. What comes to pass without it goes on in a
-/// snapshot, its own proposal is in no log any more, and nobody tells it.
+/// A member is partitioned right after proposing its activation. It catches up from a snapshot, so
+/// openraft never completes that proposal.
 #[tokio::test(start_paused = true)]
 async fn a_member_whose_proposal_a_snapshot_replaced_activates_when_it_leads_again() {
     let config = QuorumConfig {
@@ -79,7 +78,7 @@ async fn a_member_whose_proposal_a_snapshot_replaced_activates_when_it_leads_aga
     members.network.cut_off(deposed);
     let second = members.active(&others(deposed)).await;
     for _ in 0..40 {
-        // Of a controller that is not in office: it takes room in the log, and changes nothing.
+        // An entry from a stale controller epoch takes an offset but changes nothing.
         let batch = RecordBatch {
             controller_epoch: ControllerEpoch(0),
             decided_at: Timestamp::NONE,
@@ -96,7 +95,7 @@ async fn a_member_whose_proposal_a_snapshot_replaced_activates_when_it_leads_aga
         "it got a snapshot"
     );
 
-    // Either of the others may win an election. Whoever wins has to take office.
+    // Either of the others may win the election, and the winner must become active.
     let mut active = second;
     for _ in 0..30 {
         members.network.cut_off(active);

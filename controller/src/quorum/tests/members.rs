@@ -1,5 +1,4 @@
-//! Members of one quorum in one runtime, whose clock stands still until all of them wait, and a
-//! network between them that can be cut.
+//! A quorum in one runtime with a paused clock, over an in-memory network that can be partitioned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,12 +26,12 @@ use crate::quorum::{
     Quorum, QuorumConfig, Threads, TypeConfig,
 };
 
-/// How long a request is on its way.
+/// The latency of a request.
 const LATENCY: Duration = Duration::from_millis(1);
-/// Nothing here takes as long as this, by the clock of the runtime.
+/// The timeout for any wait, in simulated time.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What lies between the members. Clones are the same network.
+/// The network between the members. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Network {
     inner: Arc<Mutex<Inner>>,
@@ -42,24 +41,24 @@ pub(super) struct Network {
 struct Inner {
     members: BTreeMap<ControllerId, Quorum>,
     cut_off: BTreeSet<ControllerId>,
-    /// Whoever sends the decision by which it takes office is cut off before it arrives, once.
+    /// Whether to partition the next member that proposes its activation.
     interrupts_activation: bool,
-    /// Members of which the others hear, whoever is cut off, that they do not know the question.
+    /// Members that respond to pre-votes with 404, as older releases do, even when partitioned.
     old: BTreeSet<ControllerId>,
 }
 
 impl Network {
-    /// Nothing passes between a member and the others.
+    /// Partitions a member from the others.
     pub(super) fn cut_off(&self, id: ControllerId) {
         self.inner.lock().cut_off.insert(id);
     }
 
-    /// Cuts off whoever takes office next, when it has proposed to and nobody has heard of it.
+    /// Partitions the next member that proposes its activation, before the proposal is delivered.
     pub(super) fn cut_off_next_active(&self) {
         self.inner.lock().interrupts_activation = true;
     }
 
-    /// Who is cut off.
+    /// Returns the partitioned members.
     pub(super) fn alone(&self) -> Vec<ControllerId> {
         self.inner.lock().cut_off.iter().copied().collect()
     }
@@ -69,7 +68,7 @@ impl Network {
     }
 }
 
-/// A member's way into the network.
+/// A member's transport.
 #[derive(Debug)]
 struct Wire {
     from: ControllerId,
@@ -114,7 +113,7 @@ impl Transport for Wire {
     }
 }
 
-/// Whether there is a decision in an AppendEntries by which its sender takes office.
+/// Whether an AppendEntries request contains its sender's activation.
 fn is_activation(sender: ControllerId, body: &[u8]) -> bool {
     let request: AppendEntriesRequest<TypeConfig> = serde_json::from_slice(body).unwrap();
     let records = request
@@ -160,7 +159,7 @@ async fn response(member: &Quorum, path: &str, body: &[u8]) -> Response<Bytes> {
     Response::new(Bytes::from(json.unwrap()))
 }
 
-/// Three members, each with its desk.
+/// Three members, each with its active controller role.
 pub(super) struct Members {
     pub(super) network: Network,
     pub(super) clock: Clock,
@@ -168,7 +167,7 @@ pub(super) struct Members {
 }
 
 impl Members {
-    /// Founds a quorum, `old` of whose members do not know of pre-votes.
+    /// Bootstraps a quorum in which the members `old` do not support pre-vote.
     pub(super) async fn bootstrap(seed: u64, config: &QuorumConfig, old: &[ControllerId]) -> Self {
         let network = Network::default();
         network.inner.lock().old.extend(old);
@@ -199,7 +198,7 @@ impl Members {
         self.network.inner.lock().members[&id].clone()
     }
 
-    /// The first of some members that may decide, once there is one.
+    /// Waits until one of these members is active, and returns it.
     pub(super) async fn active(&self, among: &[ControllerId]) -> ControllerId {
         let waiting = async {
             loop {
