@@ -26,7 +26,8 @@ pub enum IdentityError {
     )]
     Unformatted { path: String },
     #[error(
-        "{path} belongs to controller {node} of cluster {cluster}: point metadata.log.dir at this controller's own directory"
+        "{path} belongs to controller {node} of cluster {cluster}: point metadata.log.dir at this \
+         controller's own directory"
     )]
     Foreign {
         path: String,

@@ -372,7 +372,8 @@ impl ReplayTask {
         let wanted = self.requested_records().max(next);
         if records < wanted {
             return Err(StepError::Retriable(format!(
-                "the copies that can be read have {records} records, and the item had {wanted} when the replay was requested"
+                "the copies that can be read have {records} records, and the item had {wanted} \
+                 when the replay was requested"
             )));
         }
         *replayed = records;

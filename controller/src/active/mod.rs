@@ -164,7 +164,8 @@ impl Active {
                 file = difference.file,
                 recorded = difference.recorded,
                 controller_epoch = %epoch,
-                "this controller's configuration differs from the active controller's, which applies until this one becomes active"
+                "this controller's configuration differs from the active controller's, which \
+                 applies until this one becomes active"
             );
         }
     }

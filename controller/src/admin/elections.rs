@@ -192,7 +192,8 @@ fn loss(start: Option<i64>, known: Option<&PartitionReport>, ms_ago: Option<u64>
             "the loss is unknown: the new leader has not reported its start offset yet".to_owned()
         }
         (Some(start), Some(0), _, Some(ms_ago)) => format!(
-            "the new leader begins at offset {start} and has all that was known {} ago; whatever was written after that is lost, and the amount is unknown",
+            "the new leader begins at offset {start} and has all that was known {} ago; whatever \
+             was written after that is lost, and the amount is unknown",
             age(ms_ago)
         ),
         (Some(start), Some(records), Some(acknowledged), Some(ms_ago)) => format!(
@@ -201,7 +202,8 @@ fn loss(start: Option<i64>, known: Option<&PartitionReport>, ms_ago: Option<u64>
             age(ms_ago)
         ),
         (Some(start), ..) => format!(
-            "the new leader begins at offset {start}; the loss is unknown, because there is no report from the previous leader"
+            "the new leader begins at offset {start}; the loss is unknown, because there is no \
+             report from the previous leader"
         ),
     };
     Loss {

@@ -327,7 +327,8 @@ mod tests {
         }
         assert!(
             written == page,
-            "the tables of docs/admin-api.md are not what is served any more; KUORUM_UPDATE=1 cargo test -p kuorum-controller the_page"
+            "the tables of docs/admin-api.md are not what is served any more; KUORUM_UPDATE=1 \
+             cargo test -p kuorum-controller the_page"
         );
     }
 }

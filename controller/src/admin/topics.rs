@@ -214,9 +214,11 @@ pub(super) async fn add_partitions(
         return Ok(Json(report));
     }
     if request.confirm.as_deref() != Some(name.as_str()) {
-        return Err(ApiError::new(ProblemCode::ConfirmationRequired,
+        return Err(ApiError::new(
+            ProblemCode::ConfirmationRequired,
             format!(
-                "{:.0} % of all keys will go to another partition than before and lose their order with earlier records: repeat the topic's name in confirm",
+                "{:.0} % of all keys will go to another partition than before and lose their order \
+                 with earlier records: repeat the topic's name in confirm",
                 report.keys_moved * 100.0
             ),
         )

@@ -177,7 +177,8 @@ impl BrokerClient {
             .await;
         changed.unwrap_or_else(|| {
             let message = format!(
-                "broker {} coordinates the {} but did not respond: it may have been carried out, so check before you retry",
+                "broker {} coordinates the {} but did not respond: it may have been carried out, \
+                 so check before you retry",
                 coordinator.id,
                 T::KIND
             );

@@ -230,8 +230,8 @@ impl BrokerClient {
             Some(holder) if holder.includes_partition => Err(RpcError::new(
                 ErrorCode::InvalidTxnState,
                 format!(
-                    "nothing was changed: this is part of the transaction of {:?}, which must end in all of its partitions. `kuorum transactions \
-                     abort {}` aborts it",
+                    "nothing was changed: this is part of the transaction of {:?}, which must end \
+                     in all of its partitions. `kuorum transactions abort {}` aborts it",
                     holder.id,
                     quoted(&holder.id)
                 ),

@@ -94,7 +94,8 @@ impl Kind {
             return Err(io::Error::new(
                 io::ErrorKind::Unsupported,
                 format!(
-                    "the file {:?} has format {version}, this program knows formats up to {}: start the newer program again",
+                    "the file {:?} has format {version}, this program knows formats up to {}: \
+                     start the newer program again",
                     self.name, self.version
                 ),
             ));

@@ -205,7 +205,8 @@ impl<D: Dir> LogStore<D> {
         if let Some(corruption) = &recovery.corruption {
             let (at, reason) = (corruption.at, &corruption.reason);
             let damage = format!(
-                "the metadata log is damaged at {at} ({reason}): the removed part is kept in files named .damaged. {CANNOT_REJOIN}"
+                "the metadata log is damaged at {at} ({reason}): the removed part is kept in files \
+                 named .damaged. {CANNOT_REJOIN}"
             );
             // Persist the error, because the truncated log would look valid on the next start.
             DAMAGE.write_json(&dir, &damage)?;
@@ -217,7 +218,8 @@ impl<D: Dir> LogStore<D> {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 format!(
-                    "the metadata log ends at {end}, though it was durable up to {marked}: entries that were acknowledged are gone. {CANNOT_REJOIN}"
+                    "the metadata log ends at {end}, though it was durable up to {marked}: entries \
+                     that were acknowledged are gone. {CANNOT_REJOIN}"
                 ),
             ));
         }

@@ -45,7 +45,8 @@ fn check_request(quorum: &Quorum, headers: &HeaderMap) -> Result<(), RpcError> {
         return Err(RpcError::new(
             ErrorCode::InconsistentClusterId,
             format!(
-                "this controller belongs to cluster {}, not to {cluster}: controller.quorum.voters or a data directory of the sender belongs to another cluster",
+                "this controller belongs to cluster {}, not to {cluster}: controller.quorum.voters \
+                 or a data directory of the sender belongs to another cluster",
                 me.cluster_id
             ),
         ));
@@ -107,7 +108,8 @@ fn check_directories(quorum: &Quorum, headers: &HeaderMap) -> Result<(), RpcErro
         return Err(RpcError::new(
             ErrorCode::InvalidRequest,
             format!(
-                "the quorum knows controller {} with directory {meant}, this one has {}: it was reformatted and may not vote under its old id",
+                "the quorum knows controller {} with directory {meant}, this one has {}: it was \
+                 reformatted and may not vote under its old id",
                 me.controller_id, me.directory_id
             ),
         ));
@@ -127,7 +129,8 @@ fn check_directories(quorum: &Quorum, headers: &HeaderMap) -> Result<(), RpcErro
         return Err(RpcError::new(
             ErrorCode::InvalidRequest,
             format!(
-                "{from} is not a member of the quorum with directory {directory}: it was reformatted and may not vote under its old id"
+                "{from} is not a member of the quorum with directory {directory}: it was \
+                 reformatted and may not vote under its old id"
             ),
         ));
     }

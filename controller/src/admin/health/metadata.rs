@@ -26,8 +26,8 @@ pub(super) fn metadata_reasons(image: &MetadataImage) -> Vec<HealthReason> {
         "FENCED_BROKERS",
         fenced.map(|broker| format!("broker-{}", broker.id)),
         "a broker is stopped, cut off, or not caught up yet",
-        "start it again, or restore its network; its log says why it is not admitted. If it is gone for good, move its replicas to other brokers, \
-         then `kuorum brokers unregister`",
+        "start it again, or restore its network; its log says why it is not admitted. If it is \
+         gone for good, move its replicas to other brokers, then `kuorum brokers unregister`",
     ));
     reasons.push(reason(
         "OFFLINE_LOG_DIRECTORIES",
@@ -80,8 +80,8 @@ fn cure<'a>(image: &MetadataImage, partitions: impl Iterator<Item = &'a Partitio
             format!("start the brokers that are down ({down}) and wait until they have caught up")
         }
         (false, false) => format!(
-            "start the brokers that are down ({down}), and wait until they and those that are out of sync ({behind}) have \
-             caught up"
+            "start the brokers that are down ({down}), and wait until they and those that are out \
+             of sync ({behind}) have caught up"
         ),
         (true, _) => format!(
             "wait until the brokers that are out of sync ({behind}) have caught up; if they do not, their logs say why"
@@ -212,8 +212,8 @@ impl LeaderlessState {
                     false => "restarted without some acknowledged records",
                 };
                 format!(
-                    "no replica is known to have all records: every replica that had them {lost}, the last of them on broker \
-                     [{}]; {policy}",
+                    "no replica is known to have all records: every replica that had them {lost}, \
+                     the last of them on broker [{}]; {policy}",
                     list(&self.last_known)
                 )
             }
@@ -239,8 +239,8 @@ impl LeaderlessState {
                     false => "it lacks what was acknowledged while it was out of sync",
                 };
                 format!(
-                    "To have broker {candidate} lead at once and accept the loss ({risk}): kuorum elect-leaders --type unclean \
-                     --topic {topic} --partition {index}"
+                    "To have broker {candidate} lead at once and accept the loss ({risk}): kuorum \
+                     elect-leaders --type unclean --topic {topic} --partition {index}"
                 )
             }
         };
@@ -297,11 +297,12 @@ fn under_min_isr(image: &MetadataImage) -> [HealthReason; 2] {
         reason(
             "UNDER_MIN_ISR_PARTITIONS",
             found(true),
-            "unclean.leader.election.enable=true keeps a leader, but fewer replicas are in sync than min.insync.replicas: \
-             acks=all is refused all the same (NOT_ENOUGH_REPLICAS) and nothing new becomes readable",
+            "unclean.leader.election.enable=true keeps a leader, but fewer replicas are in sync \
+             than min.insync.replicas: acks=all is refused all the same (NOT_ENOUGH_REPLICAS) and \
+             nothing new becomes readable",
             format!(
-                "{}; to take writes from fewer replicas lower min.insync.replicas of the topic as well, at the price that \
-                 one more failure loses them",
+                "{}; to take writes from fewer replicas lower min.insync.replicas of the topic as \
+                 well, at the price that one more failure loses them",
                 start(true)
             ),
         ),

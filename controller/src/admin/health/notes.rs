@@ -36,8 +36,9 @@ pub(super) fn older_features(image: &MetadataImage) -> Option<HealthNote> {
             .map(|feature| format!("{} is {}", feature.name, image.feature(feature.name)))
             .collect(),
         meaning: format!(
-            "the cluster uses the feature levels of an earlier version. When all controllers and brokers run this version, \
-             and you will not roll back, raise the levels: kuorum features upgrade {}",
+            "the cluster uses the feature levels of an earlier version. When all controllers and \
+             brokers run this version, and you will not roll back, raise the levels: kuorum \
+             features upgrade {}",
             wanted.join(" ")
         ),
     })
@@ -59,8 +60,9 @@ fn nearly_full(image: &MetadataImage) -> Option<HealthNote> {
         count: full.len(),
         sample: full.iter().take(SAMPLE).cloned().collect(),
         meaning: format!(
-            "{} broker(s) hold 80 % or more of their replica limit, which is half of their open file limit; topics that do not fit are refused. Raise the open file limit (ulimit -Hn) and restart \
-             them, or add brokers",
+            "{} broker(s) hold 80 % or more of their replica limit, which is half of their open \
+             file limit; topics that do not fit are refused. Raise the open file limit (ulimit \
+             -Hn) and restart them, or add brokers",
             full.len()
         ),
     })
@@ -86,8 +88,8 @@ fn relaxed_durability(image: &MetadataImage) -> Option<HealthNote> {
             .map(|topic| format!("{} ({} partition(s))", topic.name, topic.partitions.len()))
             .collect(),
         meaning: format!(
-            "{} topic(s) with {partitions} partition(s) in all have {ACKS_DURABILITY}={PAGE_CACHE}: an acknowledged record \
-             survives {survives}",
+            "{} topic(s) with {partitions} partition(s) in all have \
+             {ACKS_DURABILITY}={PAGE_CACHE}: an acknowledged record survives {survives}",
             relaxed.len()
         ),
     })

@@ -5,7 +5,8 @@ use kuorum_admin_api::HealthReason;
 /// Returns the message explaining that the quorum has not been bootstrapped yet.
 pub(in crate::admin) fn not_bootstrapped(voters: usize) -> String {
     format!(
-        "this controller belongs to no quorum yet: a new cluster is bootstrapped when all {voters} controllers are up and reach each other, not by a majority"
+        "this controller belongs to no quorum yet: a new cluster is bootstrapped when all {voters} \
+         controllers are up and reach each other, not by a majority"
     )
 }
 

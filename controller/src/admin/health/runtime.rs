@@ -28,7 +28,8 @@ pub(super) fn damaged_logs(
         "DAMAGED_LOGS",
         locations,
         "the leader's log is corrupt: reads at that offset fail with CORRUPT_MESSAGE",
-        "if another replica is in sync, stop that broker, move the partition's directory away and start it again: it fetches the whole partition again",
+        "if another replica is in sync, stop that broker, move the partition's directory away and \
+         start it again: it fetches the whole partition again",
     );
     (found.count > 0).then_some(found)
 }
@@ -50,9 +51,10 @@ pub(super) fn wrong_unit_timestamps(
             .map(|(topic, unit)| format!("{topic} ({unit})"))
             .collect(),
         meaning: format!(
-            "producers of {} topic(s) send timestamps that are decades off, as if they counted in another unit: \
-             retention.ms deletes such records at once, or never. Have them send milliseconds since 1970 or no timestamp, \
-             or set message.timestamp.type=LogAppendTime on the topic",
+            "producers of {} topic(s) send timestamps that are decades off, as if they counted in \
+             another unit: retention.ms deletes such records at once, or never. Have them send \
+             milliseconds since 1970 or no timestamp, or set message.timestamp.type=LogAppendTime \
+             on the topic",
             topics.len()
         ),
     })
@@ -87,7 +89,8 @@ pub(super) fn hanging_transactions(hanging: &[HangingTransaction]) -> Option<Hea
         let (topic, partition, start) = (&open.topic, open.partition, open.start_offset);
         let (producer, minutes) = (open.producer_id, open.idle_ms / 60_000);
         format!(
-            "{topic}-{partition} from offset {start} on: producer {producer} has written nothing for {minutes} min ({})",
+            "{topic}-{partition} from offset {start} on: producer {producer} has written nothing \
+             for {minutes} min ({})",
             open.cause
         )
     });
@@ -100,7 +103,8 @@ pub(super) fn hanging_transactions(hanging: &[HangingTransaction]) -> Option<Hea
     let found = reason(
         "HANGING_TRANSACTIONS",
         found,
-        "a transaction is open in a partition, and its coordinator does not end it: read_committed consumers are blocked",
+        "a transaction is open in a partition, and its coordinator does not end it: read_committed \
+         consumers are blocked",
         format!("abort it in that partition: `{cures}`{more}"),
     );
     (found.count > 0).then_some(found)
@@ -118,7 +122,9 @@ pub(super) fn stuck_groups_note(stuck: Merged<Group>) -> Option<HealthNote> {
         count: stuck.len(),
         sample: stuck.iter().take(SAMPLE).cloned().collect(),
         meaning: format!(
-            "{} consumer group(s) have members but make no progress. `kuorum groups describe GROUP` shows the assignment, and `kuorum events --group GROUP` the causes of rebalances; also check the consumers' logs",
+            "{} consumer group(s) have members but make no progress. `kuorum groups describe \
+             GROUP` shows the assignment, and `kuorum events --group GROUP` the causes of \
+             rebalances; also check the consumers' logs",
             stuck.len()
         ),
     })
