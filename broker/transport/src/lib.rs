@@ -10,6 +10,8 @@ pub mod descriptors;
 pub mod framed;
 #[cfg(feature = "http")]
 pub mod http;
+#[cfg(feature = "http")]
+pub mod jwks;
 mod log_limiter;
 #[cfg(feature = "logging")]
 pub mod logging;

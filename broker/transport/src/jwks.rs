@@ -1,0 +1,213 @@
+//! Loads the public keys of token issuers, and keeps them current.
+//!
+//! Invariant: a failed load leaves the previous keys in use.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use hyper::Uri;
+use hyper::header::{ACCEPT, HOST};
+use hyper::http::uri::Scheme;
+use kuorum_security::jwt::{KeySet, MAX_JWKS_LEN, RefreshPolicy};
+use kuorum_security::{JwksSource, OAuthOptions, TlsOptions};
+use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
+
+use crate::Clock;
+use crate::http::client::{BoxError, Client, read_body};
+use crate::tls::Connector;
+
+/// Shorter than the policy's minimum interval, so that logins which waited for one load do not
+/// each start another.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often the policy is asked whether a periodic load is due.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The key sets of the issuers that a node trusts. Clones share them.
+#[derive(Clone, Debug)]
+pub struct KeySets {
+    issuers: Arc<HashMap<JwksSource, Issuer>>,
+    clock: Clock,
+}
+
+#[derive(Debug)]
+struct Issuer {
+    keys: Mutex<Option<Arc<KeySet>>>,
+    /// Held during a load, so that concurrent logins wait for its result.
+    policy: tokio::sync::Mutex<RefreshPolicy>,
+}
+
+impl KeySets {
+    /// Loads nothing until [`Self::run`] or [`Self::refresh`] is called.
+    pub fn new<'a>(options: impl IntoIterator<Item = &'a OAuthOptions>, clock: Clock) -> Self {
+        let issuers = options.into_iter().map(|options| {
+            let issuer = Issuer {
+                keys: Mutex::default(),
+                policy: RefreshPolicy::new(options.refresh_ms).into(),
+            };
+            (options.jwks.clone(), issuer)
+        });
+        let issuers = Arc::new(issuers.collect());
+        Self { issuers, clock }
+    }
+
+    /// Returns the last key set that was loaded from `source`.
+    pub fn get(&self, source: &JwksSource) -> Option<Arc<KeySet>> {
+        let keys = self.issuers.get(source)?.keys.lock();
+        keys.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Reloads `source` because a token names an unknown key, unless it was loaded moments ago.
+    pub async fn refresh(&self, source: &JwksSource) {
+        self.load_if_due(source, true).await;
+    }
+
+    /// Loads every key set now, and again whenever it is due, until `stop` is cancelled.
+    pub async fn run(self, stop: CancellationToken) {
+        let all: Vec<_> = self
+            .issuers
+            .keys()
+            .map(|it| self.keep_current(it))
+            .collect();
+        stop.run_until_cancelled(join_all(all)).await;
+        stop.cancelled().await;
+    }
+
+    async fn keep_current(&self, source: &JwksSource) {
+        loop {
+            self.load_if_due(source, false).await;
+            self.clock.sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn load_if_due(&self, source: &JwksSource, unknown_key: bool) {
+        let Some(issuer) = self.issuers.get(source) else {
+            return;
+        };
+        let mut policy = issuer.policy.lock().await;
+        if !policy.try_start(unknown_key, self.clock.now().wall.0) {
+            return;
+        }
+        let loaded = tokio::time::timeout(LOAD_TIMEOUT, load(source)).await;
+        match loaded.unwrap_or_else(|_| Err(format!("timed out after {LOAD_TIMEOUT:?}").into())) {
+            Ok(keys) => {
+                *issuer.keys.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(keys));
+                policy.succeeded(self.clock.now().wall.0);
+            }
+            Err(error) => tracing::warn!(
+                ?source,
+                "cannot load the keys from sasl.oauthbearer.jwks.endpoint.url: {error}"
+            ),
+        }
+    }
+}
+
+async fn load(source: &JwksSource) -> Result<KeySet, BoxError> {
+    let document = match source.clone() {
+        JwksSource::File(path) => spawn_blocking(move || read_file(&path)).await??.into(),
+        JwksSource::Url(url) => download(url.parse()?).await?,
+    };
+    Ok(KeySet::parse(&document)?)
+}
+
+/// Reads one byte beyond the limit, so that the parser reports a file that is too large.
+fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    let mut document = Vec::new();
+    let mut file = File::open(path)?.take(MAX_JWKS_LEN as u64 + 1);
+    file.read_to_end(&mut document)?;
+    Ok(document)
+}
+
+/// Verifies the server against the system's trust store. Redirects are not followed, because one
+/// could lead from https to http.
+async fn download(url: Uri) -> Result<bytes::Bytes, BoxError> {
+    let authority = url.authority().ok_or("the URL has no host")?;
+    let (tls, default_port) = if url.scheme() == Some(&Scheme::HTTP) {
+        (None, 80)
+    } else {
+        let connector = spawn_blocking(|| Connector::new(&TlsOptions::default())).await??;
+        (Some(connector), 443)
+    };
+    let port = authority.port_u16().unwrap_or(default_port);
+    let address = format!("{}:{port}", authority.host());
+    let path = url.path_and_query().map_or("/", |path| path.as_str());
+    let request = Client::new(LOAD_TIMEOUT, tls).get(&address, path);
+    let request = request.header(HOST, authority.as_str());
+    let response = request.header(ACCEPT, "application/json").send().await?;
+    if !response.status().is_success() {
+        return Err(format!("the server responded with {}", response.status()).into());
+    }
+    Ok(read_body(response.into_body(), MAX_JWKS_LEN).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::Router;
+    use axum::response::Redirect;
+    use axum::routing::get;
+
+    use super::*;
+    use crate::tcp;
+
+    const DOCUMENT: &str = r#"{"keys":[{"kty":"OKP","crv":"Ed25519","x":"AAAA"}]}"#;
+
+    #[tokio::test]
+    async fn a_failed_load_keeps_the_previous_keys() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let options = OAuthOptions {
+            jwks: JwksSource::File(file.path().to_owned()),
+            issuer: String::new(),
+            audiences: Vec::new(),
+            subject_claim: String::new(),
+            clock_skew_ms: 0,
+            refresh_ms: 3_600_000,
+        };
+        let (sets, source) = (KeySets::new([&options], Clock::seeded(1)), &options.jwks);
+        let mut previous = None;
+        // The file, whether the policy's minimum interval has passed, and whether the keys change.
+        for (document, is_due, changes) in [
+            ("<html>", true, false),
+            (DOCUMENT, false, false),
+            (DOCUMENT, true, true),
+            (r#"{"keys":[]}"#, true, false),
+            (DOCUMENT, true, true),
+        ] {
+            std::fs::write(&file, document).unwrap();
+            if is_due {
+                *sets.issuers[source].policy.lock().await = RefreshPolicy::new(options.refresh_ms);
+            }
+            sets.refresh(source).await;
+            let keys = sets.get(source);
+            let changed = keys.as_ref().map(Arc::as_ptr) != previous.as_ref().map(Arc::as_ptr);
+            assert_eq!(changed, changes, "{document} {is_due}");
+            previous = keys;
+        }
+    }
+
+    #[tokio::test]
+    async fn downloads_are_bounded_and_follow_no_redirects() {
+        let router = Router::new()
+            .route("/keys", get(async || DOCUMENT))
+            .route("/moved", get(async || Redirect::to("/keys")))
+            .route("/large", get(async || " ".repeat(MAX_JWKS_LEN) + DOCUMENT));
+        let listener = tcp::listen("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (clock, shutdown) = (Clock::seeded(1), CancellationToken::new());
+        tokio::spawn(crate::http::serve(listener, 8, router, clock, shutdown));
+        for (path, expected) in [
+            ("keys?v=1", "Ok"),
+            ("moved", "303"),
+            ("large", "longer than"),
+        ] {
+            let loaded = load(&JwksSource::Url(format!("http://{address}/{path}"))).await;
+            let loaded = format!("{:?}", loaded.map_err(|error| error.to_string()));
+            assert!(loaded.contains(expected), "{path}: {loaded}");
+        }
+    }
+}
