@@ -144,13 +144,13 @@ mod jump {
     use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
     use std::time::Duration;
 
-    const LOOK_EVERY_MS: u64 = 100;
+    const POLL_INTERVAL_MS: u64 = 100;
 
     #[derive(Debug)]
     pub(super) struct Jump {
         file: Option<PathBuf>,
         millis: AtomicI64,
-        next_look: AtomicU64,
+        next_poll: AtomicU64,
     }
 
     impl Default for Jump {
@@ -159,7 +159,7 @@ mod jump {
             Self {
                 file: home.map(|home| PathBuf::from(home).join("clock-offset-ms")),
                 millis: AtomicI64::new(0),
-                next_look: AtomicU64::new(0),
+                next_poll: AtomicU64::new(0),
             }
         }
     }
@@ -168,9 +168,10 @@ mod jump {
         pub(super) fn millis(&self, elapsed: Duration) -> i64 {
             let now = elapsed.as_millis() as u64;
             if let Some(file) = &self.file
-                && now >= self.next_look.load(Ordering::Relaxed)
+                && now >= self.next_poll.load(Ordering::Relaxed)
             {
-                self.next_look.store(now + LOOK_EVERY_MS, Ordering::Relaxed);
+                self.next_poll
+                    .store(now + POLL_INTERVAL_MS, Ordering::Relaxed);
                 let text = std::fs::read_to_string(file).unwrap_or_default();
                 self.millis
                     .store(text.trim().parse().unwrap_or(0), Ordering::Relaxed);

@@ -68,7 +68,7 @@ impl AuthenticationError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CallError {
     /// The call timed out. The request may have been processed.
-    #[error("no answer in time")]
+    #[error("the request timed out")]
     TimedOut,
     /// The connection closed. The request may have been processed.
     #[error("the connection is closed: {0}")]

@@ -6,7 +6,7 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// A limit below this allows few replicas, and causes a warning.
-const FEW: u64 = 16_384;
+const LOW_LIMIT: u64 = 16_384;
 
 /// Raises the soft limit on open files to the hard limit, and warns if that is low.
 pub fn raise() {
@@ -19,11 +19,11 @@ pub fn raise() {
         tracing::warn!(%error, "the limit on open files could not be raised");
     }
     let limit = limit();
-    if limit < FEW {
+    if limit < LOW_LIMIT {
         tracing::warn!(
             limit,
-            "few files may be open at once: a broker carries half as many replicas, and half as many connections. Raise the \
-             hard limit (ulimit -Hn)"
+            "the open file limit is low, and replicas and connections are each limited to half of \
+             it; raise the hard limit (ulimit -Hn)"
         );
     }
 }

@@ -28,9 +28,9 @@ impl Process {
         // The second field is the program name in parentheses, which may contain any character.
         let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
         let fields: Vec<&str> = after_name.split_whitespace().collect();
-        let number = |place: usize| {
+        let number = |index: usize| {
             fields
-                .get(place)
+                .get(index)
                 .and_then(|field| field.parse::<i64>().ok())
                 .unwrap_or(0)
         };
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_knows_this_process() {
+    fn the_values_are_plausible() {
         let process = Process::look();
         assert!(process.resident_bytes > 1024 * 1024, "{process:?}");
         assert!(

@@ -68,11 +68,11 @@ impl Drop for Essential {
     fn drop(&mut self) {
         let what = self.what;
         let ended = if std::thread::panicking() {
-            format!("the {what} has panicked; the lines above say where")
+            format!("the {what} has panicked; see the log for the location")
         } else if self.is_done || self.supervisor.inner.going_down.is_cancelled() {
             return;
         } else {
-            format!("the {what} has ended, and nothing goes on without it")
+            format!("the {what} has ended unexpectedly, so the process must stop")
         };
         self.supervisor.end(Ended::for_good(ended));
     }
@@ -254,14 +254,14 @@ mod tests {
     use super::*;
 
     /// Waits for all tasks to end and returns the first report, if any.
-    async fn said(supervisor: &Supervisor) -> Option<String> {
+    async fn first_report(supervisor: &Supervisor) -> Option<String> {
         supervisor.all_ended().await;
         let first = supervisor.inner.report.borrow().clone();
         first.map(|ended| ended.what)
     }
 
     #[tokio::test]
-    async fn who_ends_too_soon_is_named() {
+    async fn a_task_that_ends_early_is_reported_by_name() {
         let supervisor = Supervisor::new();
         supervisor.spawn("ticker", ready(()));
         let ended = supervisor.reported().await;
@@ -274,24 +274,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_errand_may_end_and_not_panic() {
+    async fn a_finite_task_may_end_but_not_panic() {
         let supervisor = Supervisor::new();
         supervisor.spawn_errand("founder", ready(()));
-        assert_eq!(said(&supervisor).await, None);
+        assert_eq!(first_report(&supervisor).await, None);
 
         let supervisor = Supervisor::new();
         supervisor.spawn_errand("founder", async { panic!("on purpose") });
-        let said = said(&supervisor).await.expect("it is named");
-        assert!(said.contains("the founder has panicked"), "{said}");
+        let report = first_report(&supervisor).await.expect("it is named");
+        assert!(report.contains("the founder has panicked"), "{report}");
     }
 
     #[tokio::test]
-    async fn what_ends_while_the_process_goes_down_is_in_order() {
+    async fn tasks_may_end_during_shutdown() {
         let supervisor = Supervisor::new();
         let going_down = supervisor.going_down();
         supervisor.spawn("ticker", async move { going_down.cancelled().await });
         supervisor.go_down();
-        assert_eq!(said(&supervisor).await, None);
+        assert_eq!(first_report(&supervisor).await, None);
     }
 
     #[tokio::test]
@@ -304,14 +304,14 @@ mod tests {
                 false => drop(essential),
             });
             thread.join().expect("it does not panic");
-            let said = said(&supervisor).await;
-            assert_eq!(said.is_some(), expected.is_some(), "{said:?}");
-            assert!(said.is_none_or(|said| said.contains(expected.unwrap_or_default())));
+            let report = first_report(&supervisor).await;
+            assert_eq!(report.is_some(), expected.is_some(), "{report:?}");
+            assert!(report.is_none_or(|report| report.contains(expected.unwrap_or_default())));
         }
     }
 
     #[tokio::test]
-    async fn a_test_can_make_one_panic() {
+    async fn a_test_can_make_a_task_panic() {
         let supervisor = Supervisor::dooming(Some("ticker".to_owned()));
         supervisor.spawn("prober", pending());
         supervisor.spawn("ticker", pending());

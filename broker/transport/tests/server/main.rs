@@ -1,26 +1,40 @@
-//! Stories of connections: the order of answers, what overlaps, what is refused, and how a server
-//! leaves.
+//! Tests of the server and its clients: response order, overlap, rejected input and shutdown.
+
+#![allow(clippy::unwrap_used, reason = "the helpers of tests may panic")]
+
+#[cfg(feature = "http")]
+mod http;
+mod limits;
+mod sasl;
+mod stores;
+mod tls;
 
 use std::collections::HashMap;
 use std::future::Future;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::BorrowedFd;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kuorum_transport::tcp::{self, TcpStream};
+use kuorum_transport::tcp;
 use kuorum_transport::{
-    CallError, Connection, Instant, Outcome, Peer, Response, Server, ServerConfig, Service,
+    Accepting, CallError, Connection, FilePart, Instant, Outcome, Peer, Response, Server,
+    ServerConfig, Service, SessionLimits,
 };
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::oneshot;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// How long a client may be silent that has said it would hurry.
-const HURRY: Duration = Duration::from_millis(30);
+/// The idle timeout after a request with the verb `h`.
+const SHORT_IDLE: Duration = Duration::from_millis(30);
 
-/// A service whose requests say what is to become of them: `[verb, id, …]` after four bytes nobody
-/// reads.
+/// The delay of the response to a request with the verb `x`.
+const CLOSE_DELAY: Duration = Duration::from_millis(100);
+
+/// A service that does what each request's last bytes, an id and a verb, select.
 #[derive(Clone, Default)]
 struct Scripted {
     state: Arc<Mutex<State>>,
@@ -29,14 +43,17 @@ struct Scripted {
 #[derive(Default)]
 struct State {
     begun: Vec<u8>,
-    parked: HashMap<u8, oneshot::Sender<()>>,
+    pending: HashMap<u8, oneshot::Sender<()>>,
     ended: usize,
+    peers: Vec<Peer>,
+    limits: SessionLimits,
+    throttle: Option<Duration>,
 }
 
 impl Scripted {
     fn release(&self, id: u8) {
-        let parked = self.state.lock().expect("state").parked.remove(&id);
-        parked.expect("parked").send(()).expect("still waiting");
+        let pending = self.state.lock().expect("state").pending.remove(&id);
+        pending.expect("pending").send(()).expect("still waiting");
     }
 
     fn begun(&self) -> Vec<u8> {
@@ -49,15 +66,15 @@ impl Scripted {
         }
     }
 
-    fn park(&self, id: u8) -> oneshot::Receiver<()> {
+    fn defer(&self, id: u8) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock().expect("state");
-        state.parked.insert(id, sender);
+        state.pending.insert(id, sender);
         receiver
     }
 }
 
-fn answer(id: u8) -> Outcome {
+fn reply(id: u8) -> Outcome {
     Outcome::Reply(Response {
         files: Vec::new(),
         parts: vec![
@@ -67,40 +84,86 @@ fn answer(id: u8) -> Outcome {
     })
 }
 
+/// Stands in for a file range, and returns fewer bytes than requested.
+#[derive(Debug)]
+struct Range(Vec<u8>);
+
+impl FilePart for Range {
+    fn size(&self) -> usize {
+        self.0.len()
+    }
+
+    fn send(&self, to: BorrowedFd<'_>, sent: usize) -> io::Result<usize> {
+        Ok(rustix::io::write(to, &self.0[sent..])?)
+    }
+
+    fn read(&self, into: &mut [u8], sent: usize) -> io::Result<usize> {
+        io::Read::read(&mut &self.0[sent..self.0.len().min(sent + 50_000)], into)
+    }
+}
+
+fn file_bytes() -> Vec<u8> {
+    (0..200_000).map(|index| (index % 251) as u8).collect()
+}
+
 impl Service for Scripted {
     /// The last verb.
     type Session = u8;
 
-    fn connected(&self, _peer: &Peer) -> u8 {
+    fn connected(&self, peer: &Peer) -> u8 {
+        self.state.lock().expect("state").peers.push(peer.clone());
         0
     }
 
+    fn throttle_connection(&self, _address: IpAddr) -> Option<Duration> {
+        self.state.lock().expect("state").throttle
+    }
+
+    fn limits(&self, _last: &u8) -> SessionLimits {
+        self.state.lock().expect("state").limits
+    }
+
     async fn handle(&self, last: &mut u8, frame: Bytes) -> Outcome {
-        // api key, version, correlation id; then the script.
+        if frame.len() < 8 {
+            return reply(frame.len() as u8);
+        }
+        // The verb follows the API key, version and correlation id.
         let (verb, id) = (frame[8], frame[7]);
         *last = verb;
         self.state.lock().expect("state").begun.push(id);
         match verb {
-            b'r' | b'h' => answer(id),
+            b'r' | b'h' => reply(id),
             b'p' => {
-                let released = self.park(id);
+                let released = self.defer(id);
                 Outcome::Later(Box::pin(async move {
                     let _ = released.await;
-                    answer(id)
+                    reply(id)
                 }))
             }
             b'w' => {
-                let released = self.park(id);
+                let released = self.defer(id);
                 let _ = released.await;
-                answer(id)
+                reply(id)
             }
             b's' => Outcome::Silent,
+            b'f' => Outcome::Reply(Response {
+                parts: vec![Bytes::from_static(b"before")],
+                files: vec![(
+                    Box::new(Range(file_bytes())),
+                    vec![Bytes::from_static(b"after")],
+                )],
+            }),
+            b'x' => Outcome::ReplyAndClose {
+                response: Bytes::from(vec![0, 0, 0, 5, 0, 0, 0, id, id]).into(),
+                delay: CLOSE_DELAY,
+                reason: "the login failed".to_owned(),
+            },
             _ => Outcome::Close("the script says so".to_owned()),
         }
     }
 
     fn idle_timeout(&self, last: &u8) -> Option<Duration> {
-        (*last == b'h').then_some(HURRY)
+        (*last == b'h').then_some(SHORT_IDLE)
     }
 
     fn disconnected(&self, _last: u8) {
@@ -108,14 +171,14 @@ impl Service for Scripted {
     }
 }
 
-struct World {
+struct TestServer {
     service: Scripted,
     address: String,
     shutdown: CancellationToken,
     task: JoinHandle<()>,
 }
 
-async fn world(adjust: impl FnOnce(&mut ServerConfig)) -> World {
+async fn start(adjust: impl FnOnce(&mut ServerConfig)) -> TestServer {
     let service = Scripted::default();
     let socket = tcp::listen("127.0.0.1:0").await.expect("a free port");
     let mut config = ServerConfig::new("CLIENT");
@@ -124,11 +187,48 @@ async fn world(adjust: impl FnOnce(&mut ServerConfig)) -> World {
     let address = server.local_addr().expect("bound").to_string();
     let shutdown = CancellationToken::new();
     let task = tokio::spawn(server.run(shutdown.clone()));
-    World {
+    TestServer {
         service,
         address,
         shutdown,
         task,
+    }
+}
+
+/// An in-memory listener, for tests that pause the clock.
+struct PipeListener(tokio::sync::Mutex<mpsc::Receiver<DuplexStream>>);
+
+struct Pipes(mpsc::Sender<DuplexStream>);
+
+impl Pipes {
+    fn new() -> (Self, PipeListener) {
+        let (sender, receiver) = mpsc::channel(1);
+        (Self(sender), PipeListener(receiver.into()))
+    }
+
+    fn serve(config: ServerConfig, service: impl Service) -> Self {
+        let (pipes, listener) = Self::new();
+        tokio::spawn(Server::new(listener, config, service).run(CancellationToken::new()));
+        pipes
+    }
+
+    async fn connect(&self) -> DuplexStream {
+        let (client, server) = tokio::io::duplex(4096);
+        self.0.send(server).await.expect("the server runs");
+        client
+    }
+}
+
+impl Accepting for PipeListener {
+    type Stream = DuplexStream;
+
+    async fn accept(&self) -> io::Result<(DuplexStream, SocketAddr)> {
+        let stream = self.0.lock().await.recv().await;
+        Ok((stream.ok_or(io::ErrorKind::BrokenPipe)?, self.local_addr()?))
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        Ok(([127, 0, 0, 1], 0).into())
     }
 }
 
@@ -138,7 +238,7 @@ fn request(verb: u8, id: u8) -> Bytes {
     frame.freeze()
 }
 
-async fn send(stream: &mut TcpStream, requests: &[(u8, u8)]) {
+async fn send(stream: &mut (impl AsyncWrite + Unpin), requests: &[(u8, u8)]) {
     let mut wire = Vec::new();
     for (verb, id) in requests {
         wire.extend_from_slice(&request(*verb, *id));
@@ -146,22 +246,22 @@ async fn send(stream: &mut TcpStream, requests: &[(u8, u8)]) {
     stream.write_all(&wire).await.expect("sent");
 }
 
-/// The ids of the next `count` answers.
-async fn receive(stream: &mut TcpStream, count: usize) -> Vec<u8> {
+/// Returns the ids of the next `count` responses.
+async fn receive(stream: &mut (impl AsyncRead + Unpin), count: usize) -> Vec<u8> {
     let mut ids = Vec::new();
     for _ in 0..count {
         let mut frame = [0; 9];
         within(stream.read_exact(&mut frame))
             .await
-            .expect("an answer");
+            .expect("a response");
         ids.push(frame[8]);
     }
     ids
 }
 
-async fn ends(stream: &mut TcpStream) -> bool {
+async fn is_closed(stream: &mut (impl AsyncRead + Unpin)) -> bool {
     let mut rest = Vec::new();
-    // A reset is an end too.
+    // A reset also counts as closed.
     let _ = within(stream.read_to_end(&mut rest)).await;
     rest.is_empty()
 }
@@ -173,61 +273,66 @@ async fn within<F: Future>(future: F) -> F::Output {
 }
 
 #[tokio::test]
-async fn answers_leave_in_the_order_of_requests() {
-    let world = world(|_| {}).await;
-    let mut stream = tcp::connect(&world.address).await.expect("connected");
+async fn responses_are_sent_in_request_order() {
+    let server = start(|_| {}).await;
+    let mut stream = tcp::connect(&server.address).await.expect("connected");
     send(
         &mut stream,
         &[(b'p', 1), (b'r', 2), (b'p', 3), (b's', 4), (b'r', 5)],
     )
     .await;
-    within(world.service.until(|state| state.begun.len() == 5)).await;
-    assert_eq!(world.service.begun(), [1, 2, 3, 4, 5], "all have begun");
-    world.service.release(3);
-    world.service.release(1);
+    within(server.service.until(|state| state.begun.len() == 5)).await;
+    assert_eq!(server.service.begun(), [1, 2, 3, 4, 5], "all have begun");
+    server.service.release(3);
+    server.service.release(1);
     assert_eq!(receive(&mut stream, 4).await, [1, 2, 3, 5]);
 }
 
 #[tokio::test]
-async fn a_parked_answer_leaves_while_the_next_request_is_handled() {
-    let world = world(|_| {}).await;
-    let mut stream = tcp::connect(&world.address).await.expect("connected");
+async fn a_deferred_response_is_sent_while_the_next_request_is_handled() {
+    let server = start(|_| {}).await;
+    let mut stream = tcp::connect(&server.address).await.expect("connected");
     send(&mut stream, &[(b'p', 1), (b'w', 2), (b'r', 3)]).await;
-    within(world.service.until(|state| state.begun.len() == 2)).await;
-    world.service.release(1);
+    within(server.service.until(|state| state.begun.len() == 2)).await;
+    server.service.release(1);
     assert_eq!(receive(&mut stream, 1).await, [1]);
     assert_eq!(
-        world.service.begun(),
+        server.service.begun(),
         [1, 2],
-        "what waits parks what follows"
+        "a running handler blocks later requests"
     );
-    world.service.release(2);
+    server.service.release(2);
     assert_eq!(receive(&mut stream, 2).await, [2, 3]);
 }
 
 #[tokio::test]
-async fn no_more_than_the_limit_is_parked() {
-    parks_four(world(|config| config.max_pending = 4).await).await;
+async fn pending_responses_are_limited_by_count() {
+    defers_four(start(|config| config.max_pending = 4).await).await;
 }
 
 #[tokio::test]
-async fn no_more_than_the_limit_of_bytes_is_parked() {
+async fn pending_responses_are_limited_by_size() {
     let without_length = request(b'p', 1).len() - 4;
-    parks_four(world(|config| config.max_pending_bytes = 4 * without_length).await).await;
+    defers_four(start(|config| config.max_pending_bytes = 4 * without_length).await).await;
 }
 
-async fn parks_four(world: World) {
-    let mut stream = tcp::connect(&world.address).await.expect("connected");
+async fn defers_four(server: TestServer) {
+    let mut stream = tcp::connect(&server.address).await.expect("connected");
     let requests: Vec<(u8, u8)> = (1..=10).map(|id| (b'p', id)).collect();
     send(&mut stream, &requests).await;
-    within(world.service.until(|state| state.begun.len() == 4)).await;
+    within(server.service.until(|state| state.begun.len() == 4)).await;
     for _ in 0..50 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(world.service.begun(), [1, 2, 3, 4]);
+    assert_eq!(server.service.begun(), [1, 2, 3, 4]);
     for id in 1..=10 {
-        within(world.service.until(|state| state.parked.contains_key(&id))).await;
-        world.service.release(id);
+        within(
+            server
+                .service
+                .until(|state| state.pending.contains_key(&id)),
+        )
+        .await;
+        server.service.release(id);
     }
     assert_eq!(
         receive(&mut stream, 10).await,
@@ -236,52 +341,55 @@ async fn parks_four(world: World) {
 }
 
 #[tokio::test]
-async fn an_offence_closes_after_what_is_owed() {
-    let world = world(|_| {}).await;
-    let mut stream = tcp::connect(&world.address).await.expect("connected");
+async fn a_rejected_request_closes_after_pending_responses() {
+    let server = start(|_| {}).await;
+    let mut stream = tcp::connect(&server.address).await.expect("connected");
     send(&mut stream, &[(b'p', 1), (b'!', 2), (b'r', 3)]).await;
-    within(world.service.until(|state| state.begun.len() == 2)).await;
-    world.service.release(1);
+    within(server.service.until(|state| state.begun.len() == 2)).await;
+    server.service.release(1);
     assert_eq!(receive(&mut stream, 1).await, [1]);
-    assert!(ends(&mut stream).await, "nothing after the offence");
-    assert_eq!(world.service.begun(), [1, 2]);
+    assert!(
+        is_closed(&mut stream).await,
+        "later requests are not handled"
+    );
+    assert_eq!(server.service.begun(), [1, 2]);
 }
 
 #[tokio::test]
 async fn responses_are_sent_after_the_input_has_ended() {
     let endings: [&[u8]; 4] = [b"", &[0, 0], &[0, 0, 0, 9, 1], b"GET / HTTP/1.1\r\n\r\n"];
     for ending in endings {
-        let world = world(|_| {}).await;
-        let mut stream = tcp::connect(&world.address).await.expect("connected");
+        let server = start(|_| {}).await;
+        let mut stream = tcp::connect(&server.address).await.expect("connected");
         send(&mut stream, &[(b'p', 1), (b'r', 2)]).await;
         stream.write_all(ending).await.expect("sent");
         stream.shutdown().await.expect("half-closed");
-        within(world.service.until(|state| state.begun.len() == 2)).await;
+        within(server.service.until(|state| state.begun.len() == 2)).await;
         for _ in 0..50 {
             tokio::task::yield_now().await;
         }
-        world.service.release(1);
+        server.service.release(1);
         assert_eq!(receive(&mut stream, 2).await, [1, 2], "{ending:?}");
-        assert!(ends(&mut stream).await, "{ending:?}");
+        assert!(is_closed(&mut stream).await, "{ending:?}");
     }
 }
 
 #[tokio::test]
 async fn unread_input_after_a_bad_frame_does_not_reset_the_connection() {
-    let world = world(|_| {}).await;
-    let mut stream = tcp::connect(&world.address).await.expect("connected");
+    let server = start(|_| {}).await;
+    let mut stream = tcp::connect(&server.address).await.expect("connected");
     let wire = [&request(b'r', 1)[..], &[0xff; 10_000]].concat();
     stream.write_all(&wire).await.expect("sent");
-    within(world.service.until(|state| state.ended == 1)).await;
+    within(server.service.until(|state| state.ended == 1)).await;
     let mut received = Vec::new();
     let read = within(stream.read_to_end(&mut received)).await;
     assert_eq!(read.expect("an orderly end"), 9);
 }
 
 #[tokio::test]
-async fn hostile_bytes_end_only_their_own_connection() {
-    let world = world(|config| config.max_request_bytes = 1024).await;
-    let mut good = tcp::connect(&world.address).await.expect("connected");
+async fn invalid_frames_close_only_their_own_connection() {
+    let server = start(|config| config.max_request_bytes = 1024).await;
+    let mut good = tcp::connect(&server.address).await.expect("connected");
     let rows: [&[u8]; 7] = [
         &(-1_i32).to_be_bytes(),
         &0_i32.to_be_bytes(),
@@ -292,9 +400,9 @@ async fn hostile_bytes_end_only_their_own_connection() {
         &[0, 0, 0, 3, 1, 2, 3],
     ];
     for row in rows {
-        let mut bad = tcp::connect(&world.address).await.expect("connected");
+        let mut bad = tcp::connect(&server.address).await.expect("connected");
         bad.write_all(row).await.expect("sent");
-        assert!(ends(&mut bad).await, "{row:?}");
+        assert!(is_closed(&mut bad).await, "{row:?}");
     }
     send(&mut good, &[(b'r', 9)]).await;
     assert_eq!(receive(&mut good, 1).await, [9]);
@@ -302,62 +410,62 @@ async fn hostile_bytes_end_only_their_own_connection() {
 
 #[tokio::test]
 async fn connections_beyond_the_limit_wait_their_turn() {
-    let world = world(|config| config.max_connections = 1).await;
-    let mut first = tcp::connect(&world.address).await.expect("connected");
+    let server = start(|config| config.max_connections = 1).await;
+    let mut first = tcp::connect(&server.address).await.expect("connected");
     send(&mut first, &[(b'r', 1)]).await;
     assert_eq!(receive(&mut first, 1).await, [1]);
-    let mut second = tcp::connect(&world.address).await.expect("in the backlog");
+    let mut second = tcp::connect(&server.address).await.expect("in the backlog");
     send(&mut second, &[(b'r', 2)]).await;
     for _ in 0..50 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(world.service.begun(), [1]);
+    assert_eq!(server.service.begun(), [1]);
     drop(first);
     assert_eq!(receive(&mut second, 1).await, [2]);
 }
 
 #[tokio::test]
 async fn an_idle_connection_is_closed() {
-    let world = world(|config| config.max_idle = Duration::from_millis(30)).await;
-    let mut stream = tcp::connect(&world.address).await.expect("connected");
-    assert!(ends(&mut stream).await);
-    within(world.service.until(|state| state.ended == 1)).await;
+    let server = start(|config| config.max_idle = Duration::from_millis(30)).await;
+    let mut stream = tcp::connect(&server.address).await.expect("connected");
+    assert!(is_closed(&mut stream).await);
+    within(server.service.until(|state| state.ended == 1)).await;
 }
 
 #[tokio::test]
-async fn a_client_that_should_hurry_and_is_silent_is_closed() {
-    let world = world(|_| {}).await;
-    let mut stream = tcp::connect(&world.address).await.expect("connected");
+async fn a_session_can_shorten_its_idle_timeout() {
+    let server = start(|_| {}).await;
+    let mut stream = tcp::connect(&server.address).await.expect("connected");
     send(&mut stream, &[(b'h', 1)]).await;
     assert_eq!(receive(&mut stream, 1).await, [1]);
-    assert!(ends(&mut stream).await);
+    assert!(is_closed(&mut stream).await);
 }
 
 #[tokio::test]
-async fn a_shutdown_lets_what_began_finish() {
-    let world = world(|_| {}).await;
-    let mut busy = tcp::connect(&world.address).await.expect("connected");
-    let mut idle = tcp::connect(&world.address).await.expect("connected");
+async fn a_shutdown_lets_requests_finish() {
+    let server = start(|_| {}).await;
+    let mut busy = tcp::connect(&server.address).await.expect("connected");
+    let mut idle = tcp::connect(&server.address).await.expect("connected");
     send(&mut idle, &[(b'r', 7)]).await;
     assert_eq!(receive(&mut idle, 1).await, [7]);
     send(&mut busy, &[(b'p', 1)]).await;
-    within(world.service.until(|state| state.parked.contains_key(&1))).await;
-    world.shutdown.cancel();
-    assert!(ends(&mut idle).await, "nothing is under way there");
-    world.service.release(1);
+    within(server.service.until(|state| state.pending.contains_key(&1))).await;
+    server.shutdown.cancel();
+    assert!(is_closed(&mut idle).await, "it has no request in flight");
+    server.service.release(1);
     assert_eq!(receive(&mut busy, 1).await, [1]);
-    assert!(ends(&mut busy).await);
-    within(world.task).await.expect("the server returns");
+    assert!(is_closed(&mut busy).await);
+    within(server.task).await.expect("the server returns");
 }
 
 #[tokio::test]
 async fn a_shutdown_does_not_wait_for_ever() {
-    let world = world(|config| config.drain = Duration::from_millis(20)).await;
-    let mut stream = tcp::connect(&world.address).await.expect("connected");
+    let server = start(|config| config.drain = Duration::from_millis(20)).await;
+    let mut stream = tcp::connect(&server.address).await.expect("connected");
     send(&mut stream, &[(b'w', 1)]).await;
-    within(world.service.until(|state| state.parked.contains_key(&1))).await;
-    world.shutdown.cancel();
-    within(world.task).await.expect("the server returns");
+    within(server.service.until(|state| state.pending.contains_key(&1))).await;
+    server.shutdown.cancel();
+    within(server.task).await.expect("the server returns");
 }
 
 fn script(verb: u8) -> impl FnOnce(i32) -> Result<Bytes, CallError> {
@@ -366,37 +474,37 @@ fn script(verb: u8) -> impl FnOnce(i32) -> Result<Bytes, CallError> {
 
 #[tokio::test]
 async fn calls_share_a_connection() {
-    let world = world(|_| {}).await;
+    let server = start(|_| {}).await;
     let deadline = Instant::now() + Duration::from_secs(10);
-    let connection = Connection::connect(&world.address, Some("test"), deadline)
+    let connection = Connection::connect(&server.address, Some("test"), deadline)
         .await
         .expect("connected");
-    let parked = tokio::spawn({
+    let pending = tokio::spawn({
         let connection = connection.clone();
         async move { connection.exchange(script(b'p'), deadline).await }
     });
-    within(world.service.until(|state| state.parked.contains_key(&0))).await;
+    within(server.service.until(|state| state.pending.contains_key(&0))).await;
     let second = connection.exchange(script(b'r'), deadline);
-    world.service.release(0);
+    server.service.release(0);
     assert_eq!(
         &within(second).await.expect("answered")[..],
         [0, 0, 0, 1, 1]
     );
-    let first = within(parked).await.expect("joined").expect("answered");
+    let first = within(pending).await.expect("joined").expect("answered");
     assert_eq!(&first[..], [0, 0, 0, 0, 0]);
 }
 
 #[tokio::test]
 async fn a_call_that_gives_up_leaves_the_connection_usable() {
-    let world = world(|_| {}).await;
+    let server = start(|_| {}).await;
     let deadline = Instant::now() + Duration::from_secs(10);
-    let connection = Connection::connect(&world.address, None, deadline)
+    let connection = Connection::connect(&server.address, None, deadline)
         .await
         .expect("connected");
     let soon = Instant::now() + Duration::from_millis(20);
     let late = connection.exchange(script(b'p'), soon).await;
     assert!(matches!(late, Err(CallError::TimedOut)), "{late:?}");
-    world.service.release(0);
+    server.service.release(0);
     let next = connection.exchange(script(b'r'), deadline).await;
     assert_eq!(&next.expect("answered")[..], [0, 0, 0, 1, 1]);
 
@@ -408,7 +516,7 @@ async fn a_call_that_gives_up_leaves_the_connection_usable() {
 }
 
 #[tokio::test]
-async fn nobody_listens() {
+async fn a_refused_connection_is_a_connect_error() {
     let socket = tcp::listen("127.0.0.1:0").await.expect("a free port");
     let address = socket.local_addr().expect("bound").to_string();
     drop(socket);
