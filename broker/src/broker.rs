@@ -204,7 +204,7 @@ impl Broker {
                 Arc::clone(&services),
                 controllers,
                 opened,
-                supervisor.going_down(),
+                supervisor.shutdown_token(),
             ),
             heartbeat_runtime.handle(),
         );
@@ -269,7 +269,7 @@ impl Broker {
 
     /// Shuts down gracefully: hands over leadership, then closes the listeners, then the logs.
     pub async fn stop(self) {
-        self.supervisor.go_down();
+        self.supervisor.start_shutdown();
         // Ignore join errors: task failures have already been reported.
         let _ = self.lifecycle.await;
         self.close_listeners.cancel();
@@ -277,7 +277,7 @@ impl Broker {
             let _ = listener.await;
         }
         self.stop.cancel();
-        self.supervisor.all_ended().await;
+        self.supervisor.join_all().await;
         let Some(services) = Arc::into_inner(self.services) else {
             tracing::warn!("somebody still uses the logs; they will be checked at the next start");
             return;

@@ -104,7 +104,7 @@ impl Controller {
             config.timings(),
             config.recorded_values(),
         );
-        let going_down = supervisor.going_down();
+        let going_down = supervisor.shutdown_token();
         let rebalance = config
             .auto_leader_rebalance_enable
             .then_some(config.leader_imbalance_check_interval);
@@ -164,21 +164,21 @@ impl Controller {
             supervisor.spawn(what, serving);
         }
         // This task ends when the quorum stops, which the quorum reports itself.
-        supervisor.spawn_errand("active controller's loop", active.clone().run());
+        supervisor.spawn_finite("active controller's loop", active.clone().run());
         let member = quorum.clone();
-        supervisor.spawn_errand("quorum bootstrap", async move {
+        supervisor.spawn_finite("quorum bootstrap", async move {
             member.bootstrap(voters).await;
         });
-        supervisor.spawn_until_down(
+        supervisor.spawn_until_shutdown(
             "ticker",
             ticker::run(active.clone(), clock.clone(), rebalance),
         );
-        supervisor.spawn_until_down("broker probe", probe::run(active.clone(), clock.clone()));
-        supervisor.spawn_until_down(
+        supervisor.spawn_until_shutdown("broker probe", probe::run(active.clone(), clock.clone()));
+        supervisor.spawn_until_shutdown(
             "partition report refresh",
             ticker::refresh_reports(active.clone(), quorum.clone(), broker_client, clock),
         );
-        supervisor.spawn_until_down("salvage replays", replays.resume_all());
+        supervisor.spawn_until_shutdown("salvage replays", replays.resume_all());
         Ok(Self {
             quorum,
             active,
@@ -219,9 +219,9 @@ impl Controller {
         // Deactivate first, so that sessions closed by the shutdown are not mistaken for broker
         // failures.
         self.active.retire();
-        self.supervisor.go_down();
+        self.supervisor.start_shutdown();
         self.quorum.shut_down().await;
-        let drained = self.supervisor.all_ended();
+        let drained = self.supervisor.join_all();
         if tokio::time::timeout(DRAIN, drained).await.is_err() {
             tracing::warn!("some requests did not finish before shutdown");
         }

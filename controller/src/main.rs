@@ -164,7 +164,7 @@ async fn serve(config: ControllerConfig) -> Result<()> {
         _ = interrupt.recv() => {}
         ended = controller.failed() => {
             // Memory and disk may disagree, so exit without writing anything more.
-            match ended.starts_anew {
+            match ended.can_restart {
                 true => return Err(restart(&ended.what)),
                 false => bail!("{}; repair the cause and start this controller again", ended.what),
             }

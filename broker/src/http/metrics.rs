@@ -222,7 +222,7 @@ impl Gauges {
     }
 
     fn collect_process(&self) {
-        let process = Process::look();
+        let process = Process::snapshot();
         self.resident_bytes.set(process.resident_bytes);
         self.virtual_bytes.set(process.virtual_bytes);
         self.cpu_seconds.inc_by(process.cpu_seconds);

@@ -731,7 +731,7 @@ impl LeaderFetcher {
         for (_, arrived) in by_disk {
             let (handler, appending) = (handler.clone(), Arc::clone(&self.appending));
             let nudge = Arc::clone(&self.shared.nudge);
-            self.supervisor.spawn_errand(FETCHER, async move {
+            self.supervisor.spawn_finite(FETCHER, async move {
                 for (hosted, ticket, data) in arrived {
                     handler.take_partition(&hosted, &ticket, data);
                     appending.lock().remove(&hosted.key());

@@ -1,8 +1,8 @@
 //! The HTTP server for controllers and brokers, protected against connection floods.
 //!
 //! Invariant: the number of connections is limited. A connection is closed if a request's headers
-//! take more than ten seconds, or if it transfers nothing for a minute. The routers limit body sizes
-//! and request durations.
+//! take more than ten seconds, or if it transfers nothing for a minute. The routers limit body
+//! sizes and request durations.
 
 pub mod client;
 
@@ -40,7 +40,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long in-flight requests may take to finish at shutdown.
 const DRAIN: Duration = Duration::from_secs(2);
-/// The paths that a TLS listener always serves in plaintext too, because probes have no trust store.
+/// The paths that a TLS listener always serves in plaintext too: probes have no trust store.
 const PROBES: [&str; 2] = ["/livez", "/readyz"];
 
 /// The options of an HTTP listener.

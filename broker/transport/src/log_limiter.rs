@@ -35,8 +35,8 @@ impl LogLimiter {
         }
     }
 
-    /// Returns `Some` if `reason` may be logged for `address` now, with the number of lines suppressed
-    /// since the last one. Reasons that differ only in their digits count as equal.
+    /// Returns `Some` if `reason` may be logged for `address` now, with the number of lines
+    /// suppressed since the last one. Reasons that differ only in their digits are equal.
     pub(crate) fn admit(&self, address: IpAddr, reason: &str, now: Instant) -> Option<u64> {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         let slot = &mut slots[slot_of(address, reason)];

@@ -23,7 +23,7 @@ pub struct Process {
 impl Process {
     /// Reads the current values.
     #[must_use]
-    pub fn look() -> Self {
+    pub fn snapshot() -> Self {
         let stat = read_to_string("/proc/self/stat").unwrap_or_default();
         // The second field is the program name in parentheses, which may contain any character.
         let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn the_values_are_plausible() {
-        let process = Process::look();
+        let process = Process::snapshot();
         assert!(process.resident_bytes > 1024 * 1024, "{process:?}");
         assert!(
             process.virtual_bytes >= process.resident_bytes,

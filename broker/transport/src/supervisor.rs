@@ -18,16 +18,16 @@ pub struct Ended {
     /// A description of the failure.
     pub what: String,
     /// Whether the stored state is sound, so that a new process can continue on the same directory.
-    pub starts_anew: bool,
+    pub can_restart: bool,
 }
 
 impl Ended {
     /// Creates a failure that needs an operator's attention.
     #[must_use]
-    pub fn for_good(what: String) -> Self {
+    pub fn fatal(what: String) -> Self {
         Self {
             what,
-            starts_anew: false,
+            can_restart: false,
         }
     }
 }
@@ -41,11 +41,11 @@ pub struct Supervisor {
 #[derive(Debug)]
 struct Inner {
     tasks: TaskTracker,
-    going_down: CancellationToken,
+    shutdown: CancellationToken,
     report: watch::Sender<Option<Ended>>,
     /// The name of a task that a test wants to panic.
     #[cfg(debug_assertions)]
-    doomed: Option<String>,
+    injected_panic: Option<String>,
 }
 
 /// A guard that an essential task or thread holds while it runs. Dropping it early reports a
@@ -69,12 +69,12 @@ impl Drop for Essential {
         let what = self.what;
         let ended = if std::thread::panicking() {
             format!("the {what} has panicked; see the log for the location")
-        } else if self.is_done || self.supervisor.inner.going_down.is_cancelled() {
+        } else if self.is_done || self.supervisor.inner.shutdown.is_cancelled() {
             return;
         } else {
             format!("the {what} has ended unexpectedly, so the process must stop")
         };
-        self.supervisor.end(Ended::for_good(ended));
+        self.supervisor.end(Ended::fatal(ended));
     }
 }
 
@@ -82,22 +82,22 @@ impl Supervisor {
     /// Creates a supervisor with no tasks.
     #[must_use]
     pub fn new() -> Self {
-        Self::dooming(std::env::var("KUORUM_PANIC").ok())
+        Self::with_injected_panic(std::env::var("KUORUM_PANIC").ok())
     }
 
-    /// Creates a supervisor that makes the task named `doomed` panic when it starts. This works
+    /// Creates a supervisor that makes the task with the given name panic when it starts. This works
     /// only with debug assertions, as in tests; release builds ignore it.
     #[must_use]
-    pub fn dooming(doomed: Option<String>) -> Self {
+    pub fn with_injected_panic(injected_panic: Option<String>) -> Self {
         #[cfg(not(debug_assertions))]
-        drop(doomed);
+        drop(injected_panic);
         Self {
             inner: Arc::new(Inner {
                 tasks: TaskTracker::new(),
-                going_down: CancellationToken::new(),
+                shutdown: CancellationToken::new(),
                 report: watch::channel(None).0,
                 #[cfg(debug_assertions)]
-                doomed,
+                injected_panic,
             }),
         }
     }
@@ -127,22 +127,22 @@ impl Supervisor {
     }
 
     /// Spawns a task that never ends by itself, and cancels it at shutdown.
-    pub fn spawn_until_down(
+    pub fn spawn_until_shutdown(
         &self,
         what: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> JoinHandle<()> {
-        let going_down = self.going_down();
+        let shutdown = self.shutdown_token();
         self.spawn(what, async move {
             tokio::select! {
-                () = going_down.cancelled() => {}
+                () = shutdown.cancelled() => {}
                 () = task => {}
             }
         })
     }
 
     /// Spawns a task that may finish at any time. Only a panic is reported.
-    pub fn spawn_errand(
+    pub fn spawn_finite(
         &self,
         what: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
@@ -163,14 +163,14 @@ impl Supervisor {
             supervisor: self.clone(),
             is_done: false,
         };
-        self.panic_if_doomed(what);
+        self.panic_if_injected(what);
         essential
     }
 
     /// Returns a guard for work that runs inside another task and may end with it. Only a panic is
     /// reported.
     #[must_use]
-    pub fn watch_errand(&self, what: &'static str) -> Essential {
+    pub fn watch_finite(&self, what: &'static str) -> Essential {
         Essential {
             what,
             supervisor: self.clone(),
@@ -180,10 +180,10 @@ impl Supervisor {
 
     /// Panics if a test has selected `what` to fail. Does nothing in release builds.
     #[inline]
-    pub fn panic_if_doomed(&self, what: &str) {
+    pub fn panic_if_injected(&self, what: &str) {
         #[cfg(debug_assertions)]
         assert!(
-            self.inner.doomed.as_deref() != Some(what),
+            self.inner.injected_panic.as_deref() != Some(what),
             "a test wants the {what} to panic"
         );
         #[cfg(not(debug_assertions))]
@@ -191,18 +191,18 @@ impl Supervisor {
     }
 
     /// Starts shutdown. From now on, tasks may end without being reported.
-    pub fn go_down(&self) {
-        self.inner.going_down.cancel();
+    pub fn start_shutdown(&self) {
+        self.inner.shutdown.cancel();
     }
 
     /// Returns a token that is cancelled when shutdown starts.
     #[must_use]
-    pub fn going_down(&self) -> CancellationToken {
-        self.inner.going_down.clone()
+    pub fn shutdown_token(&self) -> CancellationToken {
+        self.inner.shutdown.clone()
     }
 
     /// Waits until every task has ended. Does not itself ask them to stop.
-    pub async fn all_ended(&self) {
+    pub async fn join_all(&self) {
         self.inner.tasks.close();
         self.inner.tasks.wait().await;
     }
@@ -210,15 +210,15 @@ impl Supervisor {
     /// Logs and reports a failure that needs an operator's attention.
     pub fn report(&self, what: String) {
         tracing::error!("{what}");
-        self.end(Ended::for_good(what));
+        self.end(Ended::fatal(what));
     }
 
     /// Logs and reports a failure that a restart will fix.
-    pub fn report_passing(&self, what: String) {
+    pub fn report_transient(&self, what: String) {
         tracing::warn!("{what}");
         self.end(Ended {
             what,
-            starts_anew: true,
+            can_restart: true,
         });
     }
 
@@ -255,7 +255,7 @@ mod tests {
 
     /// Waits for all tasks to end and returns the first report, if any.
     async fn first_report(supervisor: &Supervisor) -> Option<String> {
-        supervisor.all_ended().await;
+        supervisor.join_all().await;
         let first = supervisor.inner.report.borrow().clone();
         first.map(|ended| ended.what)
     }
@@ -276,11 +276,11 @@ mod tests {
     #[tokio::test]
     async fn a_finite_task_may_end_but_not_panic() {
         let supervisor = Supervisor::new();
-        supervisor.spawn_errand("founder", ready(()));
+        supervisor.spawn_finite("founder", ready(()));
         assert_eq!(first_report(&supervisor).await, None);
 
         let supervisor = Supervisor::new();
-        supervisor.spawn_errand("founder", async { panic!("on purpose") });
+        supervisor.spawn_finite("founder", async { panic!("on purpose") });
         let report = first_report(&supervisor).await.expect("it is named");
         assert!(report.contains("the founder has panicked"), "{report}");
     }
@@ -288,9 +288,9 @@ mod tests {
     #[tokio::test]
     async fn tasks_may_end_during_shutdown() {
         let supervisor = Supervisor::new();
-        let going_down = supervisor.going_down();
-        supervisor.spawn("ticker", async move { going_down.cancelled().await });
-        supervisor.go_down();
+        let shutdown = supervisor.shutdown_token();
+        supervisor.spawn("ticker", async move { shutdown.cancelled().await });
+        supervisor.start_shutdown();
         assert_eq!(first_report(&supervisor).await, None);
     }
 
@@ -312,7 +312,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_test_can_make_a_task_panic() {
-        let supervisor = Supervisor::dooming(Some("ticker".to_owned()));
+        let supervisor = Supervisor::with_injected_panic(Some("ticker".to_owned()));
         supervisor.spawn("prober", pending());
         supervisor.spawn("ticker", pending());
         let ended = supervisor.reported().await;

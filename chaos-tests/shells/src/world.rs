@@ -494,7 +494,7 @@ impl<'a> World<'a> {
                     self.note(&format!("{} is sick: {why}", machine.host()));
                     self.crash(machine, false, Duration::from_secs(1));
                 }
-                None if ended.starts_anew => {
+                None if ended.can_restart => {
                     self.note(&format!("{} starts anew: {why}", machine.host()));
                     self.crash(machine, false, TICK);
                 }

@@ -242,7 +242,7 @@ impl Active {
         }
         tracing::info!(controller_epoch = %epoch, term = term.0, offset, "became the active controller");
         let supervisor = self.inner.quorum.supervisor();
-        supervisor.spawn_errand(
+        supervisor.spawn_finite(
             "active controller's proposer",
             self.clone().propose_entries(term, wake),
         );

@@ -177,7 +177,7 @@ fn register_durability(registry: &mut Registry, image: &MetadataImage) {
 }
 
 fn register_process(registry: &mut Registry) {
-    let process = Process::look();
+    let process = Process::snapshot();
     registry.register(
         "kuorum_build",
         "The software version",

@@ -809,7 +809,7 @@ impl<D: Dir> RaftLogStorage<TypeConfig> for LogStore<D> {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        self.shared.supervisor.panic_if_doomed(CORE);
+        self.shared.supervisor.panic_if_injected(CORE);
         // The timestamp is only for people and tools. No logic depends on it.
         let now = self.shared.clock.now().wall;
         let batches: io::Result<Vec<_>> = entries

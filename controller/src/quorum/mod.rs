@@ -313,7 +313,7 @@ impl Quorum {
             let threads = runtime.as_ref().map(Runtime::handle).cloned();
             let threads = threads.unwrap_or_else(Handle::current);
             let _there = threads.enter();
-            supervisor.spawn_until_down(CAMPAIGN, campaign.clone().run());
+            supervisor.spawn_until_shutdown(CAMPAIGN, campaign.clone().run());
         }
         let quorum = Self {
             inner: Arc::new(Inner {
@@ -629,7 +629,7 @@ impl Quorum {
                     let fatal = fatal.to_string();
                     let what = format!("the quorum has failed on this controller: {fatal}");
                     match fatal.contains(RACE) {
-                        true => supervisor.report_passing(what),
+                        true => supervisor.report_transient(what),
                         false => supervisor.report(what),
                     }
                     return;

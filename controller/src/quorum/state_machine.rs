@@ -335,7 +335,7 @@ impl<D: Dir> StateMachine<D> {
             membership,
             published,
             snapshots: Arc::new(snapshots),
-            _alive: supervisor.watch_errand(super::MACHINE),
+            _alive: supervisor.watch_finite(super::MACHINE),
             supervisor,
             max_events,
         })
@@ -391,7 +391,7 @@ impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        self.supervisor.panic_if_doomed(super::MACHINE);
+        self.supervisor.panic_if_injected(super::MACHINE);
         let mut outcomes = Vec::new();
         let mut fed = Vec::new();
         let mut told = Vec::new();

@@ -269,7 +269,7 @@ async fn a_fetcher_that_panics_is_reported() {
         ..Topic::default()
     }])
     .await;
-    let supervisor = Supervisor::dooming(Some(FETCHER.to_owned()));
+    let supervisor = Supervisor::with_injected_panic(Some(FETCHER.to_owned()));
     let fetchers = Fetchers::new(
         broker.services.clock.clone(),
         Arc::clone(&broker.services.membership),

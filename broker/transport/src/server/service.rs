@@ -59,7 +59,7 @@ pub trait Service: Send + Sync + 'static {
 /// Limits that depend on the state of one session. The default imposes none.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SessionLimits {
-    /// The server's `login_timeout` and `login_memory` apply until this is false for the first time.
+    /// The server's `login_timeout` and `login_memory` apply until this is first false.
     pub awaiting_login: bool,
     /// A lower limit than the server's `max_request_bytes`.
     pub max_frame_bytes: Option<usize>,

@@ -69,7 +69,9 @@ impl Acceptor {
             }
             let _ = timeout_at(deadline, stream.write_all(&ALERT)).await;
             linger(stream).await;
-            return Err("the client sent plaintext to a TLS listener; set its security.protocol to SSL or SASL_SSL".to_owned());
+            let why = "the client sent plaintext to a TLS listener; set its security.protocol to \
+                       SSL or SASL_SSL";
+            return Err(why.to_owned());
         }
         let config = self.stores.current().server_config.clone();
         let handshake = TlsAcceptor::from(config.expect("a server's stores have a server config"))

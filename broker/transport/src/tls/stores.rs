@@ -336,7 +336,8 @@ fn load_identity(
         };
         let Some(own) = certificates.iter().position(is_own) else {
             problem = format!(
-                "the private key does not belong to any certificate in {}; use the key that the certificate was issued for",
+                "the private key does not belong to any certificate in {}; use the key that the \
+                 certificate was issued for",
                 certificate_file.name
             );
             continue;

@@ -55,7 +55,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, id: i32) -> turmoil::Result {
         clock.move_wall(elapsed.as_millis() as i64);
     }
     match start(&cluster, id, &clock).await {
-        Err(error) => cluster.ended(machine, Ended::for_good(format!("cannot start: {error}"))),
+        Err(error) => cluster.ended(machine, Ended::fatal(format!("cannot start: {error}"))),
         Ok(broker) => {
             let leave = CancellationToken::new();
             let running = Running {
@@ -65,7 +65,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, id: i32) -> turmoil::Result {
             };
             cluster.broker_started(id, running);
             tokio::select! {
-                failure = broker.failed() => cluster.ended(machine, Ended::for_good(failure.to_string())),
+                failure = broker.failed() => cluster.ended(machine, Ended::fatal(failure.to_string())),
                 () = leave.cancelled() => {
                     broker.stop().await;
                     cluster.left(machine);

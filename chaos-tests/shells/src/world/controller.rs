@@ -45,7 +45,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, id: ControllerId) -> turmoil::Res
     let supervisor = Supervisor::new();
     let ended = match start(&cluster, id, &supervisor).await {
         Ok(()) => supervisor.reported().await,
-        Err(error) => Ended::for_good(format!("cannot start: {error}")),
+        Err(error) => Ended::fatal(format!("cannot start: {error}")),
     };
     cluster.ended(Machine::Controller(id), ended);
     pending().await

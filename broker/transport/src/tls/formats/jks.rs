@@ -74,7 +74,7 @@ fn blob<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     input.split_off(..length)
 }
 
-/// Decrypts a key, which is stored as a salt, the key XORed with a chain of digests, and a checksum.
+/// Decrypts a key that is stored as a salt, the key XORed with a chain of digests, and a checksum.
 fn decrypt(der: &[u8], password: &str) -> Option<PrivateKeyDer<'static>> {
     let [_algorithm, data] = <[Any; 2]>::try_from(Vec::<Any>::from_der(der).ok()?).ok()?;
     let (salt, rest) = data.value().split_first_chunk::<DIGEST_SIZE>()?;
