@@ -3,6 +3,8 @@
 //! Invariant: this crate does not interpret requests. Every buffer and queue is bounded, and every
 //! wait has a deadline.
 
+#[cfg(feature = "http")]
+pub mod audit;
 pub mod backoff;
 pub mod clock;
 pub mod connection;

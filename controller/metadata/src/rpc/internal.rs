@@ -16,6 +16,8 @@ pub const PATH_EPOCHS: &str = "/internal/v1/epochs";
 pub const PATH_LISTENERS: &str = "/internal/v1/listeners";
 /// GET → an array of [`StrayLog`].
 pub const PATH_STRAYS: &str = "/internal/v1/strays";
+/// `GET`: the recent failed logins and denied requests, as a list of audit records.
+pub const PATH_AUDIT: &str = "/internal/v1/audit";
 /// POST, from group coordinators: looks up offsets and unread records in partitions.
 pub const PATH_OFFSETS: &str = "/internal/v1/places";
 

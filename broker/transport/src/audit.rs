@@ -1,0 +1,366 @@
+//! A node's audit log: a rotated file of JSON lines, and the recent refusals in memory.
+//!
+//! Invariant: recording never waits for the disk. Repeats are folded before they are queued, so one
+//! client that retries cannot displace the records of others. Records that are lost are counted.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use kuorum_security::audit::{AuditRecord, Entry, Event, Folder, Outcome};
+
+use crate::{Clock, Instant};
+
+/// How many distinct entries of each event and outcome are written per fold window.
+const MAX_ENTRIES_PER_WINDOW: usize = 4096;
+/// How many records may wait for the writer thread.
+const QUEUE_CAPACITY: usize = 8192;
+/// How many distinct failed logins, and how many distinct denied requests, stay in memory.
+const MAX_RECENT: usize = 1000;
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Debug)]
+pub struct AuditOptions {
+    /// The current file. Older ones have the suffixes `.1`, `.2` and so on.
+    pub file: PathBuf,
+    /// The size at which the file is rotated.
+    pub max_bytes: u64,
+    /// How many files are kept, including the current one.
+    pub max_files: usize,
+    /// How long repeats are counted before the count is written.
+    pub fold_window: Duration,
+}
+
+/// A handle to the audit log. Cheap to clone. The default value records nothing.
+#[derive(Clone, Debug, Default)]
+pub struct AuditLog(Option<(Arc<Shared>, SyncSender<Message>)>);
+
+#[derive(Debug)]
+struct Shared {
+    clock: Clock,
+    state: Mutex<State>,
+    dropped: AtomicU64,
+}
+
+#[derive(Debug)]
+struct State {
+    folder: Folder,
+    /// Kept apart from `denials`, so that peers without credentials cannot evict those.
+    failed_logins: Recent,
+    denials: Recent,
+}
+
+#[derive(Debug)]
+enum Message {
+    Record(AuditRecord),
+    Flush(SyncSender<()>),
+}
+
+impl AuditLog {
+    /// Starts the writer thread, which ends with the last handle. The file is created when the
+    /// first record is written.
+    pub fn open(options: AuditOptions) -> io::Result<Self> {
+        let shared = Arc::new(Shared {
+            clock: Clock::system(),
+            state: Mutex::new(State {
+                folder: Folder::new(MAX_ENTRIES_PER_WINDOW),
+                failed_logins: Recent::default(),
+                denials: Recent::default(),
+            }),
+            dropped: AtomicU64::new(0),
+        });
+        let (sender, receiver) = mpsc::sync_channel(QUEUE_CAPACITY);
+        let writer = Writer {
+            options,
+            shared: Arc::clone(&shared),
+            file: None,
+            is_failing: false,
+        };
+        std::thread::Builder::new()
+            .name("audit".to_owned())
+            .spawn(move || writer.run(&receiver))?;
+        Ok(Self(Some((shared, sender))))
+    }
+
+    pub fn is_enabled(&self) -> bool {
+        self.0.is_some()
+    }
+
+    pub fn record(&self, entry: Entry) {
+        let Some((shared, sender)) = &self.0 else {
+            return;
+        };
+        let now = shared.clock.wall().0;
+        let mut state = shared.state();
+        if let Some(record) = state.folder.record(entry, now) {
+            state.remember(&record);
+            if sender.try_send(Message::Record(record)).is_err() {
+                shared.dropped.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Returns the latest distinct failed logins and denied requests, newest first. Repeats are
+    /// added to their counts at the end of each fold window.
+    pub fn recent_refusals(&self) -> Vec<AuditRecord> {
+        let Some((shared, _)) = &self.0 else {
+            return Vec::new();
+        };
+        let state = shared.state();
+        let recent = state.failed_logins.0.iter().chain(&state.denials.0);
+        let mut records: Vec<_> = recent
+            .map(|(entry, &(time_ms, count))| AuditRecord {
+                time_ms,
+                count,
+                entry: entry.clone(),
+            })
+            .collect();
+        records.sort_by_key(|record| std::cmp::Reverse(record.time_ms));
+        records
+    }
+
+    /// How many records were lost because the queue was full or the file could not be written.
+    pub fn dropped(&self) -> u64 {
+        let shared = self.0.as_ref().map(|(shared, _)| shared);
+        shared.map_or(0, |shared| shared.dropped.load(Ordering::Relaxed))
+    }
+
+    /// Ends the fold window, and blocks until everything is written or `FLUSH_TIMEOUT` has passed.
+    pub fn flush(&self) {
+        let (done, wait) = mpsc::sync_channel(1);
+        if let Some((_, sender)) = &self.0
+            && sender.try_send(Message::Flush(done)).is_ok()
+        {
+            let _ = wait.recv_timeout(FLUSH_TIMEOUT);
+        }
+    }
+}
+
+impl Shared {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn remember(&mut self, record: &AuditRecord) {
+        match (&record.entry.event, record.entry.outcome) {
+            (Event::Overflow, _) | (_, Outcome::Allowed) => {}
+            (Event::Login { .. }, _) => self.failed_logins.add(record),
+            (Event::Access { .. }, _) => self.denials.add(record),
+        }
+    }
+}
+
+/// The time of the last occurrence and the count of each entry.
+#[derive(Debug, Default)]
+struct Recent(BTreeMap<Entry, (i64, u64)>);
+
+impl Recent {
+    fn add(&mut self, record: &AuditRecord) {
+        if self.0.len() >= MAX_RECENT && !self.0.contains_key(&record.entry) {
+            let oldest = self.0.iter().min_by_key(|(_, (time_ms, _))| *time_ms);
+            if let Some(oldest) = oldest.map(|(entry, _)| entry.clone()) {
+                self.0.remove(&oldest);
+            }
+        }
+        let (time_ms, count) = self.0.entry(record.entry.clone()).or_default();
+        *time_ms = record.time_ms;
+        *count += record.count;
+    }
+}
+
+struct Writer {
+    options: AuditOptions,
+    shared: Arc<Shared>,
+    /// The open file and its size.
+    file: Option<(File, u64)>,
+    /// Whether the last write failed, so that a lasting failure is logged once.
+    is_failing: bool,
+}
+
+impl Writer {
+    fn run(mut self, receiver: &Receiver<Message>) {
+        let mut window_start = Instant::now();
+        loop {
+            let message = match self.options.fold_window.checked_sub(window_start.elapsed()) {
+                Some(remaining) => receiver.recv_timeout(remaining),
+                None => Err(RecvTimeoutError::Timeout),
+            };
+            match message {
+                Ok(Message::Record(record)) => self.write(&record),
+                Ok(Message::Flush(done)) => {
+                    self.end_window();
+                    let _ = done.send(());
+                }
+                Err(RecvTimeoutError::Timeout) => {
+                    self.end_window();
+                    window_start = Instant::now();
+                }
+                Err(RecvTimeoutError::Disconnected) => return self.end_window(),
+            }
+        }
+    }
+
+    fn end_window(&mut self) {
+        let mut state = self.shared.state();
+        let records = state.folder.flush();
+        records.iter().for_each(|record| state.remember(record));
+        drop(state);
+        records.iter().for_each(|record| self.write(record));
+        // Reopening follows a file that a log shipper has moved or deleted.
+        self.file = None;
+    }
+
+    fn write(&mut self, record: &AuditRecord) {
+        let result = self.append(&record.to_line());
+        if let Err(error) = &result {
+            self.shared.dropped.fetch_add(1, Ordering::Relaxed);
+            if !self.is_failing {
+                let file = self.options.file.display();
+                tracing::error!(%file, cause = %error, "cannot write the audit log; records are lost");
+            }
+        }
+        self.is_failing = result.is_err();
+    }
+
+    fn append(&mut self, line: &str) -> io::Result<()> {
+        let (mut file, mut size) = match self.file.take() {
+            Some(open) => open,
+            None => self.open()?,
+        };
+        let length = line.len() as u64;
+        if size > 0 && size + length > self.options.max_bytes {
+            self.rotate()?;
+            (file, size) = self.open()?;
+        }
+        if let Err(error) = file.write_all(line.as_bytes()) {
+            // A partial line would also make the next one unreadable.
+            let _ = file.set_len(size);
+            return Err(error);
+        }
+        self.file = Some((file, size + length));
+        Ok(())
+    }
+
+    fn open(&self) -> io::Result<(File, u64)> {
+        let file = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(&self.options.file)?;
+        let size = file.metadata()?.len();
+        Ok((file, size))
+    }
+
+    fn rotate(&self) -> io::Result<()> {
+        let path = |age: usize| {
+            let mut name = self.options.file.clone().into_os_string();
+            if age > 0 {
+                name.push(format!(".{age}"));
+            }
+            PathBuf::from(name)
+        };
+        if self.options.max_files <= 1 {
+            return fs::remove_file(path(0));
+        }
+        let existing = (0..self.options.max_files - 1).take_while(|age| path(*age).exists());
+        (0..existing.count())
+            .rev()
+            .try_for_each(|age| fs::rename(path(age), path(age + 1)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+    use std::path::Path;
+
+    use super::*;
+
+    fn open(file: &Path, max_bytes: u64) -> AuditLog {
+        AuditLog::open(AuditOptions {
+            file: file.to_owned(),
+            max_bytes,
+            max_files: 3,
+            fold_window: Duration::from_secs(3600),
+        })
+        .unwrap()
+    }
+
+    fn login(mechanism: &str, outcome: Outcome) -> Entry {
+        Entry {
+            event: Event::Login {
+                mechanism: mechanism.to_owned(),
+            },
+            outcome,
+            principal: None,
+            address: None,
+            listener: None,
+            reason: None,
+        }
+    }
+
+    fn read(file: &Path) -> Vec<(Entry, u64)> {
+        let text = fs::read_to_string(file).unwrap();
+        let records = text.lines().map(|it| AuditRecord::from_line(it).unwrap());
+        records.map(|it| (it.entry, it.count)).collect()
+    }
+
+    #[test]
+    fn repeats_are_folded_into_a_private_file_and_refusals_are_remembered() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("audit.jsonl");
+        let log = open(&file, 4096);
+        let (denied, allowed) = (login("a", Outcome::Denied), login("a", Outcome::Allowed));
+        (0..5).for_each(|_| log.record(denied.clone()));
+        log.record(allowed.clone());
+        log.flush();
+        assert_eq!(
+            read(&file),
+            [(denied.clone(), 1), (allowed, 1), (denied.clone(), 4)]
+        );
+        assert_eq!(
+            fs::metadata(&file).unwrap().permissions().mode() & 0o777,
+            0o600
+        );
+        let recent = log.recent_refusals();
+        assert_eq!(
+            (recent.len(), &recent[0].entry, recent[0].count),
+            (1, &denied, 5)
+        );
+    }
+
+    #[test]
+    fn rotation_keeps_the_newest_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = open(&dir.path().join("audit"), 1);
+        for name in ["a", "b", "c", "d"] {
+            log.record(login(name, Outcome::Denied));
+        }
+        log.flush();
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 3);
+        for (file, name) in [("audit", "d"), ("audit.1", "c"), ("audit.2", "b")] {
+            assert_eq!(
+                read(&dir.path().join(file)),
+                [(login(name, Outcome::Denied), 1)]
+            );
+        }
+    }
+
+    #[test]
+    fn lost_records_are_counted_and_memory_is_bounded() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = open(&dir.path().join("missing/audit"), 4096);
+        (0..=MAX_RECENT).for_each(|n| log.record(login(&n.to_string(), Outcome::Denied)));
+        log.flush();
+        assert_eq!(log.dropped(), MAX_RECENT as u64 + 1);
+        assert_eq!(log.recent_refusals().len(), MAX_RECENT);
+    }
+}
