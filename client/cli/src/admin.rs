@@ -23,6 +23,17 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// Timeout of the liveness check.
 const ALIVE: Duration = Duration::from_secs(1);
 
+/// Starts building an HTTP client that uses no proxy and loads no system certificates.
+pub(crate) fn http_client() -> reqwest::ClientBuilder {
+    // reqwest panics without a provider. An error here means that one is installed already.
+    #[allow(
+        deprecated,
+        reason = "ring is the only provider that this project builds"
+    )]
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    reqwest::Client::builder().no_proxy().tls_certs_only([])
+}
+
 /// A client for the controllers' admin API.
 #[derive(Debug)]
 pub(crate) struct Admin {
@@ -35,8 +46,7 @@ pub(crate) struct Admin {
 impl Admin {
     pub(crate) fn new(global: &Global) -> Result<Self, Failure> {
         let addresses = addresses(global.admin()?)?;
-        let client = reqwest::Client::builder()
-            .no_proxy()
+        let client = http_client()
             .connect_timeout(Duration::from_secs(2).min(global.timeout()))
             .build()
             .map_err(|error| Failure::usage(format!("cannot speak HTTP: {error}")))?;

@@ -20,7 +20,7 @@ pub(super) async fn examine(
     patience: Duration,
     findings: &mut Vec<Finding>,
 ) -> Result<(), Failure> {
-    let http = Client::builder().no_proxy().timeout(patience).build();
+    let http = admin::http_client().timeout(patience).build();
     let http = http.map_err(|error| Failure::usage(format!("cannot speak HTTP: {error}")))?;
     let controllers = controllers(&http, admin::addresses(global.admin()?)?, view, findings).await;
     if controllers.is_empty() {
