@@ -106,7 +106,7 @@ impl Environment<SystemNetwork> {
             .map_err(|cause| unavailable("threads to flush logs", cause.to_string()))?;
         let dedicated = |name| {
             ControlRuntime::dedicated(name, http_client(None)).map_err(|cause| {
-                unavailable("thread to talk to the controllers", cause.to_string())
+                unavailable("thread for controller requests", cause.to_string())
             })
         };
         Ok(Self {
@@ -279,7 +279,7 @@ impl Broker {
         self.stop.cancel();
         self.supervisor.join_all().await;
         let Some(services) = Arc::into_inner(self.services) else {
-            tracing::warn!("somebody still uses the logs; they will be checked at the next start");
+            tracing::warn!("the logs are still in use; they will be checked at the next start");
             return;
         };
         let replicas = Arc::clone(&services.replicas);

@@ -117,7 +117,7 @@ fn run(path: &Path) -> Result<()> {
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    disk_threads::keep_listening(runtime.handle().clone())
+    disk_threads::keep_driver_polled(runtime.handle().clone())
         .context("cannot start a thread that watches the runtime")?;
     let result = runtime.block_on(serve(values, loggers));
     // Do not wait for blocking threads: one stuck on a hung disk must not keep the process alive.
@@ -152,13 +152,13 @@ async fn serve(values: kuorum_metadata::config_def::BrokerConfig, loggers: Logge
             Failure::ForeignCluster(_) => failure = Some(why),
         }
     }
-    tracing::info!(node_id, "going down");
+    tracing::info!(node_id, "shutting down");
     tokio::select! {
         () = broker.stop() => {}
         // A second signal exits immediately. The logs are then checked at the next start.
-        _ = terminate.recv() => tracing::warn!(node_id, "told twice: going down at once"),
-        _ = interrupt.recv() => tracing::warn!(node_id, "told twice: going down at once"),
+        _ = terminate.recv() => tracing::warn!(node_id, "second signal received; exiting immediately"),
+        _ = interrupt.recv() => tracing::warn!(node_id, "second signal received; exiting immediately"),
     }
-    tracing::info!(node_id, "down");
+    tracing::info!(node_id, "shutdown complete");
     failure.map_or(Ok(()), |failure| bail!(failure))
 }

@@ -62,7 +62,7 @@ pub(crate) struct TestBroker {
     image: Mutex<MetadataImage>,
     stop: CancellationToken,
     dir: Arc<TempDir>,
-    neighbours: Arc<Neighbours>,
+    network: Arc<TestNetwork>,
     /// How transactions ended, until partitions hear of it.
     decided: Mutex<Option<mpsc::UnboundedReceiver<Decided>>>,
     markers: Arc<MarkerSender>,
@@ -70,11 +70,11 @@ pub(crate) struct TestBroker {
 
 /// What the broker reaches of the others: itself, once it listens, and nobody who answers.
 #[derive(Debug, Default)]
-struct Neighbours {
+struct TestNetwork {
     me: OnceLock<String>,
 }
 
-impl Dialing for Neighbours {
+impl Dialing for TestNetwork {
     fn dial<'a>(
         &'a self,
         address: &'a str,
@@ -169,12 +169,12 @@ impl TestBroker {
         let clock = Clock::system();
         let stop = CancellationToken::new();
         let metrics = Arc::new(Metrics::default());
-        let neighbours = Arc::new(Neighbours::default());
+        let network = Arc::new(TestNetwork::default());
         let cluster = ClusterServices::new(
             &config,
             IncarnationId(Uuid::from_u128(1)),
             http_client(None),
-            Arc::clone(&neighbours) as Arc<dyn Dialing>,
+            Arc::clone(&network) as Arc<dyn Dialing>,
             &metrics,
         );
         let replicas = ReplicaServices::new(
@@ -203,7 +203,7 @@ impl TestBroker {
             image: Mutex::default(),
             stop,
             dir,
-            neighbours,
+            network,
             decided: Mutex::new(Some(coordinators.decided)),
             markers: coordinators.markers,
         }
@@ -235,9 +235,9 @@ impl TestBroker {
     }
 
     /// Partitions hear from now on how transactions ended.
-    pub(crate) async fn tell_partitions(&self) {
+    pub(crate) async fn start_marker_sender(&self) {
         let me = self.listen(INTERNAL).await;
-        self.neighbours.me.set(me).expect("it is asked for once");
+        self.network.me.set(me).expect("it is asked for once");
         let decided = self.decided.lock().take().expect("it is asked for once");
         tokio::spawn(Arc::clone(&self.markers).run(decided, self.stop.clone()));
     }

@@ -68,7 +68,7 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     waiters: Waiters<Offset, T>,
     /// Sequence errors that are held back until the controllers confirm this leader, by proposal
     /// number.
-    refusals: Waiters<u64, T>,
+    held_errors: Waiters<u64, T>,
     /// Pending transaction verifications in the current leader epoch.
     verifications: Verifications,
     /// Follower generations and proposal numbers never repeat in the life of a process.
@@ -86,10 +86,10 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     salvage_policy: SalvagePolicy,
     /// The latest leader epoch in which this process led, or confirmed that its log matches the
     /// leader's.
-    agreed_in: Option<LeaderEpoch>,
+    reconciled_epoch: Option<LeaderEpoch>,
     /// The log's offsets from before it failed. A log that failed during a truncation cannot report
     /// them reliably.
-    last_words: Option<LogView>,
+    offsets_before_failure: Option<LogView>,
 }
 
 #[derive(Debug)]
@@ -128,7 +128,7 @@ impl<D: Dir, T> Partition<D, T> {
             assigned: false,
             high_watermark,
             waiters: Waiters::default(),
-            refusals: Waiters::default(),
+            held_errors: Waiters::default(),
             verifications: Verifications::default(),
             generation: 0,
             next_proposal: 1,
@@ -137,8 +137,8 @@ impl<D: Dir, T> Partition<D, T> {
             checkpointed: None,
             salvager: None,
             salvage_policy: SalvagePolicy::default(),
-            agreed_in: None,
-            last_words: None,
+            reconciled_epoch: None,
+            offsets_before_failure: None,
         }
     }
 
@@ -194,7 +194,7 @@ impl<D: Dir, T> Partition<D, T> {
 
     /// Returns the latest leader epoch that this replica has seen, in the metadata or in its log.
     #[must_use]
-    pub fn knows_until(&self) -> LeaderEpoch {
+    pub fn known_end(&self) -> LeaderEpoch {
         let in_the_log = self.log_view().latest_epoch;
         let known = self.known.leader_epoch;
         in_the_log.map_or(known, |latest| latest.max(known))
@@ -306,9 +306,9 @@ impl<D: Dir, T> Partition<D, T> {
             now.monotonic,
         );
         self.role = Role::Leader(Box::new(leader));
-        self.agreed_in = Some(assignment.leader_epoch);
+        self.reconciled_epoch = Some(assignment.leader_epoch);
         self.follow_leaders_high_watermark(fx);
-        self.ask_for_flush(now, fx);
+        self.request_flush(now, fx);
     }
 
     /// Becomes a follower of `leader` in the epoch of `assignment`. It first checks for log
@@ -357,7 +357,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
         fx.fetcher_ready |= matches!(self.role, Role::Follower(_));
         // The new durability setting may require flushing records that are only in the page cache.
-        self.ask_for_flush(now, fx);
+        self.request_flush(now, fx);
     }
 
     /// Updates the log's settings.
@@ -375,7 +375,7 @@ impl<D: Dir, T> Partition<D, T> {
     #[cfg_attr(feature = "mutations", without(
         DeletedWithoutSalvage => !matches!(self.role, Role::Failed(_))
     ))]
-    pub fn leave_for_good(
+    pub fn leave_permanently(
         &mut self,
         last_unclean_epoch: Option<LeaderEpoch>,
         now: Now,
@@ -384,7 +384,7 @@ impl<D: Dir, T> Partition<D, T> {
         if matches!(self.role, Role::Failed(_)) {
             return false;
         }
-        if self.agreed_in >= last_unclean_epoch {
+        if self.reconciled_epoch >= last_unclean_epoch {
             return true;
         }
         self.known.last_unclean_epoch = last_unclean_epoch;
@@ -422,8 +422,8 @@ impl<D: Dir, T> Partition<D, T> {
         self.leaders_high_watermark = None;
         self.verifications.forget_all();
         fx.role_changed = true;
-        self.turn_waiters_away(fx);
-        for token in self.refusals.drain() {
+        self.fail_waiters(fx);
+        for token in self.held_errors.drain() {
             fx.completed
                 .push((token, Err(ProduceError::NotLeader(self.leader_hint()))));
         }
@@ -432,7 +432,7 @@ impl<D: Dir, T> Partition<D, T> {
     /// Fails all waiting produces, because a produce may only be acknowledged in the epoch that
     /// appended it.
     #[cfg_attr(feature = "mutations", without(AckOutlivesEpoch => {}))]
-    fn turn_waiters_away(&mut self, fx: &mut Effects<T>) {
+    fn fail_waiters(&mut self, fx: &mut Effects<T>) {
         let hint = self.leader_hint();
         for token in self.waiters.drain() {
             fx.completed

@@ -49,7 +49,7 @@ pub trait Shell: Debug + Send + Sync {
     ) -> Arc<Self::Hosted>;
 
     /// Unwraps a replica that is no longer in use.
-    fn take_back(hosted: Self::Hosted) -> Partition<Self::Dir, Self::Token>;
+    fn into_partition(hosted: Self::Hosted) -> Partition<Self::Dir, Self::Token>;
 
     /// Runs `act` on a replica, then carries out its effects.
     fn with<R>(
@@ -59,11 +59,11 @@ pub trait Shell: Debug + Send + Sync {
     ) -> R;
 
     /// Called after an assignment from the image has been applied to the replica.
-    fn told(&self, _: &Arc<Self::Hosted>, _: &MetadataImage, _: &PartitionImage) {}
+    fn on_assigned(&self, _: &Arc<Self::Hosted>, _: &MetadataImage, _: &PartitionImage) {}
 
     /// Called when the replica is being deleted. Once this returns, its log must not be flushed
     /// again.
-    fn leaves(&self, _: &Arc<Self::Hosted>) {}
+    fn on_removed(&self, _: &Arc<Self::Hosted>) {}
 }
 
 /// Replica settings from the broker's config file. Dynamic configs override them.
@@ -154,12 +154,12 @@ impl<S: Shell> ReplicaSet<S> {
     }
 
     /// Returns the replicas that match `is_wanted`, with their keys and locations.
-    fn chosen(&self, is_wanted: impl Fn(&Key, &Location) -> bool) -> Vec<(Key, Held<S>)> {
+    fn select(&self, is_wanted: impl Fn(&Key, &Location) -> bool) -> Vec<(Key, Held<S>)> {
         let held = self.held.read();
-        let chosen = held
+        let select = held
             .iter()
             .filter(|(key, (location, _))| is_wanted(key, location));
-        chosen.map(|(key, held)| (*key, held.clone())).collect()
+        select.map(|(key, held)| (*key, held.clone())).collect()
     }
 
     fn hold(

@@ -30,7 +30,7 @@ use admin_client::AdminClient;
 /// The idle timeout for a connection between AddOffsetsToTxn and EndTxn. librdkafka 2.10 and later
 /// can wait for a killed group coordinator until one of its connections changes state. Closing this
 /// connection makes it look up the new coordinator.
-const PATIENCE_WITH_OFFSETS: Duration = Duration::from_secs(1);
+const TXN_OFFSETS_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The service behind every listener of a broker.
 #[derive(Clone, Debug)]
@@ -83,9 +83,9 @@ impl Dispatch {
 
     /// Decodes a request and finds its row in the API table. `Err` is the outcome for a request
     /// that never reaches a handler.
-    fn understand(&self, mut frame: Bytes) -> Result<Understood, Outcome> {
+    fn decode(&self, mut frame: Bytes) -> Result<DecodedRequest, Outcome> {
         let size = frame.len();
-        if let Some(correlation_id) = asks_in_a_version_to_come(&frame) {
+        if let Some(correlation_id) = unsupported_api_versions(&frame) {
             return Err(Outcome::Reply(
                 frame::api_versions_fallback(correlation_id).into(),
             ));
@@ -103,7 +103,7 @@ impl Dispatch {
         let request = Request::decode(api, version, frame).map_err(|error| {
             Outcome::Close(format!("{api} version {version} cannot be read: {error}"))
         })?;
-        Ok(Understood {
+        Ok(DecodedRequest {
             header,
             row,
             request,
@@ -115,14 +115,14 @@ impl Dispatch {
 /// Returns the correlation id if the frame is an ApiVersions request with an unsupported version.
 /// That client still needs a response listing the supported versions. Only the header prefix common
 /// to all versions can be parsed.
-fn asks_in_a_version_to_come(frame: &[u8]) -> Option<i32> {
+fn unsupported_api_versions(frame: &[u8]) -> Option<i32> {
     let [k0, k1, v0, v1, c0, c1, c2, c3] = *frame.first_chunk::<8>()?;
     let is_api_versions = i16::from_be_bytes([k0, k1]) == ApiKey::ApiVersions.key();
     let is_known = ApiKey::ApiVersions.supports(i16::from_be_bytes([v0, v1]));
     (is_api_versions && !is_known).then_some(i32::from_be_bytes([c0, c1, c2, c3]))
 }
 
-struct Understood {
+struct DecodedRequest {
     header: RequestHeader,
     row: &'static Row,
     request: Request,
@@ -158,13 +158,13 @@ impl Service for Dispatch {
 
     async fn handle(&self, session: &mut Session, frame: Bytes) -> Outcome {
         let began = Instant::now();
-        let Understood {
+        let DecodedRequest {
             header,
             row,
             request,
             size,
-        } = match self.understand(frame) {
-            Ok(understood) => understood,
+        } = match self.decode(frame) {
+            Ok(decoded) => decoded,
             Err(outcome) => return outcome,
         };
         match header.api_key {
@@ -205,7 +205,7 @@ impl Service for Dispatch {
     }
 
     fn idle_timeout(&self, session: &Session) -> Option<Duration> {
-        session.has_offsets.then_some(PATIENCE_WITH_OFFSETS)
+        session.has_offsets.then_some(TXN_OFFSETS_IDLE_TIMEOUT)
     }
 
     async fn evicted(&self, session: &mut Session) {

@@ -34,7 +34,7 @@ impl FetchMemory {
 
     /// Reserves up to `wanted` bytes for a response. The reservation may be smaller, or empty.
     #[must_use]
-    pub fn take(self: &Arc<Self>, wanted: usize) -> Share {
+    pub fn take(self: &Arc<Self>, wanted: usize) -> Reservation {
         let mut bytes = 0;
         let taken = |used: usize| {
             bytes = wanted.min(self.limit.saturating_sub(used) / PART);
@@ -43,7 +43,7 @@ impl FetchMemory {
         let _ = self
             .used
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, taken);
-        Share {
+        Reservation {
             memory: Arc::clone(self),
             bytes,
         }
@@ -58,12 +58,12 @@ impl FetchMemory {
 
 /// The memory reserved for one response. Released on drop.
 #[derive(Debug)]
-pub struct Share {
+pub struct Reservation {
     memory: Arc<FetchMemory>,
     bytes: usize,
 }
 
-impl Share {
+impl Reservation {
     /// Returns the size of the reservation.
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -91,12 +91,12 @@ impl Share {
         }
         Bytes::from_owner(Held {
             records,
-            _share: Arc::clone(self),
+            _reservation: Arc::clone(self),
         })
     }
 }
 
-impl Drop for Share {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.memory.used.fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -104,7 +104,7 @@ impl Drop for Share {
 
 struct Held {
     records: Bytes,
-    _share: Arc<Share>,
+    _reservation: Arc<Reservation>,
 }
 
 impl AsRef<[u8]> for Held {
@@ -143,12 +143,12 @@ mod tests {
     #[test]
     fn a_share_lasts_as_long_as_any_of_its_records() {
         let memory = FetchMemory::new(1_000);
-        let mut share = memory.take(100);
-        share.settle(6);
-        let share = Arc::new(share);
-        let one = share.hold(Bytes::from_static(b"abc"));
-        let other = share.hold(Bytes::from_static(b"def"));
-        drop(share);
+        let mut reservation = memory.take(100);
+        reservation.settle(6);
+        let reservation = Arc::new(reservation);
+        let one = reservation.hold(Bytes::from_static(b"abc"));
+        let other = reservation.hold(Bytes::from_static(b"def"));
+        drop(reservation);
         assert_eq!(memory.used(), 6);
         let part = one.slice(1..);
         drop((one, other));

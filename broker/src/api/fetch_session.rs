@@ -56,7 +56,7 @@ pub struct Wanted {
 /// The offsets returned for a partition. A change in any of them puts the partition in the next
 /// incremental response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct SentOffsets {
     pub high_watermark: i64,
     pub log_start_offset: i64,
     pub last_stable_offset: i64,
@@ -64,17 +64,17 @@ pub struct Told {
 
 /// A summary of one partition's fetch result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Finding {
-    pub told: Told,
+pub struct FetchSummary {
+    pub sent: SentOffsets,
     /// The result has records, an error or a diverging epoch, so the response must include it.
-    pub must_tell: bool,
+    pub must_include: bool,
     /// The result has records, so the partition moves to the end of the fetch order.
     pub has_records: bool,
 }
 
 /// The session fields of a Fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SessionAsk {
+pub struct SessionRequest {
     pub id: i32,
     pub epoch: i32,
     /// Topics are named by id (version 13 and later).
@@ -101,7 +101,7 @@ enum Kind {
 
 impl FetchPlan {
     /// Whether the partition order rotates between requests, as it does in an incremental session.
-    pub fn is_in_turns(&self) -> bool {
+    pub fn rotates(&self) -> bool {
         matches!(self.kind, Kind::Incremental(_))
     }
 
@@ -134,17 +134,17 @@ struct Session {
     by_id: bool,
     privileged: bool,
     last_used: Monotonic,
-    partitions: HashMap<PartitionKey, Remembered>,
+    partitions: HashMap<PartitionKey, CachedPartition>,
     /// The fetch order: partitions by ascending position.
     order: BTreeMap<u64, PartitionKey>,
-    next_place: u64,
+    next_position: u64,
 }
 
 #[derive(Debug)]
-struct Remembered {
+struct CachedPartition {
     wanted: Wanted,
-    place: u64,
-    told: Option<Told>,
+    position: u64,
+    sent: Option<SentOffsets>,
 }
 
 impl FetchSessions {
@@ -166,7 +166,7 @@ impl FetchSessions {
     /// created.
     pub fn begin(
         &self,
-        ask: SessionAsk,
+        ask: SessionRequest,
         named: Vec<Wanted>,
         forgotten: &[PartitionKey],
         now: Monotonic,
@@ -202,11 +202,11 @@ impl FetchSessions {
     /// Updates the session with `findings`, given in plan order, and returns whether to include
     /// each partition in the response. Partitions that returned records move to the end of the
     /// fetch order.
-    pub fn finish(&self, plan: &FetchPlan, findings: &[Finding]) -> Vec<bool> {
+    pub fn finish(&self, plan: &FetchPlan, findings: &[FetchSummary]) -> Vec<bool> {
         assert_eq!(
             plan.wanted.len(),
             findings.len(),
-            "one finding per partition"
+            "one summary per partition"
         );
         let (id, all) = match plan.kind {
             Kind::Sessionless => return vec![true; findings.len()],
@@ -255,7 +255,7 @@ impl State {
         }
     }
 
-    fn open(&mut self, ask: SessionAsk, named: &[Wanted], now: Monotonic, random: u64) -> i32 {
+    fn open(&mut self, ask: SessionRequest, named: &[Wanted], now: Monotonic, random: u64) -> i32 {
         let mut id = ((random % (i32::MAX as u64 - 1)) + 1) as i32;
         while self.sessions.contains_key(&id) {
             id = id.checked_add(1).unwrap_or(1);
@@ -267,7 +267,7 @@ impl State {
             last_used: now,
             partitions: HashMap::with_capacity(named.len()),
             order: BTreeMap::new(),
-            next_place: 0,
+            next_position: 0,
         };
         for wanted in named {
             session.want(wanted.clone());
@@ -278,7 +278,7 @@ impl State {
 
     fn resume(
         &mut self,
-        ask: SessionAsk,
+        ask: SessionRequest,
         named: Vec<Wanted>,
         forgotten: &[PartitionKey],
         now: Monotonic,
@@ -322,22 +322,22 @@ impl Session {
             known.wanted = wanted;
             return;
         }
-        let place = self.take_place();
-        self.order.insert(place, wanted.key.clone());
+        let position = self.take_position();
+        self.order.insert(position, wanted.key.clone());
         let key = wanted.key.clone();
         self.partitions.insert(
             key,
-            Remembered {
+            CachedPartition {
                 wanted,
-                place,
-                told: None,
+                position,
+                sent: None,
             },
         );
     }
 
     fn forget(&mut self, key: &PartitionKey) {
         if let Some(gone) = self.partitions.remove(key) {
-            self.order.remove(&gone.place);
+            self.order.remove(&gone.position);
         }
     }
 
@@ -349,26 +349,26 @@ impl Session {
             .collect()
     }
 
-    fn settle(&mut self, key: &PartitionKey, finding: &Finding) -> bool {
-        let place = self.next_place;
+    fn settle(&mut self, key: &PartitionKey, finding: &FetchSummary) -> bool {
+        let position = self.next_position;
         let Some(known) = self.partitions.get_mut(key) else {
             return true;
         };
-        let news = finding.must_tell || known.told != Some(finding.told);
-        known.told = Some(finding.told);
+        let news = finding.must_include || known.sent != Some(finding.sent);
+        known.sent = Some(finding.sent);
         if finding.has_records {
-            self.order.remove(&known.place);
-            known.place = place;
-            self.order.insert(place, key.clone());
-            self.next_place += 1;
+            self.order.remove(&known.position);
+            known.position = position;
+            self.order.insert(position, key.clone());
+            self.next_position += 1;
         }
         news
     }
 
-    fn take_place(&mut self) -> u64 {
-        let place = self.next_place;
-        self.next_place += 1;
-        place
+    fn take_position(&mut self) -> u64 {
+        let position = self.next_position;
+        self.next_position += 1;
+        position
     }
 }
 

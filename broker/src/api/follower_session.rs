@@ -1,4 +1,4 @@
-//! Follower fetch sessions on the leader. A session holds at most one pending fetch (a `Question`)
+//! Follower fetch sessions on the leader. A session holds at most one pending fetch (a `PendingFetch`)
 //! per partition.
 //!
 //! Invariant: a pending fetch stays open until it is answered, and is answered exactly once. A
@@ -52,9 +52,9 @@ impl FollowerSessions {
 
 /// A follower's pending fetch for one partition.
 #[derive(Clone, Debug)]
-pub struct Question {
+pub struct PendingFetch {
     /// The partition's index in the session.
-    pub place: usize,
+    pub position: usize,
     /// Distinguishes this fetch from later ones for the same partition.
     serial: u64,
     pub wanted: Wanted,
@@ -72,18 +72,18 @@ pub struct FollowerSession {
 
 #[derive(Debug, Default)]
 struct State {
-    places: HashMap<PartitionKey, usize>,
-    /// Pending fetches, indexed by `Question::place`.
-    open: Vec<Option<Question>>,
+    positions: HashMap<PartitionKey, usize>,
+    /// Pending fetches, indexed by `PendingFetch::position`.
+    open: Vec<Option<PendingFetch>>,
     /// Results without records, to be included in the next response.
-    notes: BTreeMap<usize, (Question, ReadOutcome)>,
+    notes: BTreeMap<usize, (PendingFetch, ReadOutcome)>,
     asked: u64,
 }
 
 impl State {
-    fn is_open(&self, question: &Question) -> bool {
-        let open = self.open[question.place].as_ref();
-        open.is_some_and(|open| open.serial == question.serial)
+    fn is_open(&self, pending: &PendingFetch) -> bool {
+        let open = self.open[pending.position].as_ref();
+        open.is_some_and(|open| open.serial == pending.serial)
     }
 }
 
@@ -97,51 +97,56 @@ impl FollowerSession {
             if state.open.len() > MAX_PARTITIONS {
                 return false;
             }
-            let place = *state.places.entry(wanted.key.clone()).or_insert_with(|| {
-                state.open.push(None);
-                state.open.len() - 1
-            });
+            let position = *state
+                .positions
+                .entry(wanted.key.clone())
+                .or_insert_with(|| {
+                    state.open.push(None);
+                    state.open.len() - 1
+                });
             state.asked += 1;
-            state.open[place] = Some(Question {
-                place,
+            state.open[position] = Some(PendingFetch {
+                position,
                 serial: state.asked,
                 wanted,
             });
-            self.parked.wake(place);
+            self.parked.wake(position);
         }
         true
     }
 
     /// Returns the pending fetches that are new or whose partitions have changed, oldest first. The
     /// caller must close each one, leave it watching its partition, or wake it again.
-    pub fn take_due(&self) -> Vec<Question> {
+    pub fn take_due(&self) -> Vec<PendingFetch> {
         let state = self.state.lock();
-        let news = self.parked.take_news().into_iter();
-        let mut due: Vec<Question> = news.filter_map(|place| state.open[place].clone()).collect();
-        due.sort_unstable_by_key(|question| question.serial);
-        due.dedup_by_key(|question| question.serial);
+        let news = self.parked.take_changed().into_iter();
+        let mut due: Vec<PendingFetch> = news
+            .filter_map(|position| state.open[position].clone())
+            .collect();
+        due.sort_unstable_by_key(|pending| pending.serial);
+        due.dedup_by_key(|pending| pending.serial);
         due
     }
 
     /// Holds back a result that does not justify a response of its own.
-    pub fn note(&self, question: Question, outcome: ReadOutcome) {
+    pub fn note(&self, pending: PendingFetch, outcome: ReadOutcome) {
         let mut state = self.state.lock();
-        if state.is_open(&question) {
-            state.notes.insert(question.place, (question, outcome));
+        if state.is_open(&pending) {
+            state.notes.insert(pending.position, (pending, outcome));
         }
     }
 
     /// Closes the fetches for `answers` and for all held-back results. Returns the entries for the
     /// response, omitting those that another request has already answered.
-    pub fn close<A: From<ReadOutcome>>(&self, answers: Vec<(Question, A)>) -> Vec<(Wanted, A)> {
+    pub fn close<A: From<ReadOutcome>>(&self, answers: Vec<(PendingFetch, A)>) -> Vec<(Wanted, A)> {
         let mut state = self.state.lock();
         let notes = std::mem::take(&mut state.notes).into_values();
-        let notes = notes.map(|(question, outcome)| (question, outcome.into()));
+        let notes = notes.map(|(pending, outcome)| (pending, outcome.into()));
         let mut closed = Vec::new();
-        for (question, answer) in answers.into_iter().chain(notes) {
-            if state.is_open(&question) {
-                state.open[question.place] = None;
-                closed.push((question.wanted, answer));
+        for (pending, answer) in answers.into_iter().chain(notes) {
+            if state.is_open(&pending) {
+                state.open[pending.position] = None;
+                closed.push((pending.wanted, answer));
             }
         }
         closed

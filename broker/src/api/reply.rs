@@ -12,7 +12,7 @@ use kuorum_storage::FileRange;
 use kuorum_transport::{FilePart, Outcome, Response};
 
 use crate::metrics::ErrorCounts;
-use crate::replicas::disk_threads::spare_a_worker;
+use crate::replicas::disk_threads::run_briefly_blocking;
 
 /// The result of a handler.
 pub enum Reply<R> {
@@ -112,10 +112,10 @@ impl FilePart for FileRangePart {
     fn send(&self, to: BorrowedFd<'_>, sent: usize) -> io::Result<usize> {
         // The range was in the page cache when it was located, but may have been evicted by the
         // time a slow client reads it.
-        spare_a_worker(|| self.0.send(to, sent))
+        run_briefly_blocking(|| self.0.send(to, sent))
     }
 
     fn read(&self, into: &mut [u8], sent: usize) -> io::Result<usize> {
-        spare_a_worker(|| self.0.read_at(into, sent))
+        run_briefly_blocking(|| self.0.read_at(into, sent))
     }
 }

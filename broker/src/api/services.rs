@@ -43,7 +43,7 @@ pub struct BrokerServices {
     pub fetch_memory: Arc<FetchMemory>,
     pub topic_limits: TopicLimits,
     /// Limits how many requests decompress batches concurrently.
-    pub unpacking: Semaphore,
+    pub decompression_permits: Semaphore,
     pub metrics: Arc<Metrics>,
     pub salvage: Arc<Salvage>,
     pub authorizer: Authorizer,
@@ -76,7 +76,7 @@ impl BrokerServices {
             follower_sessions: FollowerSessions::default(),
             fetch_memory: FetchMemory::new(config.fetch_memory_max_bytes),
             topic_limits: TopicLimits::default(),
-            unpacking: Semaphore::new(processors),
+            decompression_permits: Semaphore::new(processors),
             metrics,
             salvage: Arc::clone(&replicas.salvage),
             authorizer: Authorizer,

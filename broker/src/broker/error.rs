@@ -48,7 +48,7 @@ pub enum StartError {
          formatted with (cluster.id in their meta.properties)"
     )]
     ClusterId(String),
-    #[error("the system gives no {what}: {cause}")]
+    #[error("no {what} available: {cause}")]
     System { what: &'static str, cause: String },
 }
 

@@ -10,7 +10,7 @@ use kuorum_transport::descriptors;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::services::BrokerServices;
-use crate::cluster::lifecycle::{Introduction, Lifecycle};
+use crate::cluster::lifecycle::{Lifecycle, RegistrationInfo};
 use crate::cluster::{self, ControllerClient};
 use crate::config::{BrokerConfig, INTERNAL};
 
@@ -27,7 +27,7 @@ fn compare_file(services: &BrokerServices) {
                 key = difference.name,
                 file = difference.file,
                 cluster = holds,
-                "this broker's file differs from what the active controller has recorded, which holds"
+                "this broker's config file differs from the cluster-wide value, which takes precedence"
             );
         }
     }
@@ -55,7 +55,7 @@ pub(super) async fn run(
         controllers,
         cache: Arc::clone(&services.metadata),
         membership: Arc::clone(&services.membership),
-        introduction: Introduction {
+        registration: RegistrationInfo {
             listeners: config.advertised_listeners.clone(),
             http: http_address(config),
             rack: config.rack.clone(),
@@ -70,7 +70,7 @@ pub(super) async fn run(
             replica_limit: Some(descriptors::for_replicas()),
         },
         heartbeat_interval: config.heartbeat_interval,
-        shutdown_patience: match config.controlled_shutdown_enable {
+        shutdown_timeout: match config.controlled_shutdown_enable {
             true => config.controlled_shutdown_timeout,
             false => Duration::ZERO,
         },

@@ -121,7 +121,7 @@ impl ControllerClient {
     ) -> Self {
         assert!(
             !controllers.is_empty(),
-            "a broker without controllers has nobody to follow"
+            "at least one controller must be configured"
         );
         let shared = Shared {
             cluster_id,

@@ -23,17 +23,17 @@ use tracing::{debug, info, warn};
 use crate::cluster::{ControllerClient, Membership};
 
 /// How long a request is retried while looking for the active controller.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait before trying again.
-const REST: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// Maximum number of queued numbered events.
-const WAITING_MOST: usize = 4_096;
+const MAX_QUEUED: usize = 4_096;
 
 /// Events that the controllers have not acknowledged yet.
 #[derive(Debug, Default)]
 pub struct EventReports {
     queue: Mutex<Queue>,
-    nudge: Notify,
+    wake: Notify,
     dropped: Counter,
 }
 
@@ -57,7 +57,7 @@ impl EventReports {
     pub fn new(dropped: Counter) -> Self {
         Self {
             queue: Mutex::default(),
-            nudge: Notify::new(),
+            wake: Notify::new(),
             dropped,
         }
     }
@@ -71,14 +71,14 @@ impl EventReports {
         what: BrokerEventKind,
     ) {
         let mut queue = self.queue.lock();
-        if queue.waiting.len() >= WAITING_MOST {
+        if queue.waiting.len() >= MAX_QUEUED {
             queue.dropped += 1;
             let first = queue.dropped == 1;
             drop(queue);
             self.dropped.inc();
             if first {
-                warn!(%topic_id, partition, ?what, waiting = WAITING_MOST,
-                      "an event will not be remembered: too many wait to be told to the controllers");
+                warn!(%topic_id, partition, ?what, waiting = MAX_QUEUED,
+                      "dropping an event: the queue of events for the controllers is full");
             }
             return;
         }
@@ -92,7 +92,7 @@ impl EventReports {
             what,
         });
         drop(queue);
-        self.nudge.notify_one();
+        self.wake.notify_one();
     }
 
     /// Queues deletions by retention. Never blocks. Deletions beyond what fits in one request are
@@ -104,7 +104,7 @@ impl EventReports {
         queue.deletions.extend(deletions.into_iter().take(room));
         drop(queue);
         self.dropped.inc_by(too_many as u64);
-        self.nudge.notify_one();
+        self.wake.notify_one();
     }
 
     /// Queues a consumer group's new generation. Never blocks. The event is dropped if a full
@@ -128,7 +128,7 @@ impl EventReports {
         }
         waiting.push_back(event);
         drop(queue);
-        self.nudge.notify_one();
+        self.wake.notify_one();
     }
 
     /// Returns the oldest numbered events without dequeuing them.
@@ -177,10 +177,7 @@ impl EventReports {
         let dropped = std::mem::take(&mut queue.dropped);
         drop(queue);
         if dropped > 0 {
-            warn!(
-                dropped,
-                "events were not remembered while too many waited to be told"
-            );
+            warn!(dropped, "events were dropped while the queue was full");
         }
     }
 }
@@ -203,7 +200,7 @@ pub async fn run(
         if reports.is_empty() {
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = reports.nudge.notified() => continue,
+                () = reports.wake.notified() => continue,
             }
         }
         let told = match membership.epoch() {
@@ -212,14 +209,14 @@ pub async fn run(
                 let request = reports.request(membership.id, broker_epoch);
                 let told = tokio::select! {
                     () = stop.cancelled() => return,
-                    told = controllers.report_events(&request, PATIENCE) => told,
+                    told = controllers.report_events(&request, REQUEST_TIMEOUT) => told,
                 };
                 match told {
                     Ok(()) => Ok(request),
                     // Drop the request: retrying would always fail and block the events behind it.
                     Err(error) if error.is(ErrorCode::InvalidRequest) => {
                         let events = count(&request);
-                        warn!(cause = %error, events, "the controllers do not take what this broker reports");
+                        warn!(cause = %error, events, "the controllers rejected this broker's events");
                         reports.dropped.inc_by(events as u64);
                         Ok(request)
                     }
@@ -231,15 +228,15 @@ pub async fn run(
             Ok(request) => {
                 debug!(
                     events = count(&request),
-                    "events were told to the controllers"
+                    "reported events to the controllers"
                 );
                 reports.settle(&request);
             }
             Err(cause) => {
-                info!(%cause, "the controllers were not told what happened here; trying again");
+                info!(%cause, "events could not be reported to the controllers; retrying");
                 tokio::select! {
                     () = stop.cancelled() => return,
-                    () = tokio::time::sleep(REST) => {}
+                    () = tokio::time::sleep(RETRY_BACKOFF) => {}
                 }
             }
         }
@@ -293,7 +290,7 @@ mod tests {
     fn a_full_queue_drops_and_counts_and_leaves_no_gap_in_the_numbers() {
         let dropped = Counter::default();
         let reports = EventReports::new(dropped.clone());
-        push(&reports, WAITING_MOST + 7);
+        push(&reports, MAX_QUEUED + 7);
         assert_eq!(dropped.get(), 7);
         let batch = next(&reports);
         assert_eq!(batch.events.len(), MAX_REPORTED_EVENTS);
@@ -306,7 +303,7 @@ mod tests {
             .waiting
             .back()
             .map(|event| event.number);
-        assert_eq!(last, Some(WAITING_MOST as u64 + 1));
+        assert_eq!(last, Some(MAX_QUEUED as u64 + 1));
     }
 
     #[test]

@@ -27,14 +27,14 @@ use super::metadata_cache::MetadataCache;
 
 /// The session stream carries a newline every second. After this much silence it is considered
 /// dead.
-const SESSION_SILENCE: Duration = Duration::from_secs(3);
+const SESSION_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A shorter heartbeat interval while fenced, so that the broker is unfenced sooner.
 const FENCED_INTERVAL: Duration = Duration::from_millis(200);
 /// A shorter heartbeat interval during controlled shutdown.
 const LEAVING_INTERVAL: Duration = Duration::from_millis(100);
 /// Controlled shutdown is abandoned once no active controller has responded for this long.
-const UNHEARD_MOST: Duration = Duration::from_secs(3);
-const REGISTER_PATIENCE: Duration = Duration::from_secs(10);
+const SHUTDOWN_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// This process's registration state, shared by all components that need the broker epoch or the
 /// fenced state.
@@ -50,7 +50,7 @@ pub struct Membership {
     hanging: Mutex<BTreeMap<DirectoryId, bool>>,
     wants_fence: AtomicBool,
     stalled: AtomicBool,
-    nudge: Notify,
+    wake: Notify,
 }
 
 /// This broker's state, as last reported by the controllers.
@@ -73,7 +73,7 @@ impl Membership {
             hanging: Mutex::default(),
             wants_fence: AtomicBool::new(false),
             stalled: AtomicBool::new(false),
-            nudge: Notify::new(),
+            wake: Notify::new(),
         }
     }
 
@@ -104,27 +104,27 @@ impl Membership {
             offline.push(directory);
         }
         drop(offline);
-        self.nudge.notify_one();
+        self.wake.notify_one();
     }
 
     /// Reports a hung or recovered log directory with the next heartbeat, which is sent at once.
     pub fn directory_hangs(&self, directory: DirectoryId, hangs: bool) {
         self.hanging.lock().insert(directory, hangs);
-        self.nudge.notify_one();
+        self.wake.notify_one();
     }
 
     /// Sets whether the broker asks to be fenced because it has no usable log directory.
-    pub fn wish_fence(&self, wants_fence: bool) {
+    pub fn request_fence(&self, wants_fence: bool) {
         let before = self.wants_fence.swap(wants_fence, Ordering::Relaxed);
         if before != wants_fence {
-            self.nudge.notify_one();
+            self.wake.notify_one();
         }
     }
 
     /// Sets whether the request runtime is stalled. A stalled broker asks to be fenced.
     pub fn set_stalled(&self, stalled: bool) {
         self.stalled.store(stalled, Ordering::Relaxed);
-        self.nudge.notify_one();
+        self.wake.notify_one();
     }
 
     /// Whether heartbeats ask the controllers to fence this broker.
@@ -156,7 +156,7 @@ impl Membership {
 
 /// The information that a broker sends when it registers.
 #[derive(Clone, Debug)]
-pub struct Introduction {
+pub struct RegistrationInfo {
     pub listeners: Vec<Listener>,
     /// Where `/livez`, `/readyz` and `/metrics` are served: `host:port`.
     pub http: String,
@@ -178,10 +178,10 @@ pub struct Lifecycle {
     pub controllers: ControllerClient,
     pub cache: Arc<MetadataCache>,
     pub membership: Arc<Membership>,
-    pub introduction: Introduction,
+    pub registration: RegistrationInfo,
     pub heartbeat_interval: Duration,
     /// How long a controlled shutdown may take before the broker exits anyway.
-    pub shutdown_patience: Duration,
+    pub shutdown_timeout: Duration,
 }
 
 /// Why the heartbeat loop of a registration ended.
@@ -219,7 +219,7 @@ impl Lifecycle {
                         .goodbye(&request, Duration::from_secs(1))
                         .await
                 {
-                    warn!(%cause, "the controllers did not hear the goodbye");
+                    warn!(%cause, "the controllers could not be notified of the shutdown");
                 }
                 session.cancel();
                 ended
@@ -230,7 +230,7 @@ impl Lifecycle {
                 Ended::Forgotten => {
                     warn!(
                         broker_epoch = epoch.0,
-                        "the controllers do not know this broker any more; registering anew"
+                        "the controllers no longer know this broker; registering again"
                     );
                     self.membership.set(Phase::default());
                 }
@@ -241,26 +241,26 @@ impl Lifecycle {
     /// Registers, retrying indefinitely. Returns `None` if `leave` is cancelled first.
     async fn register(&self, leave: &CancellationToken) -> Option<BrokerEpoch> {
         let offline = self.membership.offline_directories();
-        let mut directories = self.introduction.directories.clone();
+        let mut directories = self.registration.directories.clone();
         directories.retain(|directory| !offline.contains(directory));
         let request = RegisterRequest {
             broker_id: self.membership.id,
             incarnation_id: self.membership.incarnation,
-            listeners: self.introduction.listeners.clone(),
-            http: self.introduction.http.clone(),
-            rack: self.introduction.rack.clone(),
+            listeners: self.registration.listeners.clone(),
+            http: self.registration.http.clone(),
+            rack: self.registration.rack.clone(),
             directories,
-            version: self.introduction.version.clone(),
-            logs: self.introduction.logs.clone(),
-            some_offline: self.introduction.some_offline || !offline.is_empty(),
-            replica_limit: self.introduction.replica_limit,
+            version: self.registration.version.clone(),
+            logs: self.registration.logs.clone(),
+            some_offline: self.registration.some_offline || !offline.is_empty(),
+            replica_limit: self.registration.replica_limit,
             features: features::supported(),
         };
         let mut complaints = 0_u32;
         loop {
             let answer = tokio::select! {
                 () = leave.cancelled() => return None,
-                answer = self.controllers.register(&request, REGISTER_PATIENCE) => answer,
+                answer = self.controllers.register(&request, REGISTER_TIMEOUT) => answer,
             };
             let error = match answer {
                 Ok(reply) => {
@@ -313,7 +313,7 @@ impl Lifecycle {
 
     /// Whether this broker still leads partitions, and none of them has another replica in service
     /// that might catch up and take over.
-    fn leads_in_vain(&self) -> bool {
+    fn has_no_successors(&self) -> bool {
         let image = self.cache.image();
         let me = self.membership.id;
         let mut led = image
@@ -329,11 +329,11 @@ impl Lifecycle {
 
     async fn heartbeats(&self, epoch: BrokerEpoch, leave: &CancellationToken) -> Ended {
         let mut leaving_until: Option<Instant> = None;
-        let mut unheard_since: Option<Instant> = None;
+        let mut failing_since: Option<Instant> = None;
         loop {
             if leaving_until.is_none() && leave.is_cancelled() {
-                info!("asking the controllers for leave");
-                leaving_until = Some(Instant::now() + self.shutdown_patience);
+                info!("requesting controlled shutdown");
+                leaving_until = Some(Instant::now() + self.shutdown_timeout);
             }
             let request = HeartbeatRequest {
                 broker_id: self.membership.id,
@@ -353,7 +353,7 @@ impl Lifecycle {
             });
             match self.controllers.heartbeat(&request, patience).await {
                 Ok(reply) => {
-                    unheard_since = None;
+                    failing_since = None;
                     if reply.fenced == self.membership.is_unfenced() {
                         info!(
                             broker_epoch = epoch.0,
@@ -366,7 +366,7 @@ impl Lifecycle {
                         unfenced: !reply.fenced,
                     });
                     if leaving_until.is_some() && reply.may_shut_down {
-                        info!("the controllers gave leave");
+                        info!("the controllers approved the shutdown");
                         return Ended::Left;
                     }
                 }
@@ -379,19 +379,22 @@ impl Lifecycle {
                         None => Ended::Forgotten,
                     };
                 }
-                Err(cause) if unheard_since.is_some() => debug!(%cause, "still no answer"),
+                Err(cause) if failing_since.is_some() => {
+                    debug!(%cause, "heartbeats are still failing")
+                }
                 Err(cause) => {
-                    unheard_since = Some(sent);
-                    warn!(%cause, "a heartbeat was not answered");
+                    failing_since = Some(sent);
+                    warn!(%cause, "a heartbeat failed");
                 }
             }
-            if leaving_until.is_some() && self.leads_in_vain() {
-                info!("nobody is there to take over what this broker leads");
+            if leaving_until.is_some() && self.has_no_successors() {
+                info!("no other replica can take over the partitions that this broker leads");
                 return Ended::Left;
             }
-            let nobody_there = unheard_since.is_some_and(|since| since.elapsed() >= UNHEARD_MOST);
+            let nobody_there =
+                failing_since.is_some_and(|since| since.elapsed() >= SHUTDOWN_CONTACT_TIMEOUT);
             if leaving_until.is_some_and(|until| nobody_there || Instant::now() >= until) {
-                warn!("the controllers gave no leave in time; going anyway");
+                warn!("controlled shutdown timed out; shutting down anyway");
                 return Ended::Left;
             }
             let interval = match (leaving_until, self.membership.is_unfenced()) {
@@ -401,7 +404,7 @@ impl Lifecycle {
             };
             tokio::select! {
                 () = tokio::time::sleep_until(sent + interval) => {}
-                () = self.membership.nudge.notified() => {}
+                () = self.membership.wake.notified() => {}
                 () = leave.cancelled(), if leaving_until.is_none() => {}
             }
         }
@@ -438,7 +441,7 @@ async fn hold_session(
                             }
                             break;
                         }
-                        beat = tokio::time::timeout(SESSION_SILENCE, stream.next()) => {
+                        beat = tokio::time::timeout(SESSION_IDLE_TIMEOUT, stream.next()) => {
                             if !matches!(beat, Ok(Some(Ok(_)))) {
                                 break;
                             }

@@ -88,7 +88,7 @@ impl ClusterServices {
         );
         supervisor.spawn(
             "producer id manager",
-            Arc::clone(&self.producer_ids).keep_stocked(stop.clone()),
+            Arc::clone(&self.producer_ids).prefetch(stop.clone()),
         );
     }
 }

@@ -19,7 +19,7 @@ use crate::cluster::MetadataCache;
 use crate::config::INTERNAL;
 
 /// Maximum number of requests in flight to one broker. Further requests wait.
-const MOST: usize = 32;
+const MAX_IN_FLIGHT: usize = 32;
 
 /// The connections to other brokers.
 #[derive(Debug)]
@@ -27,13 +27,13 @@ pub struct Peers {
     client_id: String,
     network: Arc<dyn Dialing>,
     metadata: Arc<MetadataCache>,
-    lines: Mutex<HashMap<BrokerId, Arc<Line>>>,
+    pools: Mutex<HashMap<BrokerId, Arc<Pool>>>,
 }
 
 /// The connections to one broker.
 #[derive(Debug)]
-struct Line {
-    turns: Semaphore,
+struct Pool {
+    permits: Semaphore,
     /// Idle connections, with the address of each.
     idle: Mutex<Vec<(String, Connection)>>,
 }
@@ -44,7 +44,7 @@ impl Peers {
             client_id: format!("broker-{me}"),
             network,
             metadata,
-            lines: Mutex::default(),
+            pools: Mutex::default(),
         }
     }
 
@@ -62,16 +62,16 @@ impl Peers {
     ) -> Result<Q::Response, CallError> {
         let deadline = Instant::now() + patience;
         let address = self.address(to)?;
-        let line = Arc::clone(self.lines.lock().entry(to).or_insert_with(|| {
-            Arc::new(Line {
-                turns: Semaphore::new(MOST),
+        let pool = Arc::clone(self.pools.lock().entry(to).or_insert_with(|| {
+            Arc::new(Pool {
+                permits: Semaphore::new(MAX_IN_FLIGHT),
                 idle: Mutex::default(),
             })
         }));
-        let turn = timeout_at(deadline, line.turns.acquire()).await;
+        let turn = timeout_at(deadline, pool.permits.acquire()).await;
         let _turn = turn.map_err(|_| CallError::TimedOut)?;
         loop {
-            let idle = line.idle.lock().pop();
+            let idle = pool.idle.lock().pop();
             let idle = idle.filter(|(at, idle)| *at == address && !idle.is_closed());
             let is_new = idle.is_none();
             let connection = match idle {
@@ -86,7 +86,7 @@ impl Peers {
                 // Drop the connection: a late response would delay the next request.
                 Err(error) => return Err(error),
                 Ok(answer) => {
-                    line.idle.lock().push((address, connection));
+                    pool.idle.lock().push((address, connection));
                     return Ok(answer);
                 }
             }

@@ -17,12 +17,12 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::{ControllerClient, ControllerError, Membership};
 
 /// How long a producer's first request may wait for a block.
-const PATIENCE: Duration = Duration::from_secs(10);
+const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The next block is prefetched when fewer ids than this remain. The remaining half block covers a
 /// controller outage.
-const LOW: i64 = BLOCK_SIZE as i64 / 2;
+const PREFETCH_THRESHOLD: i64 = BLOCK_SIZE as i64 / 2;
 /// The retry delay for prefetching a block.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Allocates producer ids.
 #[derive(Debug)]
@@ -31,15 +31,15 @@ pub struct ProducerIds {
     membership: Arc<Membership>,
     /// An async lock, because the caller that finds no ids left holds it while fetching the next
     /// block.
-    stock: Mutex<Stock>,
+    stock: Mutex<UnusedIds>,
     low: Notify,
 }
 
 /// The unused ids of the blocks assigned to this broker.
 #[derive(Debug, Default)]
-struct Stock(VecDeque<Range<i64>>);
+struct UnusedIds(VecDeque<Range<i64>>);
 
-impl Stock {
+impl UnusedIds {
     fn next(&mut self) -> Option<ProducerId> {
         let id = self.0.front_mut()?.next()?;
         self.0.retain(|block| !block.is_empty());
@@ -56,7 +56,7 @@ impl Stock {
             .iter()
             .map(|block| block.end - block.start)
             .sum::<i64>()
-            < LOW
+            < PREFETCH_THRESHOLD
     }
 }
 
@@ -84,10 +84,10 @@ impl ProducerIds {
         let id = match stock.next() {
             Some(id) => id,
             None => {
-                stock.add(self.allot().await?);
+                stock.add(self.allocate_block().await?);
                 stock.next().ok_or_else(|| {
                     ControllerError::Unreachable(
-                        "the controllers allotted an empty block of producer ids".to_owned(),
+                        "the controllers allocated an empty block of producer ids".to_owned(),
                     )
                 })?
             }
@@ -100,7 +100,7 @@ impl ProducerIds {
 
     /// Prefetches blocks once the broker is registered, so that new producers need not wait for the
     /// controllers.
-    pub async fn keep_stocked(self: Arc<Self>, stop: CancellationToken) {
+    pub async fn prefetch(self: Arc<Self>, stop: CancellationToken) {
         let mut phase = self.membership.subscribe();
         let work = async {
             // The membership lives as long as `self`.
@@ -111,11 +111,11 @@ impl ProducerIds {
                     self.low.notified().await;
                     continue;
                 }
-                match self.allot().await {
+                match self.allocate_block().await {
                     Ok(block) => self.stock.lock().await.add(block),
                     Err(cause) => {
-                        tracing::debug!(%cause, "no producer ids to keep in stock");
-                        tokio::time::sleep(PAUSE).await;
+                        tracing::debug!(%cause, "a block of producer ids could not be prefetched");
+                        tokio::time::sleep(RETRY_BACKOFF).await;
                     }
                 }
             }
@@ -127,7 +127,7 @@ impl ProducerIds {
     }
 
     /// Asks the controllers for a block.
-    async fn allot(&self) -> Result<Range<i64>, ControllerError> {
+    async fn allocate_block(&self) -> Result<Range<i64>, ControllerError> {
         let broker_epoch = self.membership.epoch().ok_or_else(|| {
             ControllerError::Unreachable("this broker is not registered yet".to_owned())
         })?;
@@ -137,7 +137,7 @@ impl ProducerIds {
         };
         let reply = self
             .controllers
-            .allocate_producer_ids(&request, PATIENCE)
+            .allocate_producer_ids(&request, ALLOCATION_TIMEOUT)
             .await?;
         Ok(reply.first.0..reply.first.0 + i64::from(reply.count))
     }

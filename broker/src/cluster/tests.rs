@@ -25,7 +25,7 @@ use uuid::Uuid;
 
 use super::controller_client::{ControllerClient, ControllerPeer};
 use super::http_client;
-use super::lifecycle::{Introduction, Lifecycle, Membership};
+use super::lifecycle::{RegistrationInfo, Lifecycle, Membership};
 use super::metadata_cache::MetadataCache;
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -265,7 +265,7 @@ impl Story {
             controllers: client(vec![peer]),
             cache: Arc::clone(&cache),
             membership: Arc::clone(&membership),
-            introduction: Introduction {
+            registration: RegistrationInfo {
                 listeners: Vec::new(),
                 http: String::new(),
                 rack: None,
@@ -276,7 +276,7 @@ impl Story {
                 replica_limit: None,
             },
             heartbeat_interval: Duration::from_millis(20),
-            shutdown_patience: PATIENCE,
+            shutdown_timeout: PATIENCE,
         };
         let life = tokio::spawn(lifecycle.run(leave.clone()));
         Self {
@@ -376,7 +376,7 @@ async fn a_failed_directory_is_told_at_once() {
     story.publish(7);
     let directory = kuorum_protocol::DirectoryId(Uuid::from_u128(3));
     story.membership.directory_failed(directory);
-    story.membership.wish_fence(true);
+    story.membership.request_fence(true);
     story
         .hear_of(|heard| {
             matches!(heard, Heard::Heartbeat(beat) if beat.offline_directories == [directory] && beat.want_fence)

@@ -40,7 +40,7 @@ pub(crate) async fn run(runtime: Handle, produce_requests: Counter, membership: 
                 let seconds = (INTERVAL * CHECKS).as_secs();
                 error!(
                     seconds,
-                    "no thread serves requests; asking to be fenced until one does"
+                    "all request threads are stuck; asking to be fenced until they recover"
                 );
             }
             continue;

@@ -18,13 +18,13 @@ use kuorum_protocol::{LeaderEpoch, Now, PartitionIndex};
 use tokio::sync::oneshot;
 use tracing::info;
 
-use super::led_shard::Question;
+use super::led_shard::Verification;
 use super::topics::KnownTopics;
 use super::{Coordinated, Coordinators, Token};
 use crate::replicas::hosted::Hosted;
 
 /// `offsets.commit.timeout.ms`: how long a group's write may wait to be replicated.
-pub(crate) const WRITE_PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Consumer groups, which live in `__consumer_offsets`.
 #[derive(Debug)]
@@ -44,11 +44,11 @@ impl Coordinated for Groups {
         Shard::new(self.settings.clone(), now)
     }
 
-    fn learn(&self, shard: &mut Shard<Token>, image: Arc<MetadataImage>) {
+    fn set_image(&self, shard: &mut Shard<Token>, image: Arc<MetadataImage>) {
         shard.allow_mixed_groups(image.feature(KUORUM_VERSION) >= 1);
         let known = Arc::new(KnownTopics(image));
         shard.learn_configs(known.clone());
-        shard.learn(known);
+        shard.set_image(known);
     }
 
     fn forget(
@@ -60,7 +60,7 @@ impl Coordinated for Groups {
         shard.forget_deleted(deleted, fx);
     }
 
-    fn happened(
+    fn on_event(
         &self,
         (mut group, rebalance): (String, Rebalance),
         hosted: &Hosted,
@@ -78,7 +78,7 @@ impl Coordinated for Groups {
         let Some(cause) = rebalance.event() else {
             return;
         };
-        hosted.tell_rebalance(GroupRebalance {
+        hosted.report_rebalance(GroupRebalance {
             at: now.wall,
             topic_id: hosted.topic_id,
             partition: hosted.index,
@@ -116,12 +116,12 @@ impl Coordinators<Groups> {
         commits: Vec<Commit>,
         is_open: impl Future<Output = Result<(), ErrorCode>>,
     ) -> Result<(), ErrorCode> {
-        let question = Question::new(self.shard_of(group)?, producer);
+        let verification = Verification::new(self.shard_of(group)?, producer);
         is_open.await?;
         let asked = self.ask(
             group,
-            Some(WRITE_PATIENCE),
-            |shard, token, now, fx| match question.counts() {
+            Some(COMMIT_TIMEOUT),
+            |shard, token, now, fx| match verification.counts() {
                 true => shard.commit_in_transaction(group, who, producer, commits, token, now, fx),
                 false => fx
                     .responses
@@ -145,7 +145,7 @@ impl Coordinators<Groups> {
         let (token, committed) = oneshot::channel();
         let shard = self.shard(index).ok_or(ErrorCode::NotLeaderOrFollower)?;
         shard.end_transaction(end, token).map_err(as_partition)?;
-        match tokio::time::timeout(WRITE_PATIENCE, committed).await {
+        match tokio::time::timeout(COMMIT_TIMEOUT, committed).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(ErrorCode::NotLeaderOrFollower),
             Err(_) => Err(ErrorCode::RequestTimedOut),

@@ -28,20 +28,20 @@ use crate::replicas::hosted::Hosted;
 use kuorum_partition::{Appended, Effects, Partition, ProduceError};
 
 /// Maximum number of writes waiting for replication.
-const MOST_WAITING: usize = 10_000;
+const MAX_PENDING_WRITES: usize = 10_000;
 
 /// Writes never time out. They fail only when the leadership ends.
-const FOR_EVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+const NO_TIMEOUT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// An appended write, and the channel that signals when it is committed.
 #[derive(Debug)]
 pub(super) struct Waiting {
-    what: What,
+    what: WriteKind,
     committed: oneshot::Receiver<Result<(), ProduceError>>,
 }
 
 #[derive(Debug)]
-enum What {
+enum WriteKind {
     /// The shard's write with this number.
     Write(u64),
     /// A transaction marker: the producer and outcome (`None` for a duplicate), and the waiting
@@ -68,36 +68,36 @@ pub(super) struct LedShard<C: Coordinated> {
     state: Mutex<State<C::Shard>>,
     appended: mpsc::Sender<Waiting>,
     /// Producers with a transaction verification in flight. Lock this after `state`.
-    asked: Mutex<BTreeMap<u64, Producer>>,
+    verifying: Mutex<BTreeMap<u64, Producer>>,
     ended: CancellationToken,
 }
 
 /// An in-flight check with the transaction coordinator that a transaction is open. A marker that
 /// arrives meanwhile ends the transaction and invalidates the result.
 #[derive(Debug)]
-pub(super) struct Question<C: Coordinated> {
+pub(super) struct Verification<C: Coordinated> {
     shard: Arc<LedShard<C>>,
     number: u64,
 }
 
-impl<C: Coordinated> Question<C> {
+impl<C: Coordinated> Verification<C> {
     pub fn new(shard: Arc<LedShard<C>>, producer: Producer) -> Self {
-        let mut asked = shard.asked.lock();
-        let number = asked.last_key_value().map_or(0, |(last, _)| last + 1);
-        asked.insert(number, producer);
-        drop(asked);
+        let mut verifying = shard.verifying.lock();
+        let number = verifying.last_key_value().map_or(0, |(last, _)| last + 1);
+        verifying.insert(number, producer);
+        drop(verifying);
         Self { shard, number }
     }
 
     /// Returns whether the verification is still valid. Call this under the shard's lock.
     pub fn counts(&self) -> bool {
-        self.shard.asked.lock().contains_key(&self.number)
+        self.shard.verifying.lock().contains_key(&self.number)
     }
 }
 
-impl<C: Coordinated> Drop for Question<C> {
+impl<C: Coordinated> Drop for Verification<C> {
     fn drop(&mut self) {
-        self.shard.asked.lock().remove(&self.number);
+        self.shard.verifying.lock().remove(&self.number);
     }
 }
 
@@ -109,7 +109,7 @@ impl<C: Coordinated> LedShard<C> {
         clock: Clock,
         metadata: Arc<MetadataCache>,
     ) -> (Arc<Self>, mpsc::Receiver<Waiting>) {
-        let (appended, waiting) = mpsc::channel(MOST_WAITING);
+        let (appended, waiting) = mpsc::channel(MAX_PENDING_WRITES);
         let shard = Self {
             hosted,
             epoch,
@@ -118,7 +118,7 @@ impl<C: Coordinated> LedShard<C> {
             metadata,
             state: Mutex::new(State::Loading),
             appended,
-            asked: Mutex::default(),
+            verifying: Mutex::default(),
             ended: CancellationToken::new(),
         };
         (Arc::new(shard), waiting)
@@ -150,7 +150,7 @@ impl<C: Coordinated> LedShard<C> {
         {
             let mut state = self.state.lock();
             if matches!(*state, State::Loading) {
-                self.let_act(&mut shard, |shard, now, fx| {
+                self.prepare(&mut shard, |shard, now, fx| {
                     shard.loaded(now, fx);
                     // Topics may have been deleted while this partition had no coordinator.
                     self.what.forget(shard, &BTreeSet::new(), fx);
@@ -174,13 +174,13 @@ impl<C: Coordinated> LedShard<C> {
                 // The write is committed even if the ISR has since shrunk below the minimum.
                 Ok(Ok(()) | Err(ProduceError::NotEnoughReplicasAfterAppend)) => {
                     let _ = self.act(|shard, now, fx| match &what {
-                        What::Write(number) => shard.written(*number, Ok(()), now, fx),
-                        What::End(Some((producer, committed)), _) => {
+                        WriteKind::Write(number) => shard.written(*number, Ok(()), now, fx),
+                        WriteKind::End(Some((producer, committed)), _) => {
                             shard.transaction_ended(*producer, *committed);
                         }
-                        What::End(None, _) => {}
+                        WriteKind::End(None, _) => {}
                     });
-                    if let What::End(_, token) = what {
+                    if let WriteKind::End(_, token) = what {
                         // A transaction coordinator that has stopped waiting will retry.
                         let _ = token.send(());
                     }
@@ -194,7 +194,7 @@ impl<C: Coordinated> LedShard<C> {
     pub fn end(&self) {
         self.ended.cancel();
         let before = std::mem::replace(&mut *self.state.lock(), State::Ended);
-        self.asked.lock().clear();
+        self.verifying.lock().clear();
         if let State::Serving(shard) = before {
             let mut fx = EffectsOf::<C::Shard>::default();
             shard.resign(&mut fx);
@@ -213,19 +213,19 @@ impl<C: Coordinated> LedShard<C> {
         match &mut *self.state.lock() {
             State::Loading => Err(ErrorCode::CoordinatorLoadInProgress),
             State::Ended => Err(ErrorCode::NotCoordinator),
-            State::Serving(shard) => Ok(self.let_act(shard, act)),
+            State::Serving(shard) => Ok(self.prepare(shard, act)),
         }
     }
 
     /// Must be called under the lock, so that the shard never sees an older image after a newer
     /// one.
-    fn let_act<R>(
+    fn prepare<R>(
         &self,
         shard: &mut C::Shard,
         act: impl FnOnce(&mut C::Shard, Now, &mut EffectsOf<C::Shard>) -> R,
     ) -> R {
         let now = self.clock.now();
-        self.what.learn(shard, self.metadata.image());
+        self.what.set_image(shard, self.metadata.image());
         let mut fx = EffectsOf::<C::Shard>::default();
         let result = act(shard, now, &mut fx);
         while !fx.writes.is_empty() || !fx.responses.is_empty() {
@@ -237,7 +237,7 @@ impl<C: Coordinated> LedShard<C> {
             }
         }
         for event in fx.events {
-            self.what.happened(event, &self.hosted, self.epoch, now);
+            self.what.on_event(event, &self.hosted, self.epoch, now);
         }
         result
     }
@@ -264,10 +264,10 @@ impl<C: Coordinated> LedShard<C> {
             let appended = partition.end_transaction(end, now, fx)?;
             let ended = (!appended.duplicate).then_some((end.producer_id, end.committed));
             if ended.is_some() {
-                let mut asked = self.asked.lock();
-                asked.retain(|_, producer| !end.ends(producer.id, producer.epoch));
+                let mut verifying = self.verifying.lock();
+                verifying.retain(|_, producer| !end.ends(producer.id, producer.epoch));
             }
-            Ok((appended, What::End(ended, token)))
+            Ok((appended, WriteKind::End(ended, token)))
         })
     }
 
@@ -287,7 +287,7 @@ impl<C: Coordinated> LedShard<C> {
             .unwrap_or_else(|shared| BytesMut::from(&shared[..]));
         let appended = self.append(now, |partition, fx| {
             let appended = partition.append(&mut batch, now, fx)?;
-            Ok((appended, What::Write(write.number)))
+            Ok((appended, WriteKind::Write(write.number)))
         });
         appended.map_err(as_coordinator)
     }
@@ -299,7 +299,7 @@ impl<C: Coordinated> LedShard<C> {
         append: impl FnOnce(
             &mut Partition<AnyDir>,
             &mut Effects,
-        ) -> Result<(Appended, What), ProduceError>,
+        ) -> Result<(Appended, WriteKind), ProduceError>,
     ) -> Result<(), ErrorCode> {
         let place = self.appended.try_reserve();
         let place = place.map_err(|_| ErrorCode::RequestTimedOut)?;
@@ -311,7 +311,7 @@ impl<C: Coordinated> LedShard<C> {
             }
             partition.admit(Acks::All)?;
             let (appended, what) = append(partition, fx)?;
-            partition.park(appended.until, now.monotonic + FOR_EVER, told, fx);
+            partition.park(appended.until, now.monotonic + NO_TIMEOUT, told, fx);
             Ok(what)
         });
         match appended {
@@ -322,10 +322,10 @@ impl<C: Coordinated> LedShard<C> {
             Err(error) => {
                 let code = ErrorCode::from(&error);
                 let (topic, partition) = (&self.hosted.topic, self.hosted.index);
-                match is_producers_fault(code) {
+                match is_producer_error(code) {
                     true => debug!(%topic, partition, cause = %error, "a producer is refused"),
                     false => {
-                        warn!(%topic, partition, cause = %error, "what {} asked for could not be written", C::NAME);
+                        warn!(%topic, partition, cause = %error, "a write for {} failed", C::NAME);
                     }
                 }
                 Err(code)
@@ -342,7 +342,7 @@ fn answer<A>(answers: Vec<(Token<A>, Result<A, ErrorCode>)>) {
 }
 
 /// Whether the error means that the writer was fenced or its transaction has ended.
-fn is_producers_fault(error: ErrorCode) -> bool {
+fn is_producer_error(error: ErrorCode) -> bool {
     use ErrorCode::{
         InvalidProducerEpoch, InvalidTxnState, TransactionAbortable, TransactionCoordinatorFenced,
     };
@@ -358,7 +358,7 @@ fn is_producers_fault(error: ErrorCode) -> bool {
 /// Maps a failed append to the error returned to the client, as Kafka's coordinator does.
 fn as_coordinator(error: ErrorCode) -> ErrorCode {
     match error {
-        error if is_producers_fault(error) => error,
+        error if is_producer_error(error) => error,
         ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::NotEnoughReplicas

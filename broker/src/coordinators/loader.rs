@@ -15,15 +15,15 @@ use kuorum_transport::Clock;
 use tracing::warn;
 
 use super::Coordinated;
-use crate::replicas::disk_threads::with_patience;
+use crate::replicas::disk_threads::run_blocking;
 use crate::replicas::hosted::Hosted;
 use kuorum_partition::{Isolation, ReadError, ReadSpec, Reader};
 
 /// Bytes per read.
-const CHUNK: usize = 1024 * 1024;
+const READ_BYTES: usize = 1024 * 1024;
 
 /// How often to check whether the high watermark has reached the log end.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Rebuilds the shard from the log. Returns `None` if this broker no longer leads in `epoch` or the
 /// read fails.
@@ -37,7 +37,7 @@ pub(super) async fn load<C: Coordinated>(
     let mut shard = what.shard(now);
     let mut next = hosted.with(|partition, _| partition.log().start_offset());
     loop {
-        let read = with_patience(|| read(hosted, epoch, next, now, &mut shard));
+        let read = run_blocking(|| read(hosted, epoch, next, now, &mut shard));
         match read {
             Ok(Read::Records(after)) => {
                 next = after;
@@ -46,7 +46,7 @@ pub(super) async fn load<C: Coordinated>(
             Ok(Read::End) => return Some(shard),
             // The partition may learn of its new epoch slightly after the coordinator does.
             Ok(Read::NotCommitted) | Err(ReadError::UnknownLeaderEpoch) => {
-                tokio::time::sleep(LOOK_AGAIN).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             Err(cause) => {
                 let (topic, partition) = (&hosted.topic, hosted.index);
@@ -74,7 +74,7 @@ fn read(
 ) -> Result<Read, ReadError> {
     let spec = ReadSpec {
         from,
-        max_bytes: CHUNK,
+        max_bytes: READ_BYTES,
         at_least_one: true,
         current_leader_epoch: Some(epoch),
         last_fetched_epoch: None,
@@ -117,7 +117,7 @@ fn replay(records: &Bytes, hosted: &Hosted, now: Now, shard: &mut impl Machine) 
         let reader = match RecordsReader::new(&bytes, DecompressLimit::CONSUMED) {
             Ok(reader) => reader,
             Err(cause) => {
-                passed_over(hosted, batch.base_offset(), &cause.to_string());
+                warn_skipped(hosted, batch.base_offset(), &cause.to_string());
                 continue;
             }
         };
@@ -128,7 +128,7 @@ fn replay(records: &Bytes, hosted: &Hosted, now: Now, shard: &mut impl Machine) 
                 Err(cause) => Err((batch.base_offset(), cause.to_string())),
             };
             if let Err((offset, cause)) = replayed {
-                passed_over(hosted, offset, &cause);
+                warn_skipped(hosted, offset, &cause);
             }
         }
     }
@@ -149,7 +149,7 @@ fn replay_one(
     }
 }
 
-fn passed_over(hosted: &Hosted, offset: Offset, cause: &str) {
+fn warn_skipped(hosted: &Hosted, offset: Offset, cause: &str) {
     let (topic, partition) = (&hosted.topic, hosted.index);
-    warn!(%topic, partition, offset = offset.0, cause, "a coordinator's record cannot be read and is passed over");
+    warn!(%topic, partition, offset = offset.0, cause, "skipping an unreadable coordinator record");
 }

@@ -64,7 +64,7 @@ pub trait Coordinated: Debug + Send + Sync + Sized + 'static {
     fn shard(&self, now: Now) -> Self::Shard;
 
     /// Passes the current metadata image to the shard. Called before each operation.
-    fn learn(&self, shard: &mut Self::Shard, image: Arc<MetadataImage>);
+    fn set_image(&self, shard: &mut Self::Shard, image: Arc<MetadataImage>);
 
     /// Drops the shard's state for the topics in `deleted` and for any others that no longer exist.
     fn forget(
@@ -75,7 +75,7 @@ pub trait Coordinated: Debug + Send + Sync + Sized + 'static {
     );
 
     /// Handles an event from the shard of this partition and epoch. Called under the shard's lock.
-    fn happened(&self, event: Self::Event, hosted: &Hosted, epoch: LeaderEpoch, now: Now);
+    fn on_event(&self, event: Self::Event, hosted: &Hosted, epoch: LeaderEpoch, now: Now);
 }
 
 /// All shards of one kind of coordinator on this broker.

@@ -28,7 +28,7 @@ use crate::replicas::hosted::Hosted;
 use markers::Decided;
 
 /// How long a producer's request may wait for the coordinator's write to be replicated.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Transactions, which live in `__transaction_state`.
 #[derive(Debug)]
@@ -59,12 +59,12 @@ impl Coordinated for Transactions {
         Shard::new(self.settings.clone(), now)
     }
 
-    fn learn(&self, _: &mut Self::Shard, _: Arc<MetadataImage>) {}
+    fn set_image(&self, _: &mut Self::Shard, _: Arc<MetadataImage>) {}
 
     /// Does nothing. Deleted partitions are detected when their markers are sent.
     fn forget(&self, _: &mut Self::Shard, _: &BTreeSet<String>, _: &mut Effects<Token<Response>>) {}
 
-    fn happened(&self, event: Event, hosted: &Hosted, epoch: LeaderEpoch, now: Now) {
+    fn on_event(&self, event: Event, hosted: &Hosted, epoch: LeaderEpoch, now: Now) {
         match event {
             Event::Decided(markers) => {
                 let decided = Decided {
@@ -75,14 +75,14 @@ impl Coordinated for Transactions {
                 // markers.
                 let _ = self.decided.send(decided);
             }
-            Event::Fenced(fenced) => tell(fenced, hosted, now),
+            Event::Fenced(fenced) => report_fenced_producer(fenced, hosted, now),
         }
     }
 }
 
 /// Reports a fenced producer as an event, unless events for that transactional id are being
 /// rate-limited.
-fn tell(fenced: Fenced, hosted: &Hosted, now: Now) {
+fn report_fenced_producer(fenced: Fenced, hosted: &Hosted, now: Now) {
     let timeout_ms = match fenced.reason {
         FenceReason::TimedOut(timeout_ms) => Some(timeout_ms),
         FenceReason::TakenOver | FenceReason::Aborted | FenceReason::StaleRequest => None,
@@ -105,7 +105,7 @@ fn tell(fenced: Fenced, hosted: &Hosted, now: Now) {
         "a producer is fenced"
     );
     transactional_id.truncate(transactional_id.floor_char_boundary(MAX_TEXT_BYTES));
-    hosted.tell_fenced(FencedProducer {
+    hosted.report_fenced(FencedProducer {
         at: now.wall,
         topic_id: hosted.topic_id,
         partition: hosted.index,
@@ -131,21 +131,21 @@ impl Coordinators<Transactions> {
     ) -> Result<Response, ErrorCode> {
         ask.check(id, &self.what().settings)?;
         let mut again = ask.clone();
-        match self.take_once(id, ask).await? {
+        match self.handle_once(id, ask).await? {
             Response::NeedsId => {}
             answer => return Ok(answer),
         }
         let fresh = fresh.next().await.map_err(|error| {
-            warn!(cause = %error, "no producer id could be had");
+            warn!(cause = %error, "a producer id could not be allocated");
             // Clients retry on this code, but treat most others as fatal.
             ErrorCode::CoordinatorLoadInProgress
         })?;
         again.set_fresh_id(fresh);
-        self.take_once(id, again).await
+        self.handle_once(id, again).await
     }
 
-    async fn take_once(&self, id: &str, ask: Request) -> Result<Response, ErrorCode> {
-        self.ask(id, Some(PATIENCE), |shard, token, now, fx| {
+    async fn handle_once(&self, id: &str, ask: Request) -> Result<Response, ErrorCode> {
+        self.ask(id, Some(WRITE_TIMEOUT), |shard, token, now, fx| {
             shard.request(id, ask, token, now, fx);
         })
         .await

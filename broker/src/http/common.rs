@@ -32,7 +32,7 @@ pub(crate) type WeakServices = State<Weak<HttpServices>>;
 
 /// Returns the 503 response sent during shutdown.
 pub(crate) fn going_down() -> Response {
-    (StatusCode::SERVICE_UNAVAILABLE, "going down\n").into_response()
+    (StatusCode::SERVICE_UNAVAILABLE, "shutting down\n").into_response()
 }
 
 /// Encodes a result or an error as a JSON response.
@@ -52,5 +52,5 @@ pub(crate) fn is_of(services: &BrokerServices, headers: &HeaderMap) -> bool {
 
 /// Returns the 403 response for a write request without this cluster's id.
 pub(crate) fn stranger() -> Response {
-    (StatusCode::FORBIDDEN, "not of this cluster\n").into_response()
+    (StatusCode::FORBIDDEN, "missing or wrong cluster id\n").into_response()
 }

@@ -189,14 +189,12 @@ fn no_group(group: &str) -> RpcError {
 /// Builds the error for a group whose coordinator is loading, moving or unavailable.
 fn elsewhere(group: &str, error: ErrorCode) -> RpcError {
     let why = match error {
-        ErrorCode::CoordinatorLoadInProgress => {
-            "its coordinator is reading what the group has committed"
-        }
+        ErrorCode::CoordinatorLoadInProgress => "its coordinator is loading",
         ErrorCode::NotCoordinator => "its coordinator is changing",
-        _ => "the topic __consumer_offsets is not there",
+        _ => "the topic __consumer_offsets does not exist",
     };
     RpcError::new(
         error,
-        format!("nobody can say anything of group {group:?} now: {why}"),
+        format!("group {group:?} is temporarily unavailable: {why}"),
     )
 }

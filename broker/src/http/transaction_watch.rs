@@ -144,19 +144,19 @@ fn refused(id: &str, error: ErrorCode) -> RpcError {
     let sentence = match error {
         ErrorCode::TransactionalIdNotFound => format!("there is no transactional id {id:?}"),
         ErrorCode::InvalidTxnState => format!(
-            "nothing was changed: {id:?} has no open transaction, or its end is decided and partitions are being told"
+            "nothing was changed: {id:?} has no open transaction, or its outcome is decided and its markers are being written"
         ),
         ErrorCode::ConcurrentTransactions => {
-            format!("{id:?} is ending a transaction at this moment: ask again")
+            format!("{id:?} is ending a transaction: retry")
         }
         ErrorCode::CoordinatorLoadInProgress => {
-            format!("nobody can say anything of {id:?} now: its coordinator is reading its records")
+            format!("{id:?} is temporarily unavailable: its coordinator is loading")
         }
         ErrorCode::NotCoordinator => {
-            format!("nobody can say anything of {id:?} now: its coordinator is changing")
+            format!("{id:?} is temporarily unavailable: its coordinator is changing")
         }
         _ => format!(
-            "the coordinator of {id:?} could not make sure of it ({}): it may have been carried out, so look before you ask again",
+            "the coordinator of {id:?} could not confirm the change ({}): it may have been applied, so check before retrying",
             error.name()
         ),
     };

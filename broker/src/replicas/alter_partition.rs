@@ -21,9 +21,9 @@ use crate::replicas::hosted::Hosted;
 use kuorum_partition::replica_set::Key;
 
 /// How long a request is retried before its proposals count as unanswered.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of proposals per request.
-const BATCH_MOST: usize = 1000;
+const MAX_PROPOSALS: usize = 1000;
 
 /// A replica, its proposal, and how the size of the proposed ISR compares with the committed one.
 type Waiting = (Arc<Hosted>, IsrProposal, Ordering);
@@ -32,7 +32,7 @@ type Waiting = (Arc<Hosted>, IsrProposal, Ordering);
 #[derive(Debug, Default)]
 pub struct IsrProposals {
     waiting: Mutex<HashMap<Key, Waiting>>,
-    nudge: Notify,
+    wake: Notify,
 }
 
 impl IsrProposals {
@@ -55,7 +55,7 @@ impl IsrProposals {
             waiting.insert(key, (Arc::clone(hosted), proposal, grows));
         }
         drop(waiting);
-        self.nudge.notify_one();
+        self.wake.notify_one();
     }
 
     /// Drops all queued proposals. Used at shutdown.
@@ -65,7 +65,7 @@ impl IsrProposals {
 
     fn take(&self) -> Vec<Waiting> {
         let mut waiting = self.waiting.lock();
-        let keys: Vec<_> = waiting.keys().take(BATCH_MOST).copied().collect();
+        let keys: Vec<_> = waiting.keys().take(MAX_PROPOSALS).copied().collect();
         keys.iter().filter_map(|key| waiting.remove(key)).collect()
     }
 }
@@ -82,13 +82,13 @@ pub async fn run(
         if batch.is_empty() {
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = proposals.nudge.notified() => continue,
+                () = proposals.wake.notified() => continue,
             }
         }
         let broker_epoch = membership.epoch();
         let replies = tokio::select! {
             () = stop.cancelled() => return,
-            replies = ask(&controllers, &membership, broker_epoch, &batch) => replies,
+            replies = send_proposals(&controllers, &membership, broker_epoch, &batch) => replies,
         };
         for (hosted, proposal, grows) in batch {
             let reply = replies
@@ -105,7 +105,7 @@ pub async fn run(
     }
 }
 
-async fn ask(
+async fn send_proposals(
     controllers: &ControllerClient,
     membership: &Membership,
     broker_epoch: Option<BrokerEpoch>,
@@ -130,14 +130,14 @@ async fn ask(
         broker_epoch,
         partitions,
     };
-    match controllers.alter_partition(&request, PATIENCE).await {
+    match controllers.alter_partition(&request, REQUEST_TIMEOUT).await {
         Ok(reply) => reply
             .partitions
             .iter()
             .map(|result| ((result.topic_id, result.partition), IsrReply::from(result)))
             .collect(),
         Err(error) => {
-            info!(cause = %error, proposals = batch.len(), "ISR proposals were not answered");
+            info!(cause = %error, proposals = batch.len(), "an AlterPartition request got no response");
             HashMap::new()
         }
     }
@@ -148,7 +148,7 @@ fn cause(grows: Ordering) -> &'static str {
     match grows {
         Ordering::Greater => "a follower has caught up",
         Ordering::Less => "a follower is behind for longer than replica.lag.time.max.ms",
-        Ordering::Equal => "the leader has put its log in order after an unclean election",
+        Ordering::Equal => "the leader has recovered after an unclean election",
     }
 }
 

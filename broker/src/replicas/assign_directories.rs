@@ -23,15 +23,15 @@ use tracing::info;
 use crate::cluster::{ControllerClient, Membership};
 use crate::replicas::replica_manager::ReplicaManager;
 
-const PATIENCE: Duration = Duration::from_secs(10);
-const REST: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// Topics are often created in bulk, and syncing their new logs keeps the disk busy. Syncing
-/// therefore starts once no replica has been added for this long, or after `SETTLED_AT_LAST` at the
+/// therefore starts once no replica has been added for this long, or after `MAX_LINGER` at the
 /// latest. The delay is safe: an unreported replica has no promised data to lose.
-const SETTLED: Duration = Duration::from_millis(500);
-const SETTLED_AT_LAST: Duration = Duration::from_secs(10);
+const LINGER: Duration = Duration::from_millis(500);
+const MAX_LINGER: Duration = Duration::from_secs(10);
 /// Maximum number of assignments per request. Logs are synced and reported in batches of this size.
-const BATCH_MOST: usize = 200;
+const MAX_ASSIGNMENTS: usize = 200;
 
 /// A replica and its log directory.
 pub type Placement = (TopicId, PartitionIndex, DirectoryId);
@@ -40,24 +40,24 @@ pub type Placement = (TopicId, PartitionIndex, DirectoryId);
 #[derive(Debug, Default)]
 pub struct Placements {
     waiting: Mutex<HashMap<(TopicId, PartitionIndex), DirectoryId>>,
-    nudge: Notify,
+    wake: Notify,
 }
 
 impl Placements {
     /// Queues a report that the replica is in `directory`.
     pub fn push(&self, topic_id: TopicId, index: PartitionIndex, directory: DirectoryId) {
         self.waiting.lock().insert((topic_id, index), directory);
-        self.nudge.notify_one();
+        self.wake.notify_one();
     }
 
-    /// Waits for the first placement, then until placements stop arriving or `SETTLED_AT_LAST`
+    /// Waits for the first placement, then until placements stop arriving or `MAX_LINGER`
     /// elapses.
     async fn settle(&self) {
-        self.nudge.notified().await;
-        let at_last = Instant::now() + SETTLED_AT_LAST;
+        self.wake.notified().await;
+        let at_last = Instant::now() + MAX_LINGER;
         while Instant::now() < at_last {
-            let until = at_last.min(Instant::now() + SETTLED);
-            if timeout_at(until, self.nudge.notified()).await.is_err() {
+            let until = at_last.min(Instant::now() + LINGER);
+            if timeout_at(until, self.wake.notified()).await.is_err() {
                 return;
             }
         }
@@ -65,7 +65,7 @@ impl Placements {
 
     fn take(&self) -> Vec<Placement> {
         let mut waiting = self.waiting.lock();
-        let keys: Vec<_> = waiting.keys().take(BATCH_MOST).copied().collect();
+        let keys: Vec<_> = waiting.keys().take(MAX_ASSIGNMENTS).copied().collect();
         keys.into_iter()
             .filter_map(|key| {
                 waiting
@@ -114,18 +114,18 @@ pub async fn run(
                 };
                 tokio::select! {
                     () = stop.cancelled() => return,
-                    told = controllers.assign_directories(&request, PATIENCE) => {
+                    told = controllers.assign_directories(&request, REQUEST_TIMEOUT) => {
                         told.map_err(|error| error.to_string())
                     }
                 }
             }
         };
         if let Err(cause) = told {
-            info!(%cause, placements = batch.len(), "the controllers were not told where replicas lie; trying again");
+            info!(%cause, placements = batch.len(), "directory assignments could not be sent to the controllers; retrying");
             placements.put_back(batch);
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(REST) => {}
+                () = tokio::time::sleep(RETRY_BACKOFF) => {}
             }
         }
     }
@@ -145,7 +145,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn nothing_is_told_while_more_come_and_something_always_is_in_the_end() {
         let placements = Placements::default();
-        for (every, taken_after) in [(10_000, SETTLED), (400, SETTLED_AT_LAST)] {
+        for (every, taken_after) in [(10_000, LINGER), (400, MAX_LINGER)] {
             let began = Instant::now();
             let coming = async {
                 for index in 0.. {
@@ -159,7 +159,7 @@ mod tests {
             }
             let took = began.elapsed();
             assert!(
-                (taken_after..=taken_after + SETTLED).contains(&took),
+                (taken_after..=taken_after + LINGER).contains(&took),
                 "one every {every} ms: {took:?}"
             );
             assert!(!placements.take().is_empty());

@@ -15,18 +15,18 @@ use tokio::sync::Semaphore;
 use tokio::task::{block_in_place, spawn_blocking};
 
 /// Maximum concurrent blocking operations per directory. A disk gains little from more.
-const FOR_EACH_DIRECTORY: usize = 8;
+const MAX_OPERATIONS: usize = 8;
 
 /// The blocking threads of one log directory.
 #[derive(Debug)]
 pub struct DiskThreads {
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl Default for DiskThreads {
     fn default() -> Self {
         Self {
-            places: Arc::new(Semaphore::new(FOR_EACH_DIRECTORY)),
+            permits: Arc::new(Semaphore::new(MAX_OPERATIONS)),
         }
     }
 }
@@ -34,7 +34,7 @@ impl Default for DiskThreads {
 impl DiskThreads {
     /// Runs `work` on a blocking thread. Once started, it completes even if the future is dropped.
     pub async fn run<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
-        let place = Arc::clone(&self.places).acquire_owned().await;
+        let place = Arc::clone(&self.permits).acquire_owned().await;
         let place = place.expect("the semaphore is never closed");
         let done = spawn_blocking(move || {
             let result = work();
@@ -48,31 +48,31 @@ impl DiskThreads {
 
 /// Runs slow work, such as salvage, truncation or decompression, after moving this worker's other
 /// tasks to another thread.
-pub(crate) fn with_patience<R>(work: impl FnOnce() -> R) -> R {
+pub(crate) fn run_blocking<R>(work: impl FnOnce() -> R) -> R {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => block_in_place(work),
         _ => work(),
     }
 }
 
-/// How many threads are in [`spare_a_worker`].
-static INSIDE: AtomicUsize = AtomicUsize::new(0);
+/// How many threads are in [`run_briefly_blocking`].
+static BLOCKING_WORKERS: AtomicUsize = AtomicUsize::new(0);
 
-/// How often [`keep_listening`] checks for blocked workers.
-const LISTENING: Duration = Duration::from_millis(50);
+/// How often [`keep_driver_polled`] checks for blocked workers.
+const POLL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Keeps the runtime's I/O and timer driver polled.
 ///
 /// Only one worker polls the driver at a time. If that worker runs a task that blocks on a disk,
 /// the others may stay parked and nothing polls it. This starts a thread that periodically wakes a
-/// worker while any thread is in `spare_a_worker`.
+/// worker while any thread is in `run_briefly_blocking`.
 ///
 /// # Errors
 /// If the thread cannot be spawned.
-pub fn keep_listening(runtime: Handle) -> std::io::Result<()> {
+pub fn keep_driver_polled(runtime: Handle) -> std::io::Result<()> {
     let keep = move || loop {
-        std::thread::sleep(LISTENING);
-        if INSIDE.load(Ordering::Relaxed) > 0 {
+        std::thread::sleep(POLL_CHECK_INTERVAL);
+        if BLOCKING_WORKERS.load(Ordering::Relaxed) > 0 {
             // The worker that runs this empty task then goes idle and polls the driver.
             drop(runtime.spawn(async {}));
         }
@@ -84,19 +84,19 @@ pub fn keep_listening(runtime: Handle) -> std::io::Result<()> {
 /// Runs work that normally takes microseconds but can block for seconds on a disk or a lock. All
 /// workers but one may run such work directly. Further callers use `block_in_place`, so that a
 /// worker remains to monitor the disks and serve the other directories.
-pub(crate) fn spare_a_worker<R>(work: impl FnOnce() -> R) -> R {
-    struct Inside;
-    impl Drop for Inside {
+pub(crate) fn run_briefly_blocking<R>(work: impl FnOnce() -> R) -> R {
+    struct BlockingGuard;
+    impl Drop for BlockingGuard {
         fn drop(&mut self) {
-            INSIDE.fetch_sub(1, Ordering::Relaxed);
+            BLOCKING_WORKERS.fetch_sub(1, Ordering::Relaxed);
         }
     }
-    let others = INSIDE.fetch_add(1, Ordering::Relaxed);
-    let _inside = Inside;
+    let others = BLOCKING_WORKERS.fetch_add(1, Ordering::Relaxed);
+    let _inside = BlockingGuard;
     let workers =
         Handle::try_current().map_or(usize::MAX, |runtime| runtime.metrics().num_workers());
     match others + 1 < workers {
         true => work(),
-        false => with_patience(work),
+        false => run_blocking(work),
     }
 }

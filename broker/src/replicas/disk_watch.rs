@@ -7,57 +7,57 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 /// The interval between checks.
-pub const EVERY: Duration = Duration::from_millis(250);
+pub const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// An operation seen in this many checks has taken at least 2.5 s and counts as hung. A sync of one
 /// or two seconds is merely slow.
-const LOOKS_OF_ONE: u32 = 11;
+const CHECKS_PER_OPERATION: u32 = 11;
 
 /// The disk counts as hung after this many checks (5 s) with hung operations.
-const LOOKS: u32 = 20;
+const CHECKS_UNTIL_HUNG: u32 = 20;
 
 /// The hang detector for one log directory's disk.
 #[derive(Debug, Default)]
 pub struct DiskWatch {
     /// The number of checks in which each in-flight operation has been seen.
     seen: HashMap<u64, u32>,
-    answered: u64,
+    completed: u64,
     /// The number of checks for which operations have been hanging.
-    silent: u32,
+    hung_checks: u32,
     hangs: bool,
 }
 
 impl DiskWatch {
     /// Runs one check, given the in-flight operations and the total number completed. Returns
     /// whether the disk is hung.
-    pub fn look(&mut self, under_way: &[u64], answered: u64) -> bool {
-        let hung = |seen: &u32| *seen >= LOOKS_OF_ONE;
+    pub fn check(&mut self, under_way: &[u64], completed: u64) -> bool {
+        let hung = |seen: &u32| *seen >= CHECKS_PER_OPERATION;
         let ended = |number: &u64| !under_way.contains(number);
         let late = self
             .seen
             .iter()
             .filter(|(number, seen)| ended(number) && hung(seen));
         let late = late.count() as u64;
-        let in_time = (answered - self.answered).saturating_sub(late);
-        self.answered = answered;
+        let in_time = (completed - self.completed).saturating_sub(late);
+        self.completed = completed;
         let seen = |number: &u64| (*number, self.seen.get(number).map_or(1, |seen| seen + 1));
         self.seen = under_way.iter().map(seen).collect();
         let oldest = self.seen.values().copied().max().unwrap_or(0);
         if hung(&oldest) {
-            self.silent = self.silent.max(LOOKS_OF_ONE - 1) + 1;
+            self.hung_checks = self.hung_checks.max(CHECKS_PER_OPERATION - 1) + 1;
         } else if in_time > 0 {
-            self.silent = 0;
-        } else if self.silent > 0 && !under_way.is_empty() {
+            self.hung_checks = 0;
+        } else if self.hung_checks > 0 && !under_way.is_empty() {
             // Keep counting, because the next operation may hang too.
-            self.silent += 1;
+            self.hung_checks += 1;
         } else {
             // The disk is idle, or was not suspected.
-            self.silent = self.silent.saturating_sub(1);
+            self.hung_checks = self.hung_checks.saturating_sub(1);
         }
         self.hangs = match self.hangs {
             // Recovery requires an operation that completes in time. Being idle is not enough.
             true => in_time == 0 || hung(&oldest),
-            false => self.silent >= LOOKS,
+            false => self.hung_checks >= CHECKS_UNTIL_HUNG,
         };
         self.hangs
     }
@@ -71,10 +71,10 @@ mod tests {
     /// counts as hung.
     fn hangs_after(each: Duration, looks: u32) -> Option<u128> {
         let mut watch = DiskWatch::default();
-        (1..=looks).find_map(|look| {
-            let now = EVERY * look;
+        (1..=looks).find_map(|check| {
+            let now = CHECK_INTERVAL * check;
             let done = now.as_millis() / each.as_millis();
-            let hangs = watch.look(&[done as u64 + 1], done as u64);
+            let hangs = watch.check(&[done as u64 + 1], done as u64);
             hangs.then_some(now.as_millis())
         })
     }
@@ -98,30 +98,30 @@ mod tests {
     #[test]
     fn one_long_sync_among_others_is_forgiven() {
         let mut watch = DiskWatch::default();
-        for look in 0..200 {
+        for check in 0..200 {
             // One sync at a time takes four seconds, while others complete.
-            assert!(!watch.look(&[1_000 + look / 16], look * 5), "{look}");
+            assert!(!watch.check(&[1_000 + check / 16], check * 5), "{check}");
         }
     }
 
     #[test]
     fn a_disk_is_back_when_it_has_answered() {
         let mut watch = DiskWatch::default();
-        assert!((0..100).any(|_| watch.look(&[1, 2], 0)));
-        assert!(watch.look(&[2], 1), "one came late, one is still missing");
-        assert!(watch.look(&[], 2), "both came late");
-        assert!(watch.look(&[], 2), "nobody asks it");
-        assert!(watch.look(&[3], 2), "it is asked");
-        assert!(!watch.look(&[], 3), "it answers");
-        assert!(!watch.look(&[4], 3));
+        assert!((0..100).any(|_| watch.check(&[1, 2], 0)));
+        assert!(watch.check(&[2], 1), "one came late, one is still missing");
+        assert!(watch.check(&[], 2), "both came late");
+        assert!(watch.check(&[], 2), "nobody asks it");
+        assert!(watch.check(&[3], 2), "it is asked");
+        assert!(!watch.check(&[], 3), "it answers");
+        assert!(!watch.check(&[4], 3));
     }
 
     #[test]
     fn after_a_stop_of_the_process_nothing_hangs() {
         let mut watch = DiskWatch::default();
-        assert!(!watch.look(&[1], 0));
+        assert!(!watch.check(&[1], 0));
         // A pause of any length counts as one check.
-        assert!(!watch.look(&[1], 0));
-        assert!(!watch.look(&[], 1));
+        assert!(!watch.check(&[1], 0));
+        assert!(!watch.check(&[], 1));
     }
 }

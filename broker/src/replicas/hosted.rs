@@ -26,7 +26,7 @@ use crate::cluster::event_reporter::EventReports;
 use crate::metrics::Metrics;
 use crate::metrics::traffic::Traffic;
 use crate::replicas::alter_partition::IsrProposals;
-use crate::replicas::disk_threads::{DiskThreads, spare_a_worker};
+use crate::replicas::disk_threads::{DiskThreads, run_briefly_blocking};
 use crate::replicas::parked_fetch::ParkedFetch;
 use crate::replicas::salvage::Salvage;
 use crate::replicas::throttle::{RateLimit, Throttle};
@@ -34,7 +34,7 @@ use kuorum_partition::replica_set::Key;
 use kuorum_partition::{Effects, Partition, ReplicaStats, Truncation};
 
 /// The lock timeout for `try_with`: longer than an append, and shorter than a wait for the disk.
-const A_MOMENT: Duration = Duration::from_millis(2);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(2);
 
 /// A partition that has its log on this broker.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ pub struct Hosted {
     pub traffic: Arc<Traffic>,
     /// Whether this new replica is delaying its first fetch in case AlterReplicaLogDirs picks
     /// another directory.
-    pub(super) awaits_wish: AtomicBool,
+    pub(super) awaits_dir_request: AtomicBool,
     /// The blocking threads of its log directory.
     pub(super) disk_threads: Arc<DiskThreads>,
     pub(super) pulse: Arc<DiskActivity>,
@@ -192,7 +192,7 @@ impl Hosted {
 
     /// Returns the replica's metrics, or `None` while its disk is hung.
     pub(crate) fn stats(&self) -> Option<ReplicaStats> {
-        (!self.hangs()).then(|| spare_a_worker(|| self.state.lock().stats()))
+        (!self.hangs()).then(|| run_briefly_blocking(|| self.state.lock().stats()))
     }
 
     /// Adds the fetches waiting on this partition to `fetches`. A set is needed because one fetch
@@ -214,7 +214,7 @@ impl Hosted {
     ) -> R {
         let mut effects = Effects::default();
         // Another thread may hold the lock during a write that blocks on the disk.
-        let result = spare_a_worker(|| self.step(&mut self.state.lock(), &mut effects, act));
+        let result = run_briefly_blocking(|| self.step(&mut self.state.lock(), &mut effects, act));
         self.carry_out(effects);
         result
     }
@@ -226,7 +226,11 @@ impl Hosted {
         act: impl FnOnce(&mut Partition<AnyDir>, &mut Effects) -> R,
     ) -> Option<R> {
         let mut effects = Effects::default();
-        let result = self.step(&mut *self.state.try_lock_for(A_MOMENT)?, &mut effects, act);
+        let result = self.step(
+            &mut *self.state.try_lock_for(LOCK_TIMEOUT)?,
+            &mut effects,
+            act,
+        );
         self.carry_out(effects);
         Some(result)
     }
@@ -277,7 +281,7 @@ impl Hosted {
     }
 
     /// Reports a rebalance to the controllers' event history.
-    pub(crate) fn tell_rebalance(&self, rebalance: GroupRebalance) {
+    pub(crate) fn report_rebalance(&self, rebalance: GroupRebalance) {
         self.sinks.reports.push_rebalance(rebalance);
     }
 
@@ -287,7 +291,7 @@ impl Hosted {
     }
 
     /// Reports a fenced transactional producer to the controllers' event history.
-    pub(crate) fn tell_fenced(&self, producer: FencedProducer) {
+    pub(crate) fn report_fenced(&self, producer: FencedProducer) {
         self.sinks.reports.push_fenced(producer);
     }
 
@@ -325,7 +329,7 @@ impl Hosted {
 
     /// Syncs a new log so that its existence survives a power failure, and returns whether it now
     /// does. Blocks.
-    pub(super) fn make_it_last(self: &Arc<Self>) -> bool {
+    pub(super) fn sync_new_log(self: &Arc<Self>) -> bool {
         let lasts = || self.state.lock().log().is_named();
         if !lasts() {
             self.flush_now();
@@ -352,7 +356,7 @@ impl Hosted {
             replicas_changed,
             truncated,
             set_aside,
-            misfit,
+            mismatch,
             storage_failed,
         } = effects;
         for (token, outcome) in completed {
@@ -388,14 +392,13 @@ impl Hosted {
                 .was_set_aside(self.topic_id, &self.topic, self.index, aside);
         }
         if let Some(cut) = truncated {
-            self.report_cut(&cut);
+            self.report_truncation(&cut);
         }
-        if let Some(cause) = misfit {
+        if let Some(cause) = mismatch {
             let leader_epoch = self.state.lock().leader_hint().leader_epoch.0;
             let broker_epoch = self.sinks.membership.epoch().map(|epoch| epoch.0);
             warn!(topic = %self.topic, partition = self.index, leader_epoch, broker_epoch, %cause,
-                  "what a leader sent does not fit this log; comparing histories again. That is normal after a change of leader. If it does not end, a disk has changed something here: stop this \
-                    broker, move the partition's directory away and start it again, and all of it is fetched anew");
+                  "fetched records do not continue this log; comparing leader epochs again. This is normal after a leader change. If it persists, the log is damaged: stop this broker, move the partition's directory away and restart, and the partition is fetched again");
         }
         if let Some(failure) = storage_failed {
             error!(topic = %self.topic, partition = self.index, directory = %self.directory, cause = %failure,
@@ -407,7 +410,7 @@ impl Hosted {
         }
     }
 
-    fn report_cut(&self, cut: &Truncation) {
+    fn report_truncation(&self, cut: &Truncation) {
         let at = self.sinks.clock.now().wall;
         let what = event_of(cut);
         self.sinks.reports.push(self.topic_id, self.index, at, what);
@@ -416,7 +419,7 @@ impl Hosted {
         let cause = cause_of(cut);
         if cut.to > cut.from {
             info!(topic = %self.topic, partition = self.index, leader_epoch, broker_epoch, from = cut.from.0, to = cut.to.0,
-                  cause, "a follower begins anew where its leader's log begins");
+                  cause, "a follower restarts its log at the leader's log start offset");
             return;
         }
         info!(
@@ -430,7 +433,7 @@ impl Hosted {
             epoch = cut.epoch.map(|epoch| epoch.0),
             unclean = cut.unclean,
             cause,
-            "a follower cut off what its leader does not have"
+            "a follower truncated records that its leader does not have"
         );
     }
 }
@@ -440,12 +443,12 @@ fn cause_of(cut: &Truncation) -> &'static str {
     match (cut.to > cut.from, cut.unclean) {
         (true, _) => "the log ends before the leader's begins",
         (false, true) => {
-            "what is cut was written before an unclean election, whose leader did not have it"
+            "the records were written before an unclean election, and the new leader does not have them"
         }
         (false, false) if cut.unexplained => {
-            "what is cut was committed, and there was no unclean election: a disk has lost or changed something, here or at the leader"
+            "the records were committed, and there was no unclean election: this broker's disk or the leader's has lost or changed data"
         }
-        (false, false) => "what is cut was never committed, and the leader does not have it",
+        (false, false) => "the records were never committed, and the leader does not have them",
     }
 }
 

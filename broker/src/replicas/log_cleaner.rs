@@ -19,7 +19,7 @@ use crate::replicas::hosted::Hosted;
 use crate::replicas::replica_manager::ReplicaManager;
 
 /// The minimum sleep, both for I/O throttling and between passes.
-const SHORTEST_REST: Duration = Duration::from_millis(10);
+const MIN_SLEEP: Duration = Duration::from_millis(10);
 
 /// No further segment is scanned for tombstones in one pass after this time.
 const SCAN_TIME: Duration = Duration::from_secs(15);
@@ -54,7 +54,7 @@ impl LogCleaner {
             let settings = this.settings();
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(settings.backoff.max(SHORTEST_REST)) => {}
+                () = tokio::time::sleep(settings.backoff.max(MIN_SLEEP)) => {}
             }
             let (cleaner, stopped) = (Arc::clone(&this), stop.clone());
             let cleaned = tokio::task::spawn_blocking(move || cleaner.clean(settings, &stopped));
@@ -169,7 +169,7 @@ impl LogCleaner {
             let ahead = planned
                 .unwrap_or_default()
                 .saturating_sub(self.clock.now().monotonic.since(began));
-            if ahead >= SHORTEST_REST {
+            if ahead >= MIN_SLEEP {
                 std::thread::sleep(ahead);
             }
             Ok(())

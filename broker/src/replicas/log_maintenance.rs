@@ -61,11 +61,11 @@ pub async fn run(
     };
     let retention = async {
         let mut retention = every(intervals.retention);
-        let mut allowance = Allowance(Allowance::MOST);
+        let mut budget = EventBudget(EventBudget::BURST);
         while next(&mut retention, &stop).await {
             let (replicas, clock) = (Arc::clone(&replicas), clock.clone());
             let deletions = blocking(move || delete_expired(&replicas, &clock)).await;
-            let deletions = allowance.choose(deletions);
+            let deletions = budget.choose(deletions);
             if !deletions.is_empty() {
                 reports.push_deletions(deletions);
             }
@@ -163,18 +163,18 @@ fn delete_expired(replicas: &ReplicaManager, clock: &Clock) -> Vec<DeletedRecord
 /// Rate-limits deletion events, so that a large cluster's routine deletions do not push rare events
 /// out of the history.
 #[derive(Debug)]
-struct Allowance(usize);
+struct EventBudget(usize);
 
-impl Allowance {
+impl EventBudget {
     /// The maximum burst.
-    const MOST: usize = 64;
+    const BURST: usize = 64;
     /// The refill per retention check.
-    const A_ROUND: usize = 4;
+    const REFILL: usize = 4;
 
     /// Keeps as many deletions as the allowance permits, preferring those with implausible
     /// timestamps, then the largest.
     fn choose(&mut self, mut deletions: Vec<DeletedRecords>) -> Vec<DeletedRecords> {
-        self.0 = (self.0 + Self::A_ROUND).min(Self::MOST);
+        self.0 = (self.0 + Self::REFILL).min(Self::BURST);
         if deletions.len() > self.0 {
             deletions.sort_by_key(|deletion| {
                 let is_odd = deletion.newest.and_then(Timestamp::wrong_unit).is_some();
@@ -182,7 +182,7 @@ impl Allowance {
             });
             info!(
                 more = deletions.len() - self.0,
-                "not every deletion of this round becomes an event; each has its line above"
+                "some deletions of this retention check are logged but not reported as events"
             );
             deletions.truncate(self.0);
         }
@@ -215,15 +215,15 @@ mod tests {
             };
             (0..count).map(deletion).collect::<Vec<_>>()
         };
-        let mut allowance = Allowance(Allowance::MOST);
-        assert_eq!(allowance.choose(deletions(60)).len(), 60);
-        let chosen = allowance.choose(deletions(100));
+        let mut budget = EventBudget(EventBudget::BURST);
+        assert_eq!(budget.choose(deletions(60)).len(), 60);
+        let chosen = budget.choose(deletions(100));
         let partitions: Vec<i32> = chosen.iter().map(|deletion| deletion.partition).collect();
         assert_eq!(partitions, [1, 99, 98, 97, 96, 95, 94, 93]);
-        assert_eq!(allowance.choose(deletions(100)).len(), Allowance::A_ROUND);
-        for _ in 0..Allowance::MOST {
-            assert!(allowance.choose(Vec::new()).is_empty());
+        assert_eq!(budget.choose(deletions(100)).len(), EventBudget::REFILL);
+        for _ in 0..EventBudget::BURST {
+            assert!(budget.choose(Vec::new()).is_empty());
         }
-        assert_eq!(allowance.choose(deletions(100)).len(), Allowance::MOST);
+        assert_eq!(budget.choose(deletions(100)).len(), EventBudget::BURST);
     }
 }

@@ -26,15 +26,15 @@ use crate::cluster::metadata_cache::MetadataCache;
 use crate::replicas::replica_manager::ReplicaManager;
 
 /// A feed sends a line at least once a second. After this much silence it is abandoned.
-const SILENCE: Duration = Duration::from_secs(3);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to follow a standby controller's feed before trying the active controller again.
-const SECOND_THOUGHT: Duration = Duration::from_secs(5);
+const STANDBY_FOLLOW_TIME: Duration = Duration::from_secs(5);
 /// Maximum length of a feed line. It is large because a whole snapshot is one line.
-const LINE_MOST: usize = 1 << 30;
-const PAUSE_LEAST: Duration = Duration::from_millis(20);
-const PAUSE_MOST: Duration = Duration::from_millis(500);
+const MAX_LINE_BYTES: usize = 1 << 30;
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// How often a persistent error is logged again.
-const REMINDER: Duration = Duration::from_secs(30);
+const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Follows the metadata log until stopped.
 #[derive(Debug)]
@@ -63,11 +63,11 @@ struct Progress {
 
 /// Why the broker stopped reading a feed.
 #[derive(Debug)]
-enum Left {
+enum FeedEnd {
     Stopping,
     /// Another controller is active, and its feed delivers commits sooner.
-    Elsewhere,
-    Trouble(String),
+    Switching,
+    Failed(String),
     /// The controller belongs to another quorum than this broker's logs.
     ForeignQuorum(String),
 }
@@ -76,7 +76,7 @@ impl MetadataFollower {
     /// Runs until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         let mut progress = Progress::new();
-        let mut pause = PAUSE_LEAST;
+        let mut backoff = MIN_BACKOFF;
         let mut turn = 0;
         let mut said: Option<Instant> = None;
         let mut said_foreign: Option<Instant> = None;
@@ -91,40 +91,40 @@ impl MetadataFollower {
                 progress = Progress::new();
             }
             match left {
-                Left::Stopping => return,
-                Left::Elsewhere => {
+                FeedEnd::Stopping => return,
+                FeedEnd::Switching => {
                     // An even turn tries the active one first.
                     turn += turn % 2;
                     continue;
                 }
-                Left::ForeignQuorum(cause) => {
+                FeedEnd::ForeignQuorum(cause) => {
                     // A controller that has just restarted can look foreign until it catches up.
-                    let due = said_foreign.is_none_or(|at| at.elapsed() >= REMINDER);
-                    if pause >= PAUSE_MOST && due {
+                    let due = said_foreign.is_none_or(|at| at.elapsed() >= ERROR_LOG_INTERVAL);
+                    if backoff >= MAX_BACKOFF && due {
                         said_foreign = Some(Instant::now());
                         error!(controller = controller.id, address = %controller.address,
                                "refusing to follow this controller: {cause}");
                     }
                 }
-                Left::Trouble(trouble) => {
-                    debug!(controller = controller.id, %trouble, "the metadata feed ended");
+                FeedEnd::Failed(failure) => {
+                    debug!(controller = controller.id, %failure, "the metadata feed ended");
                     if progress.offset > before {
-                        pause = PAUSE_LEAST;
+                        backoff = MIN_BACKOFF;
                         said = None;
                     }
-                    let due = said.is_none_or(|at| at.elapsed() >= REMINDER);
-                    if pause >= PAUSE_MOST && due {
+                    let due = said.is_none_or(|at| at.elapsed() >= ERROR_LOG_INTERVAL);
+                    if backoff >= MAX_BACKOFF && due {
                         said = Some(Instant::now());
                         warn!(controller = controller.id, address = %controller.address, offset = progress.offset,
-                              cause = %trouble, "cannot follow the metadata log; trying the next controller");
+                              cause = %failure, "cannot follow the metadata log; trying the next controller");
                     }
                 }
             }
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep(backoff) => {}
             }
-            pause = (pause * 2).min(PAUSE_MOST);
+            backoff = (backoff * 2).min(MAX_BACKOFF);
             turn += 1;
         }
     }
@@ -146,53 +146,53 @@ impl MetadataFollower {
         controller: &ControllerPeer,
         progress: &mut Progress,
         stop: &CancellationToken,
-    ) -> Left {
+    ) -> FeedEnd {
         let mut stream = match self.controllers.feed(controller, progress.offset + 1).await {
             Ok(stream) => stream,
             Err(ControllerError::Refused(refusal)) if is_other_quorum(&refusal) => {
-                return Left::ForeignQuorum(refusal.message);
+                return FeedEnd::ForeignQuorum(refusal.message);
             }
-            Err(error) => return Left::Trouble(error.to_string()),
+            Err(error) => return FeedEnd::Failed(error.to_string()),
         };
         let mut active = self.controllers.active();
         let not_the_active = active
             .borrow_and_update()
             .is_some_and(|id| id != controller.id);
-        let second_thought = tokio::time::sleep(SECOND_THOUGHT);
+        let second_thought = tokio::time::sleep(STANDBY_FOLLOW_TIME);
         tokio::pin!(second_thought);
         let mut registered = self.membership.subscribe();
         let mut buffer = BytesMut::new();
         loop {
             tokio::select! {
-                () = stop.cancelled() => return Left::Stopping,
+                () = stop.cancelled() => return FeedEnd::Stopping,
                 changed = active.changed() => {
                     if changed.is_err() {
-                        return Left::Stopping;
+                        return FeedEnd::Stopping;
                     }
                     if active.borrow_and_update().is_some_and(|id| id != controller.id) {
-                        return Left::Elsewhere;
+                        return FeedEnd::Switching;
                     }
                 }
-                () = &mut second_thought, if not_the_active => return Left::Elsewhere,
+                () = &mut second_thought, if not_the_active => return FeedEnd::Switching,
                 changed = registered.changed() => {
                     if changed.is_err() {
-                        return Left::Stopping;
+                        return FeedEnd::Stopping;
                     }
                     self.publish(progress).await;
                 }
-                chunk = tokio::time::timeout(SILENCE, stream.next()) => {
+                chunk = tokio::time::timeout(IDLE_TIMEOUT, stream.next()) => {
                     let chunk = match chunk {
-                        Err(_) => return Left::Trouble("silent".to_owned()),
-                        Ok(None) => return Left::Trouble("closed".to_owned()),
-                        Ok(Some(Err(error))) => return Left::Trouble(error.to_string()),
+                        Err(_) => return FeedEnd::Failed("silent".to_owned()),
+                        Ok(None) => return FeedEnd::Failed("closed".to_owned()),
+                        Ok(Some(Err(error))) => return FeedEnd::Failed(error.to_string()),
                         Ok(Some(Ok(chunk))) => chunk,
                     };
                     buffer.extend_from_slice(&chunk);
-                    if let Err(trouble) = progress.take_lines(&mut buffer) {
-                        return Left::Trouble(trouble);
+                    if let Err(failure) = progress.take_lines(&mut buffer) {
+                        return FeedEnd::Failed(failure);
                     }
                     if let Err(cause) = self.check_quorum(progress).await {
-                        return Left::ForeignQuorum(cause);
+                        return FeedEnd::ForeignQuorum(cause);
                     }
                     self.publish(progress).await;
                 }
@@ -261,7 +261,7 @@ impl MetadataFollower {
         // An image that predates this process's registration may still list the previous
         // incarnation's roles. A restarted leader must never resume its epoch, so apply nothing
         // until the registration appears.
-        if self.registration_is_in(progress.offset) {
+        if self.has_registration(progress.offset) {
             match progress.pending.replace(MetadataDelta::default()) {
                 Some(delta) => self.replicas.apply(&image, Some(delta)).await,
                 None => {
@@ -273,7 +273,7 @@ impl MetadataFollower {
         self.cache.publish(image, progress.offset);
     }
 
-    fn registration_is_in(&self, offset: i64) -> bool {
+    fn has_registration(&self, offset: i64) -> bool {
         self.membership
             .epoch()
             .is_some_and(|epoch| offset >= epoch.0)
@@ -282,7 +282,7 @@ impl MetadataFollower {
     /// Returns whether the image contains this broker's registration and is still waiting to be
     /// applied in full.
     fn may_begin(&self, progress: &Progress) -> bool {
-        progress.pending.is_none() && self.registration_is_in(progress.offset)
+        progress.pending.is_none() && self.has_registration(progress.offset)
     }
 }
 
@@ -313,8 +313,8 @@ impl Progress {
                 .map_err(|error| format!("a line of the feed is unreadable: {error}"))?;
             self.take(line);
         }
-        if buffer.len() > LINE_MOST {
-            return Err("a line of the feed has no end".to_owned());
+        if buffer.len() > MAX_LINE_BYTES {
+            return Err("a line of the feed is too long".to_owned());
         }
         Ok(())
     }

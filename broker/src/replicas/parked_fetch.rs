@@ -9,26 +9,26 @@ use tokio::sync::Notify;
 /// The wakeup state of a waiting fetch. Partitions are identified by their index in the fetch plan.
 #[derive(Debug, Default)]
 pub struct ParkedFetch {
-    news: Mutex<Vec<usize>>,
+    changed: Mutex<Vec<usize>>,
     woken: Notify,
 }
 
 impl ParkedFetch {
     /// Marks the partition at index `place` as changed and wakes the fetch.
     pub fn wake(&self, place: usize) {
-        self.news.lock().push(place);
+        self.changed.lock().push(place);
         self.woken.notify_one();
     }
 
-    /// Waits for the first change since [`take_news`](Self::take_news).
+    /// Waits for the first change since [`take_changed`](Self::take_news).
     pub async fn woken(&self) {
-        while self.news.lock().is_empty() {
+        while self.changed.lock().is_empty() {
             self.woken.notified().await;
         }
     }
 
     /// Returns the indexes of the partitions that changed since the last call.
-    pub fn take_news(&self) -> Vec<usize> {
-        std::mem::take(&mut *self.news.lock())
+    pub fn take_changed(&self) -> Vec<usize> {
+        std::mem::take(&mut *self.changed.lock())
     }
 }

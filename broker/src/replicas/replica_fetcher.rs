@@ -2,7 +2,7 @@
 //!
 //! Each partition decides what to request (`Partition::next_step`) and how to handle the response.
 //! This module builds and sends the requests. A partition that is still flushing delays the others
-//! by `HOLD` at most.
+//! by `FLUSH_LINGER` at most.
 //!
 //! ```text
 //!            ┌── Fetch, held by the leader until any pending partition has a result
@@ -40,38 +40,38 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::cluster::Membership;
-use crate::replicas::disk_threads::with_patience;
+use crate::replicas::disk_threads::run_blocking;
 use crate::replicas::hosted::Hosted;
 use kuorum_partition::replica_set::Key;
 use kuorum_partition::{Fetched, Partition};
-use session::Questions;
+use session::FetcherSession;
 
 /// The task name reported if a fetcher ends.
-const FETCHER: &str = "fetcher of records from a leader";
+const FETCHER: &str = "replica fetcher";
 /// The API versions used between brokers.
 const FETCH_VERSION: i16 = 18;
 const EPOCHS_VERSION: i16 = 4;
 /// How long ready partitions wait for flushing ones, so that one request can carry them all.
-const HOLD: Duration = Duration::from_millis(4);
+const FLUSH_LINGER: Duration = Duration::from_millis(4);
 /// How often to recheck partitions that are backing off, throttled or busy.
-const SECOND_LOOK: Duration = Duration::from_millis(50);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The initial and minimum backoff after a failed request.
-const FIRST_REST: Duration = Duration::from_millis(20);
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
 /// How long a leader may be silent beyond the fetch's maximum wait. A response that keeps arriving,
 /// however slowly, does not time out.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The target time for one response. Partitions with little data have to wait for the others'
 /// records in it.
-const GOOD_PACE: Duration = Duration::from_secs(1);
+const TARGET_RESPONSE_TIME: Duration = Duration::from_secs(1);
 /// The minimum fetch size. A larger batch is still returned whole.
-const LEAST_PORTION: usize = 64 * 1024;
-const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
+const MIN_FETCH_BYTES: usize = 64 * 1024;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of partitions in one OffsetForLeaderEpoch request.
-const EPOCHS_MOST: usize = 4000;
+const MAX_EPOCH_PARTITIONS: usize = 4000;
 /// The maximum age of a fetch session, after which all partitions are listed again. Sessions are
 /// also renewed six times per `replica.lag.time.max.ms`, because the leader measures lag from a
 /// partition's last fetch.
-const LONGEST_SESSION: Duration = Duration::from_secs(5);
+const MAX_SESSION_AGE: Duration = Duration::from_secs(5);
 
 /// The bounds of a follower's fetches.
 #[derive(Clone, Copy, Debug)]
@@ -97,7 +97,7 @@ pub struct FetchLimits {
 /// How long clients are told that a partition has no leader after this broker loses its connection
 /// to that leader. By then the leader is fenced or reachable again. A leader that only this broker
 /// cannot reach is then advertised again.
-const DOUBTED: Duration = Duration::from_secs(1);
+const UNREACHABLE_WINDOW: Duration = Duration::from_secs(1);
 
 /// All fetchers of this broker, one per leader that it follows.
 #[derive(Debug)]
@@ -124,16 +124,16 @@ struct State {
 #[derive(Debug)]
 struct Shared {
     leader: BrokerId,
-    nudge: Arc<Notify>,
-    questions: Mutex<Questions<Arc<Hosted>>>,
+    wake: Arc<Notify>,
+    fetches: Mutex<FetcherSession<Arc<Hosted>>>,
     address: Arc<Mutex<String>>,
-    sight: Mutex<Sight>,
+    reachability: Mutex<Reachability>,
 }
 
 /// A leader's reachability, judged by connection failures. Slow responses do not count, because a
 /// slow disk can cause them.
 #[derive(Debug, Default)]
-struct Sight {
+struct Reachability {
     /// The connection that carried the last response.
     last: Option<Watch>,
     /// When the last response arrived.
@@ -142,8 +142,8 @@ struct Sight {
     lost: Option<Instant>,
 }
 
-impl Sight {
-    fn answered(&mut self, over: Option<&Connection>) {
+impl Reachability {
+    fn responded(&mut self, over: Option<&Connection>) {
         self.last = over.map(Connection::watch);
         self.heard = Some(Instant::now());
         self.lost = None;
@@ -153,13 +153,14 @@ impl Sight {
         self.lost.get_or_insert_with(Instant::now);
     }
 
-    /// Returns when the leader became unreachable, if that was within `DOUBTED`. Checks the
+    /// Returns when the leader became unreachable, if that was within `UNREACHABLE_WINDOW`. Checks the
     /// connection itself, because clients may ask within a millisecond, between two fetches.
-    fn just_lost(&mut self) -> Option<Instant> {
+    fn recently_unreachable(&mut self) -> Option<Instant> {
         if self.last.as_ref().is_some_and(Watch::is_broken) {
             self.broke();
         }
-        self.lost.filter(|since| since.elapsed() < DOUBTED)
+        self.lost
+            .filter(|since| since.elapsed() < UNREACHABLE_WINDOW)
     }
 }
 
@@ -187,7 +188,7 @@ impl Fetchers {
     }
 
     /// Updates the brokers' inter-broker addresses.
-    pub fn know(&self, addresses: impl Iterator<Item = (BrokerId, String)>) {
+    pub fn set_addresses(&self, addresses: impl Iterator<Item = (BrokerId, String)>) {
         let mut state = self.state.lock();
         for (broker, address) in addresses {
             let known = state.addresses.entry(broker).or_default();
@@ -207,15 +208,15 @@ impl Fetchers {
             && before != leader
             && let Some(shared) = state.leaders.get(&before)
         {
-            shared.questions.lock().leave(hosted.key());
-            shared.nudge.notify_one();
+            shared.fetches.lock().leave(hosted.key());
+            shared.wake.notify_one();
         }
         let shared = self.fetcher_of(&mut state, leader);
-        let mut questions = shared.questions.lock();
-        questions.follow(hosted.key(), Arc::clone(hosted), epoch);
-        drop(questions);
-        hosted.set_fetcher(Some(Arc::clone(&shared.nudge)));
-        shared.nudge.notify_one();
+        let mut fetches = shared.fetches.lock();
+        fetches.follow(hosted.key(), Arc::clone(hosted), epoch);
+        drop(fetches);
+        hosted.set_fetcher(Some(Arc::clone(&shared.wake)));
+        shared.wake.notify_one();
     }
 
     /// Stops fetching `hosted`.
@@ -224,8 +225,8 @@ impl Fetchers {
         if let Some(leader) = state.following.remove(&hosted.key())
             && let Some(shared) = state.leaders.get(&leader)
         {
-            shared.questions.lock().leave(hosted.key());
-            shared.nudge.notify_one();
+            shared.fetches.lock().leave(hosted.key());
+            shared.wake.notify_one();
             hosted.set_fetcher(None);
         }
     }
@@ -235,7 +236,7 @@ impl Fetchers {
         let mut state = self.state.lock();
         state.following.clear();
         for (_, shared) in state.leaders.drain() {
-            *shared.questions.lock() = Questions::default();
+            *shared.fetches.lock() = FetcherSession::default();
         }
     }
 
@@ -243,22 +244,22 @@ impl Fetchers {
     ///
     /// Clients refresh their metadata before a controller can fence such a leader. If they were
     /// given the same leader again, some would wait a second before the next refresh.
-    pub fn just_lost(&self) -> Vec<(BrokerId, Instant)> {
+    pub fn recently_unreachable(&self) -> Vec<(BrokerId, Instant)> {
         let state = self.state.lock();
         let followed = state.leaders.values();
-        let followed = followed.filter(|shared| !shared.questions.lock().follows_nothing());
+        let followed = followed.filter(|shared| !shared.fetches.lock().follows_nothing());
         let lost = followed.filter_map(|shared| {
-            let since = shared.sight.lock().just_lost()?;
+            let since = shared.reachability.lock().recently_unreachable()?;
             Some((shared.leader, since))
         });
         lost.collect()
     }
 
     /// Whether `leader` has responded within the last `within`.
-    pub fn hears_from(&self, leader: BrokerId, within: Duration) -> bool {
+    pub fn responded_within(&self, leader: BrokerId, within: Duration) -> bool {
         let state = self.state.lock();
         let shared = state.leaders.get(&leader);
-        let heard = shared.and_then(|shared| shared.sight.lock().heard);
+        let heard = shared.and_then(|shared| shared.reachability.lock().heard);
         heard.is_some_and(|at| at.elapsed() < within)
     }
 
@@ -269,10 +270,10 @@ impl Fetchers {
         }
         let shared = Arc::new(Shared {
             leader,
-            nudge: Arc::new(Notify::new()),
-            questions: Mutex::default(),
+            wake: Arc::new(Notify::new()),
+            fetches: Mutex::default(),
             address: Arc::clone(state.addresses.entry(leader).or_default()),
-            sight: Mutex::default(),
+            reachability: Mutex::default(),
         });
         state.leaders.insert(leader, Arc::clone(&shared));
         let fetcher = LeaderFetcher::new(self, Arc::clone(&shared));
@@ -284,7 +285,7 @@ impl Fetchers {
 
 /// One partition of one request.
 #[derive(Clone, Debug)]
-struct Asked {
+struct RequestedPartition {
     hosted: Arc<Hosted>,
     step: FollowerStep,
     /// The last high watermark that the partition received from the leader.
@@ -292,15 +293,15 @@ struct Asked {
 }
 
 /// The outcome of a request.
-struct Returned {
+struct Completion {
     lane: usize,
     /// The connection, unless it is broken.
     connection: Option<Connection>,
-    answer: Result<Answer, CallError>,
+    answer: Result<LeaderResponse, CallError>,
     took: Duration,
 }
 
-enum Answer {
+enum LeaderResponse {
     Fetched(FetchResponse),
     Epochs(OffsetForLeaderEpochResponse),
 }
@@ -309,15 +310,15 @@ enum Answer {
 const EPOCHS_LANE: usize = 2;
 
 /// The adaptive fetch size: about as much as the leader's disk and network link deliver in
-/// [`GOOD_PACE`].
+/// [`TARGET_RESPONSE_TIME`].
 #[derive(Clone, Copy, Debug)]
-struct Portion {
+struct FetchSize {
     bytes: usize,
     /// `replica.fetch.response.max.bytes`.
     most: usize,
 }
 
-impl Portion {
+impl FetchSize {
     fn new(most: usize) -> Self {
         Self { bytes: most, most }
     }
@@ -325,9 +326,9 @@ impl Portion {
     /// Adjusts the size after `came` bytes arrived in `took`, of which the leader may have spent
     /// `parked` waiting for data.
     fn learn(&mut self, came: usize, took: Duration, parked: Duration) {
-        if took > parked + GOOD_PACE {
-            self.bytes = (self.bytes / 2).max(LEAST_PORTION).min(self.most);
-        } else if took < GOOD_PACE / 2 && came >= self.bytes / 2 {
+        if took > parked + TARGET_RESPONSE_TIME {
+            self.bytes = (self.bytes / 2).max(MIN_FETCH_BYTES).min(self.most);
+        } else if took < TARGET_RESPONSE_TIME / 2 && came >= self.bytes / 2 {
             self.bytes = self.bytes.saturating_mul(2).min(self.most);
         }
     }
@@ -346,23 +347,23 @@ struct LeaderFetcher {
     clock: Clock,
     membership: Arc<Membership>,
     limits: FetchLimits,
-    portion: Portion,
+    fetch_size: FetchSize,
     network: Arc<dyn Dialing>,
     lanes: [Lane; 3],
     /// The lane of the newest fetch, until its response arrives.
     parked_on: Option<usize>,
     /// The partitions in the OffsetForLeaderEpoch request that is in flight.
-    comparing: Vec<Asked>,
+    comparing: Vec<RequestedPartition>,
     /// Whether the leader keeps pending fetches between requests. Older broker versions do not.
-    leader_keeps_questions: bool,
+    leader_keeps_fetches: bool,
     /// When to start a new session and list all partitions again.
     renew_at: Instant,
     /// The broker epoch in which the current session started.
     broker_epoch: Option<BrokerEpoch>,
-    requests: FuturesUnordered<BoxFuture<'static, Returned>>,
+    requests: FuturesUnordered<BoxFuture<'static, Completion>>,
     backoff: Backoff,
     /// No request is sent before this time.
-    rest_until: Option<Instant>,
+    backoff_until: Option<Instant>,
     supervisor: Supervisor,
     /// Partitions whose fetched records are being appended by another task.
     appending: Arc<Mutex<HashSet<Key>>>,
@@ -373,9 +374,9 @@ struct LeaderFetcher {
 
 /// The requests that the partitions need next.
 #[derive(Default)]
-struct Wishes {
-    epochs: Vec<Asked>,
-    fetches: Vec<Asked>,
+struct DueRequests {
+    epochs: Vec<RequestedPartition>,
+    fetches: Vec<RequestedPartition>,
     /// A partition is flushing, and will wake the fetcher when it is done.
     flushing: bool,
     /// A partition is backing off, throttled or busy, and must be rechecked.
@@ -389,17 +390,17 @@ impl LeaderFetcher {
             clock: fetchers.clock.clone(),
             membership: Arc::clone(&fetchers.membership),
             limits: fetchers.limits,
-            portion: Portion::new(fetchers.limits.response_max_bytes),
+            fetch_size: FetchSize::new(fetchers.limits.response_max_bytes),
             network: Arc::clone(&fetchers.network),
             lanes: Default::default(),
             parked_on: None,
             comparing: Vec::new(),
-            leader_keeps_questions: false,
+            leader_keeps_fetches: false,
             renew_at: Instant::now(),
             broker_epoch: None,
             requests: FuturesUnordered::new(),
-            backoff: Backoff::new(FIRST_REST, fetchers.limits.backoff.max(FIRST_REST)),
-            rest_until: None,
+            backoff: Backoff::new(MIN_BACKOFF, fetchers.limits.backoff.max(MIN_BACKOFF)),
+            backoff_until: None,
             supervisor: fetchers.supervisor.clone(),
             appending: Arc::default(),
             held_since: None,
@@ -408,12 +409,12 @@ impl LeaderFetcher {
     }
 
     async fn run(mut self, stop: CancellationToken) {
-        let nudge = Arc::clone(&self.shared.nudge);
+        let wake = Arc::clone(&self.shared.wake);
         loop {
             let look_again = self.send_what_is_due();
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = nudge.notified() => {}
+                () = wake.notified() => {}
                 Some(returned) = self.requests.next(), if !self.requests.is_empty() => self.take(returned),
                 () = wait(look_again), if look_again.is_some() => {}
             }
@@ -424,55 +425,55 @@ impl LeaderFetcher {
     /// sooner.
     fn send_what_is_due(&mut self) -> Option<Instant> {
         let instant = Instant::now();
-        if let Some(until) = self.rest_until {
+        if let Some(until) = self.backoff_until {
             if instant < until {
                 return Some(until);
             }
-            self.rest_until = None;
+            self.backoff_until = None;
         }
         let shared = Arc::clone(&self.shared);
-        let questions = &mut *shared.questions.lock();
+        let fetches = &mut *shared.fetches.lock();
         let broker_epoch = self.membership.epoch();
         if instant >= self.renew_at || broker_epoch != self.broker_epoch {
-            self.renew_at = instant + LONGEST_SESSION.min(self.limits.lag_time_max / 6);
+            self.renew_at = instant + MAX_SESSION_AGE.min(self.limits.lag_time_max / 6);
             self.broker_epoch = broker_epoch;
-            questions.renew();
+            fetches.renew();
         }
-        let mut wishes = self.wishes(questions, self.clock.now());
-        if !self.leader_keeps_questions && !wishes.fetches.is_empty() && questions.any_open() {
-            questions.renew();
-            wishes = self.wishes(questions, self.clock.now());
+        let mut due_requests = self.due_requests(fetches, self.clock.now());
+        if !self.leader_keeps_fetches && !due_requests.fetches.is_empty() && fetches.any_open() {
+            fetches.renew();
+            due_requests = self.due_requests(fetches, self.clock.now());
         }
-        let look_again = wishes.waiting.then(|| instant + SECOND_LOOK);
-        if !wishes.epochs.is_empty() && self.lanes[EPOCHS_LANE].busy.is_none() {
-            let request = Request::Epochs(self.epochs_request(&wishes.epochs));
-            self.comparing = wishes.epochs;
-            self.send(EPOCHS_LANE, questions.session(), request);
+        let look_again = due_requests.waiting.then(|| instant + RECHECK_INTERVAL);
+        if !due_requests.epochs.is_empty() && self.lanes[EPOCHS_LANE].busy.is_none() {
+            let request = Request::Epochs(self.epochs_request(&due_requests.epochs));
+            self.comparing = due_requests.epochs;
+            self.send(EPOCHS_LANE, fetches.session(), request);
         }
         // The leader can answer pending fetches only while it holds a Fetch request.
-        let is_unheard = questions.any_open() && self.parked_on.is_none();
-        if wishes.fetches.is_empty() && !is_unheard {
+        let is_unheard = fetches.any_open() && self.parked_on.is_none();
+        if due_requests.fetches.is_empty() && !is_unheard {
             self.held_since = None;
             return look_again;
         }
         let Some(lane) = (0..EPOCHS_LANE).find(|lane| self.lanes[*lane].busy.is_none()) else {
             return look_again;
         };
-        let held_until = *self.held_since.get_or_insert(instant) + HOLD;
-        if wishes.flushing && instant < held_until {
+        let held_until = *self.held_since.get_or_insert(instant) + FLUSH_LINGER;
+        if due_requests.flushing && instant < held_until {
             return Some(held_until);
         }
         self.held_since = None;
         self.parked_on = Some(lane);
-        let session = open(questions, &wishes.fetches);
-        let request = self.fetch_request(session, &wishes.fetches);
+        let session = open(fetches, &due_requests.fetches);
+        let request = self.fetch_request(session, &due_requests.fetches);
         self.send(lane, session, Request::Fetch(request, self.limits.wait_max));
         look_again
     }
 
-    fn wishes(&mut self, questions: &Questions<Arc<Hosted>>, now: Now) -> Wishes {
-        let mut wishes = Wishes::default();
-        for (key, hosted) in questions.unasked() {
+    fn due_requests(&mut self, fetches: &FetcherSession<Arc<Hosted>>, now: Now) -> DueRequests {
+        let mut due_requests = DueRequests::default();
+        for (key, hosted) in fetches.idle() {
             let look = |partition: &mut Partition<_>, _: &mut _| {
                 let log = partition.log_view();
                 let told = partition.leaders_high_watermark();
@@ -485,10 +486,10 @@ impl LeaderFetcher {
             let is_free = !hosted.hangs() && !self.appending.lock().contains(key);
             let seen = is_free.then(|| hosted.try_with(look)).flatten();
             let Some((step, high_watermark, flushing)) = seen else {
-                wishes.waiting = true;
+                due_requests.waiting = true;
                 continue;
             };
-            let asked = Asked {
+            let asked = RequestedPartition {
                 hosted: Arc::clone(hosted),
                 step,
                 high_watermark,
@@ -498,30 +499,30 @@ impl LeaderFetcher {
                 FollowerStep::Fetch { .. }
                     if limit.is_some_and(|limit| limit.admit(now.monotonic).is_err()) =>
                 {
-                    wishes.waiting = true;
+                    due_requests.waiting = true;
                 }
                 FollowerStep::EpochEnd { leader, .. } if leader == self.shared.leader => {
-                    wishes.epochs.push(asked);
+                    due_requests.epochs.push(asked);
                 }
                 FollowerStep::Fetch { leader, .. } if leader == self.shared.leader => {
-                    wishes.fetches.push(asked);
+                    due_requests.fetches.push(asked);
                 }
                 // The partition is about to move to another leader's fetcher.
                 FollowerStep::EpochEnd { .. } | FollowerStep::Fetch { .. } => {}
-                FollowerStep::Nothing if flushing => wishes.flushing = true,
-                FollowerStep::Nothing => wishes.waiting = true,
+                FollowerStep::Nothing if flushing => due_requests.flushing = true,
+                FollowerStep::Nothing => due_requests.waiting = true,
             }
         }
-        for list in [&mut wishes.epochs, &mut wishes.fetches] {
+        for list in [&mut due_requests.epochs, &mut due_requests.fetches] {
             if !list.is_empty() {
                 // Rotate for fairness: only the first partitions are sure to fit in the response.
                 let first = self.turn % list.len();
                 list.rotate_left(first);
             }
         }
-        wishes.epochs.truncate(EPOCHS_MOST);
+        due_requests.epochs.truncate(MAX_EPOCH_PARTITIONS);
         self.turn = self.turn.wrapping_add(1);
-        wishes
+        due_requests
     }
 
     fn send(&mut self, lane: usize, session: i32, request: Request) {
@@ -538,7 +539,7 @@ impl LeaderFetcher {
             let began = Instant::now();
             let (connection, answer) =
                 ask(connection, &*network, &address, &client_id, request).await;
-            Returned {
+            Completion {
                 lane,
                 connection,
                 answer,
@@ -547,7 +548,7 @@ impl LeaderFetcher {
         }));
     }
 
-    fn fetch_request(&self, session_id: i32, asked: &[Asked]) -> FetchRequest {
+    fn fetch_request(&self, session_id: i32, asked: &[RequestedPartition]) -> FetchRequest {
         let wait = self.limits.wait_max;
         let mut topics: Vec<FetchTopic> = Vec::new();
         for one in asked {
@@ -568,7 +569,7 @@ impl LeaderFetcher {
                 last_fetched_epoch: last_fetched_epoch.unwrap_or(LeaderEpoch::UNKNOWN).0,
                 log_start_offset: log_start.0,
                 partition_max_bytes: bounded(
-                    self.limits.partition_max_bytes.min(self.portion.bytes),
+                    self.limits.partition_max_bytes.min(self.fetch_size.bytes),
                 ),
                 replica_directory_id: one.hosted.directory.0,
                 high_watermark: one.high_watermark.unwrap_or(Offset::UNKNOWN).0,
@@ -591,14 +592,14 @@ impl LeaderFetcher {
             },
             max_wait_ms: bounded(usize::try_from(wait.as_millis()).unwrap_or(usize::MAX)),
             min_bytes: self.limits.min_bytes,
-            max_bytes: bounded(self.portion.bytes),
+            max_bytes: bounded(self.fetch_size.bytes),
             session_id,
             topics,
             ..Default::default()
         }
     }
 
-    fn epochs_request(&self, asked: &[Asked]) -> OffsetForLeaderEpochRequest {
+    fn epochs_request(&self, asked: &[RequestedPartition]) -> OffsetForLeaderEpochRequest {
         let mut topics: Vec<OffsetForLeaderTopic> = Vec::new();
         for one in asked {
             let FollowerStep::EpochEnd {
@@ -631,8 +632,8 @@ impl LeaderFetcher {
     }
 
     /// Handles the outcome of a request and passes each partition its part of the response.
-    fn take(&mut self, returned: Returned) {
-        let Returned {
+    fn take(&mut self, returned: Completion) {
+        let Completion {
             lane,
             connection,
             answer,
@@ -646,28 +647,30 @@ impl LeaderFetcher {
             _ => Vec::new(),
         };
         match answer {
-            Ok(Answer::Fetched(response)) if response.error_code != ErrorCode::None.code() => {
+            Ok(LeaderResponse::Fetched(response))
+                if response.error_code != ErrorCode::None.code() =>
+            {
                 let error = ErrorCode::from(response.error_code).name();
                 warn!(
                     leader = self.shared.leader.0,
                     error, "a leader refused a whole fetch"
                 );
-                self.start_over();
+                self.restart_session();
             }
-            Ok(Answer::Fetched(response)) => {
+            Ok(LeaderResponse::Fetched(response)) => {
                 let came = records_in(&response);
-                self.portion.learn(came, took, self.limits.wait_max);
-                self.answered(lane);
+                self.fetch_size.learn(came, took, self.limits.wait_max);
+                self.responded(lane);
                 self.take_fetched(session, response);
             }
-            Ok(Answer::Epochs(response)) => {
-                self.answered(lane);
+            Ok(LeaderResponse::Epochs(response)) => {
+                self.responded(lane);
                 self.take_epochs(&compared, &response);
             }
             Err(error) => {
-                self.start_over();
+                self.restart_session();
                 if matches!(error, CallError::Closed(_) | CallError::Connect(_)) {
-                    self.shared.sight.lock().broke();
+                    self.shared.reachability.lock().broke();
                 }
                 if self.backoff.tries() == 1 {
                     info!(leader = self.shared.leader.0, cause = %error, "cannot fetch from a leader");
@@ -677,43 +680,43 @@ impl LeaderFetcher {
             }
         }
         let is_awaited = |session| self.lanes.iter().any(|lane| lane.busy == Some(session));
-        self.shared.questions.lock().keep_earlier(is_awaited);
+        self.shared.fetches.lock().keep_earlier(is_awaited);
     }
 
     /// Backs off and starts a new session, because requests or responses may have been lost.
-    fn start_over(&mut self) {
+    fn restart_session(&mut self) {
         let rest = self.backoff.next_wait(self.clock.random());
-        self.rest_until = Some(Instant::now() + rest);
-        self.leader_keeps_questions = false;
-        self.shared.questions.lock().renew();
+        self.backoff_until = Some(Instant::now() + rest);
+        self.leader_keeps_fetches = false;
+        self.shared.fetches.lock().renew();
     }
 
-    fn answered(&mut self, lane: usize) {
+    fn responded(&mut self, lane: usize) {
         self.backoff.reset();
         let over = self.lanes[lane].connection.as_ref();
-        self.shared.sight.lock().answered(over);
+        self.shared.reachability.lock().responded(over);
     }
 
     fn take_fetched(&mut self, session: i32, response: FetchResponse) {
-        let mut questions = self.shared.questions.lock();
-        let mut arrived: Vec<Arrived> = Vec::new();
+        let mut fetches = self.shared.fetches.lock();
+        let mut arrived: Vec<FetchedPartition> = Vec::new();
         for topic in response.responses {
             for data in topic.partitions {
                 let key = (TopicId(topic.topic_id), data.partition_index);
-                if let Some((hosted, ticket)) = questions.close(session, key) {
+                if let Some((hosted, ticket)) = fetches.close(session, key) {
                     arrived.push((Arc::clone(hosted), ticket, data));
                 }
             }
         }
-        self.leader_keeps_questions = response.session_id == session;
-        if !self.leader_keeps_questions && session == questions.session() {
-            questions.renew();
+        self.leader_keeps_fetches = response.session_id == session;
+        if !self.leader_keeps_fetches && session == fetches.session() {
+            fetches.renew();
         }
-        drop(questions);
+        drop(fetches);
         self.take_partitions(arrived);
     }
 
-    fn take_partitions(&self, arrived: Vec<Arrived>) {
+    fn take_partitions(&self, arrived: Vec<FetchedPartition>) {
         let handler = self.handler();
         if !self.limits.several_disks {
             for (hosted, ticket, data) in arrived {
@@ -721,7 +724,7 @@ impl LeaderFetcher {
             }
             return;
         }
-        let mut by_disk: HashMap<DirectoryId, Vec<Arrived>> = HashMap::new();
+        let mut by_disk: HashMap<DirectoryId, Vec<FetchedPartition>> = HashMap::new();
         let mut appending = self.appending.lock();
         for one in arrived {
             appending.insert(one.0.key());
@@ -730,13 +733,13 @@ impl LeaderFetcher {
         drop(appending);
         for (_, arrived) in by_disk {
             let (handler, appending) = (handler.clone(), Arc::clone(&self.appending));
-            let nudge = Arc::clone(&self.shared.nudge);
+            let wake = Arc::clone(&self.shared.wake);
             self.supervisor.spawn_finite(FETCHER, async move {
                 for (hosted, ticket, data) in arrived {
                     handler.take_partition(&hosted, &ticket, data);
                     appending.lock().remove(&hosted.key());
                 }
-                nudge.notify_one();
+                wake.notify_one();
             });
         }
     }
@@ -752,7 +755,7 @@ impl LeaderFetcher {
         self.handler().failed(hosted, ticket, failure);
     }
 
-    fn take_epochs(&self, asked: &[Asked], response: &OffsetForLeaderEpochResponse) {
+    fn take_epochs(&self, asked: &[RequestedPartition], response: &OffsetForLeaderEpochResponse) {
         let mut answers = HashMap::new();
         for topic in &response.topics {
             for partition in &topic.partitions {
@@ -763,7 +766,7 @@ impl LeaderFetcher {
             let FollowerStep::EpochEnd { ticket, .. } = one.step else {
                 continue;
             };
-            if !self.shared.questions.lock().follows(one.hosted.key()) {
+            if !self.shared.fetches.lock().follows(one.hosted.key()) {
                 continue;
             }
             let Some(end) = answers.get(&(&*one.hosted.topic, one.hosted.index)) else {
@@ -772,13 +775,13 @@ impl LeaderFetcher {
             };
             if end.error_code != ErrorCode::None.code() {
                 debug!(topic = %one.hosted.topic, partition = one.hosted.index, leader = self.shared.leader.0,
-                       error = ErrorCode::from(end.error_code).name(), "a leader did not say where an epoch ends");
+                       error = ErrorCode::from(end.error_code).name(), "an OffsetForLeaderEpoch request failed");
                 self.failed(&one.hosted, &ticket, failure(end.error_code, None));
                 continue;
             }
             let answer = (end.end_offset >= 0)
                 .then_some((LeaderEpoch(end.leader_epoch), Offset(end.end_offset)));
-            with_patience(|| {
+            run_blocking(|| {
                 // Read the clock for each partition, so that each gets the full salvage time limit.
                 let now = self.clock.now();
                 one.hosted.with(|partition, effects| {
@@ -790,7 +793,7 @@ impl LeaderFetcher {
 }
 
 /// A replica, the ticket of its request, and its part of the Fetch response.
-type Arrived = (Arc<Hosted>, Ticket, PartitionData);
+type FetchedPartition = (Arc<Hosted>, Ticket, PartitionData);
 
 /// Applies a leader's responses to partitions.
 #[derive(Clone, Debug)]
@@ -833,7 +836,7 @@ impl ResponseHandler {
             && fetched.log_start >= ticket.offset;
         match fetched.diverging {
             None if !begins_anew => act(),
-            _ => with_patience(act),
+            _ => run_blocking(act),
         }
     }
 
@@ -844,20 +847,20 @@ impl ResponseHandler {
                 .with(|partition, effects| partition.on_fetch_error(ticket, failure, now, effects));
         };
         match failure {
-            FetchFailure::OutOfRange { .. } => with_patience(act),
+            FetchFailure::OutOfRange { .. } => run_blocking(act),
             _ => act(),
         }
     }
 }
 
 /// Marks these partitions as having a pending fetch, and returns the session id.
-fn open(questions: &mut Questions<Arc<Hosted>>, asked: &[Asked]) -> i32 {
+fn open(fetches: &mut FetcherSession<Arc<Hosted>>, asked: &[RequestedPartition]) -> i32 {
     for one in asked {
         if let FollowerStep::Fetch { ticket, .. } = one.step {
-            questions.open(one.hosted.key(), ticket);
+            fetches.open(one.hosted.key(), ticket);
         }
     }
-    questions.session()
+    fetches.session()
 }
 
 enum Request {
@@ -874,11 +877,11 @@ async fn ask(
     address: &str,
     client_id: &str,
     request: Request,
-) -> (Option<Connection>, Result<Answer, CallError>) {
+) -> (Option<Connection>, Result<LeaderResponse, CallError>) {
     let connection = match connection {
         Some(connection) => connection,
         None => {
-            let deadline = Instant::now() + CONNECT_PATIENCE;
+            let deadline = Instant::now() + CONNECT_TIMEOUT;
             match network.dial(address, Some(client_id), deadline).await {
                 Ok(connection) => connection,
                 Err(error) => return (None, Err(error)),
@@ -890,15 +893,15 @@ async fn ask(
             .call_with_read_timeout(
                 FETCH_VERSION,
                 &request,
-                Instant::now() + wait + ANSWER_PATIENCE,
-                ANSWER_PATIENCE,
+                Instant::now() + wait + RESPONSE_TIMEOUT,
+                RESPONSE_TIMEOUT,
             )
             .await
-            .map(Answer::Fetched),
+            .map(LeaderResponse::Fetched),
         Request::Epochs(request) => connection
-            .call(EPOCHS_VERSION, &request, Instant::now() + ANSWER_PATIENCE)
+            .call(EPOCHS_VERSION, &request, Instant::now() + RESPONSE_TIMEOUT)
             .await
-            .map(Answer::Epochs),
+            .map(LeaderResponse::Epochs),
     };
     // Drop the connection after an error: a late response would delay the next request.
     let usable = answer.is_ok().then_some(connection);

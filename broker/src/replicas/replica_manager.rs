@@ -71,18 +71,21 @@ pub struct ReplicaManager {
     failures: Mutex<Option<mpsc::UnboundedReceiver<(DirectoryId, StorageFailure)>>>,
     /// The image last applied to the replicas. Locked while an image is applied or a replica is
     /// recreated.
-    acted_on: Mutex<Arc<MetadataImage>>,
+    applied: Mutex<Arc<MetadataImage>>,
 }
 
 impl ReplicaManager {
     /// Returns the leaders that have just become unreachable, and since when.
-    pub fn just_lost(&self) -> Vec<(BrokerId, Instant)> {
-        self.hosts.dependencies.fetchers.just_lost()
+    pub fn recently_unreachable(&self) -> Vec<(BrokerId, Instant)> {
+        self.hosts.dependencies.fetchers.recently_unreachable()
     }
 
-    /// See [`Fetchers::hears_from`].
-    pub fn hears_from(&self, leader: BrokerId, within: Duration) -> bool {
-        self.hosts.dependencies.fetchers.hears_from(leader, within)
+    /// See [`Fetchers::responded_within`].
+    pub fn responded_within(&self, leader: BrokerId, within: Duration) -> bool {
+        self.hosts
+            .dependencies
+            .fetchers
+            .responded_within(leader, within)
     }
 
     /// Creates a manager with no replicas.
@@ -106,7 +109,7 @@ impl ReplicaManager {
             me: dependencies.membership.id,
             dependencies,
             sinks,
-            have_choice: log_dirs.directories().len() > 1,
+            has_several_dirs: log_dirs.directories().len() > 1,
             disk_threads: Mutex::default(),
         };
         Arc::new(Self {
@@ -114,7 +117,7 @@ impl ReplicaManager {
             hosts,
             newest_fetches: Mutex::default(),
             failures: Mutex::new(Some(failed)),
-            acted_on: Mutex::default(),
+            applied: Mutex::default(),
         })
     }
 
@@ -168,7 +171,7 @@ impl ReplicaManager {
     /// Everything that uses a partition must have ended.
     pub fn close(self: Arc<Self>) {
         let Some(Self { mut hosts, set, .. }) = Arc::into_inner(self) else {
-            warn!("somebody still uses the logs; they will be checked at the next start");
+            warn!("the logs are still in use; they will be checked at the next start");
             return;
         };
         hosts.dependencies.fetchers.close();
@@ -204,7 +207,7 @@ impl ReplicaManager {
                     let mut failed = this.log_dirs().failed().into_iter();
                     failed.any(|(one, _)| one == *directory)
                 };
-                let place = match hosted.make_it_last() {
+                let place = match hosted.sync_new_log() {
                     true => *directory,
                     false if !has_failed() => return None,
                     false if hosted.is_empty() => DirectoryId::LOST,
@@ -271,8 +274,8 @@ impl ReplicaManager {
         };
         let mut offline: BTreeSet<DirectoryId> = BTreeSet::new();
         let mut watches: HashMap<DirectoryId, DiskWatch> = HashMap::new();
-        let mut look = tokio::time::interval(disk_watch::EVERY);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut check = tokio::time::interval(disk_watch::CHECK_INTERVAL);
+        check.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -280,19 +283,19 @@ impl ReplicaManager {
                     Some((directory, failure)) => self.take_offline(directory, &failure, &mut offline),
                     None => return,
                 },
-                _ = look.tick() => {
+                _ = check.tick() => {
                     // Pick up failures that no partition reported, such as a failed checkpoint
                     // write.
                     for (directory, failure) in self.log_dirs().failed() {
                         self.take_offline(directory, &failure, &mut offline);
                     }
-                    self.look_for_silence(&mut watches);
+                    self.check_for_hangs(&mut watches);
                 }
             }
             let mut roots = self.log_dirs().roots();
             let none_works =
                 roots.all(|(directory, dir)| dir.is_hung() || offline.contains(&directory));
-            self.hosts.dependencies.membership.wish_fence(none_works);
+            self.hosts.dependencies.membership.request_fence(none_works);
         }
     }
 
@@ -336,7 +339,7 @@ impl ReplicaManager {
 
     /// Checks whether each disk has hung or recovered.
     #[cfg_attr(feature = "mutations", without(DiskFailureGoesUntold => {}))]
-    fn look_for_silence(self: &Arc<Self>, watches: &mut HashMap<DirectoryId, DiskWatch>) {
+    fn check_for_hangs(self: &Arc<Self>, watches: &mut HashMap<DirectoryId, DiskWatch>) {
         let roots = self.log_dirs().roots();
         let roots: Vec<_> = roots
             .map(|(directory, dir)| (directory, dir.clone()))
@@ -345,7 +348,7 @@ impl ReplicaManager {
             let pulse = dir.activity();
             let under_way = pulse.in_flight();
             let watch = watches.entry(directory).or_default();
-            let hangs = watch.look(&under_way, pulse.completed_syncs());
+            let hangs = watch.check(&under_way, pulse.completed_syncs());
             if hangs && under_way.is_empty() {
                 // Probe the disk, because nothing else uses it while it counts as hung.
                 let (_, threads) = self.hosts.disk_threads(directory);
@@ -356,13 +359,13 @@ impl ReplicaManager {
                 continue;
             }
             if hangs {
-                error!(%directory, path = dir.path(), "a log directory's disk does not answer; others are to lead its partitions until it does");
-            } else if self.is_still_counted_on(directory) {
+                error!(%directory, path = dir.path(), "a log directory's disk is not responding; its leaderships move to other brokers until it recovers");
+            } else if self.is_listed_online(directory) {
                 // The controllers have not seen the hang yet. Recovering now would skip the new
                 // leader epochs that its partitions need.
                 continue;
             } else {
-                info!(%directory, path = dir.path(), "a log directory's disk answers again");
+                info!(%directory, path = dir.path(), "a log directory's disk is responding again");
             }
             pulse.set_hung(hangs);
             self.hosts
@@ -372,15 +375,15 @@ impl ReplicaManager {
             if !hangs {
                 // Apply the metadata changes that its partitions missed during the hang.
                 let this = Arc::clone(self);
-                tokio::task::spawn_blocking(move || this.act_again());
+                tokio::task::spawn_blocking(move || this.reconcile_all());
             }
         }
     }
 
     /// Whether the last applied image lists this directory as online. Assumes so while an image is
     /// being applied.
-    fn is_still_counted_on(&self, directory: DirectoryId) -> bool {
-        let Some(image) = self.acted_on.try_lock() else {
+    fn is_listed_online(&self, directory: DirectoryId) -> bool {
+        let Some(image) = self.applied.try_lock() else {
             return true;
         };
         let me = image.broker(self.hosts.me);

@@ -70,7 +70,7 @@ impl RateLimit {
     /// The time to wait.
     pub fn admit(&self, now: Monotonic) -> Result<(), Duration> {
         /// Caps the wait, so that a very low rate is rechecked in case it has been raised.
-        const MOST: Duration = Duration::from_secs(1);
+        const MAX_WAIT: Duration = Duration::from_secs(1);
         let rate = self.rate.load(Ordering::Relaxed);
         if rate == UNLIMITED {
             return Ok(());
@@ -80,7 +80,9 @@ impl RateLimit {
             return Ok(());
         }
         let wait = Duration::try_from_secs_f64((1.0 - budget) / rate as f64);
-        Err(wait.map_or(MOST, |wait| wait.clamp(Duration::from_millis(1), MOST)))
+        Err(wait.map_or(MAX_WAIT, |wait| {
+            wait.clamp(Duration::from_millis(1), MAX_WAIT)
+        }))
     }
 
     /// Deducts transferred bytes from the budget.

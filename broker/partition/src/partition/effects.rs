@@ -45,7 +45,7 @@ pub struct Effects<T = ProduceToken> {
     pub set_aside: Vec<SalvageOutcome>,
     /// An error to log: the leader's records did not fit this log and were not appended. The
     /// follower checks for divergence again.
-    pub misfit: Option<AppendError>,
+    pub mismatch: Option<AppendError>,
     /// The disk failed, so the directory must be taken offline.
     pub storage_failed: Option<StorageFailure>,
 }
@@ -84,7 +84,7 @@ impl<T> Default for Effects<T> {
             replicas_changed: false,
             truncated: None,
             set_aside: Vec::new(),
-            misfit: None,
+            mismatch: None,
             storage_failed: None,
         }
     }

@@ -27,7 +27,7 @@ pub enum ProduceError {
     #[error("not enough replicas are in sync")]
     NotEnoughReplicas,
     /// Appended and replicated, but by now fewer than min.insync.replicas are in sync.
-    #[error("not enough replicas are in sync any more")]
+    #[error("not enough in-sync replicas after the append")]
     NotEnoughReplicasAfterAppend,
     /// Appended, but not replicated within the request's timeout. It may still be replicated later.
     #[error("not replicated in time")]
@@ -88,11 +88,11 @@ pub enum ReadError {
     #[error("not the leader")]
     NotLeader(LeaderHint),
     /// The caller's leader epoch is older than this replica's.
-    #[error("the leader epoch asked for is over")]
+    #[error("the requested leader epoch is older than the current one")]
     FencedLeaderEpoch(LeaderHint),
     /// The caller's leader epoch is newer than this replica's, or the leader does not yet know the
     /// caller as a replica.
-    #[error("the leader epoch asked for is not known here")]
+    #[error("the requested leader epoch is newer than the current one")]
     UnknownLeaderEpoch,
     /// A later incarnation of the fetching broker is registered.
     #[error("a later incarnation of the broker is registered")]

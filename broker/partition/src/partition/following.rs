@@ -90,10 +90,10 @@ impl<D: Dir, T> Partition<D, T> {
         }
         if view.log_start < view.log_end
             && view.log_end <= fetched.log_start
-            && view.latest_epoch.max(self.agreed_in) < self.known.last_unclean_epoch
-            && let Err(error) = self.leave_behind(&view, fetched.log_start, now, fx)
+            && view.latest_epoch.max(self.reconciled_epoch) < self.known.last_unclean_epoch
+            && let Err(error) = self.salvage_and_restart(&view, fetched.log_start, now, fx)
         {
-            self.last_words = Some(view);
+            self.offsets_before_failure = Some(view);
             self.log_failed(error, fx);
             return;
         }
@@ -105,12 +105,12 @@ impl<D: Dir, T> Partition<D, T> {
             match self.append_fetched(fetched, leader_epoch, &view, now) {
                 Ok(()) => fx.appended = true,
                 Err(AppendError::Storage(failure)) => {
-                    self.last_words = Some(view);
+                    self.offsets_before_failure = Some(view);
                     self.fail(&failure, fx);
                     return;
                 }
-                Err(misfit) => {
-                    fx.misfit = Some(misfit);
+                Err(mismatch) => {
+                    fx.mismatch = Some(mismatch);
                     let failure = FetchFailure::OutOfRange {
                         leader_log_start: None,
                     };
@@ -126,7 +126,7 @@ impl<D: Dir, T> Partition<D, T> {
             return;
         };
         follower.on_fetched();
-        self.agreed_in = Some(follower.leader_epoch());
+        self.reconciled_epoch = Some(follower.leader_epoch());
         self.learn_high_watermark(fetched.high_watermark, fx);
         let log_start = fetched.log_start.min(self.high_watermark);
         // The new log start is not synced here, because that would stall the fetches of other
@@ -138,7 +138,7 @@ impl<D: Dir, T> Partition<D, T> {
             self.log_failed(error, fx);
             return;
         }
-        self.ask_for_flush(now, fx);
+        self.request_flush(now, fx);
         fx.fetcher_ready = true;
     }
 
@@ -159,7 +159,7 @@ impl<D: Dir, T> Partition<D, T> {
     ///
     /// Used when this log lies entirely below `start` and has not been compared with the leader's
     /// since an unclean election, so it is unknown which records the two shared.
-    fn leave_behind(
+    fn salvage_and_restart(
         &mut self,
         view: &LogView,
         start: Offset,
@@ -244,7 +244,7 @@ impl<D: Dir, T> Partition<D, T> {
             TruncationAction::To(end) => end,
             TruncationAction::Restart(_) => before.log_start,
         };
-        self.cut_from(first_cut, cut, before, now, fx);
+        self.truncate_from(first_cut, cut, before, now, fx);
     }
 
     /// Truncates even if no record is removed, because epochs that start at that offset must be
@@ -252,7 +252,7 @@ impl<D: Dir, T> Partition<D, T> {
     #[cfg_attr(feature = "mutations", without(
         EmptyEpochsStay if before.log_end <= first_cut => fx.fetcher_ready = true
     ))]
-    fn cut_from(
+    fn truncate_from(
         &mut self,
         first_cut: Offset,
         cut: TruncationAction,
@@ -276,7 +276,7 @@ impl<D: Dir, T> Partition<D, T> {
         let to = match done {
             Ok(to) => to,
             Err(error) => {
-                self.last_words = Some(before);
+                self.offsets_before_failure = Some(before);
                 self.log_failed(error, fx);
                 return;
             }
@@ -295,7 +295,7 @@ impl<D: Dir, T> Partition<D, T> {
                 unexplained,
             });
         }
-        self.ask_for_flush(now, fx);
+        self.request_flush(now, fx);
         fx.fetcher_ready = true;
     }
 
@@ -332,7 +332,7 @@ impl<D: Dir, T> Partition<D, T> {
         Ok(())
     }
 
-    pub(super) fn own_end_of(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+    pub(super) fn local_epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         self.log
             .leader_epochs()
             .end_offset_for(epoch, self.log.end_offset())
@@ -341,8 +341,8 @@ impl<D: Dir, T> Partition<D, T> {
     /// Returns the log's offsets. For a failed log, returns the values from before the failure.
     #[must_use]
     pub fn log_view(&self) -> LogView {
-        if let Some(last_words) = self.last_words {
-            return last_words;
+        if let Some(offsets_before_failure) = self.offsets_before_failure {
+            return offsets_before_failure;
         }
         LogView {
             log_start: self.log.start_offset(),

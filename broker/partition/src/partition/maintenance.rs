@@ -52,7 +52,7 @@ impl<D: Dir, T> Partition<D, T> {
                 self.dirty_since = None;
                 self.log_changed(now, fx);
                 fx.fetcher_ready |= matches!(self.role, Role::Follower(_));
-                self.ask_for_flush(now, fx);
+                self.request_flush(now, fx);
             }
             Err(error) => {
                 self.log_failed(error, fx);
@@ -129,7 +129,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
         match self.log.roll_for_compaction(now.wall) {
             // Only flushed segments are compacted.
-            Ok(true) => self.ask_for_flush(now, fx),
+            Ok(true) => self.request_flush(now, fx),
             Ok(false) => {}
             Err(error) => {
                 self.log_failed(error, fx);
@@ -194,7 +194,7 @@ impl<D: Dir, T> Partition<D, T> {
     pub fn is_idle(&self) -> bool {
         let awaits_flush = self.dirty_since.is_some() && self.log.config().flush_ms < i64::MAX;
         self.waiters.is_empty()
-            && self.refusals.is_empty()
+            && self.held_errors.is_empty()
             && !awaits_flush
             && self.leader().is_none_or(Leader::is_idle)
     }
@@ -203,7 +203,7 @@ impl<D: Dir, T> Partition<D, T> {
     /// proposals and flushes by `flush.ms`.
     pub fn tick(&mut self, now: Now, fx: &mut Effects<T>) {
         let mut late = self.waiters.expire(now.monotonic);
-        late.extend(self.refusals.expire(now.monotonic));
+        late.extend(self.held_errors.expire(now.monotonic));
         for token in late {
             fx.completed.push((token, Err(ProduceError::TimedOut)));
         }
@@ -258,7 +258,7 @@ impl<D: Dir, T> Partition<D, T> {
     /// Requests a flush of unflushed records if one is needed. With flushed durability it always
     /// is. Otherwise `flush.messages` or the log's write-behind triggers one now, and `flush.ms`
     /// later.
-    pub(super) fn ask_for_flush(&mut self, now: Now, fx: &mut Effects<T>) {
+    pub(super) fn request_flush(&mut self, now: Now, fx: &mut Effects<T>) {
         let LogEnds {
             log_end,
             flushed_end,
@@ -283,7 +283,7 @@ impl<D: Dir, T> Partition<D, T> {
         if step.high_watermark_advanced {
             self.follow_leaders_high_watermark(fx);
         }
-        self.release_refusals(fx);
+        self.release_held_errors(fx);
     }
 
     pub(super) fn follow_leaders_high_watermark(&mut self, fx: &mut Effects<T>) {
@@ -296,7 +296,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
         assert!(
             high_watermark <= self.log.end_offset(),
-            "nobody may read what is not here"
+            "readable offsets must exist in the log"
         );
         self.high_watermark = high_watermark;
         self.log.settle_transactions(high_watermark);
@@ -319,14 +319,14 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    fn release_refusals(&mut self, fx: &mut Effects<T>) {
+    fn release_held_errors(&mut self, fx: &mut Effects<T>) {
         let Role::Leader(leader) = &self.role else {
             return;
         };
         let Some(confirmed) = leader.confirmed() else {
             return;
         };
-        for (_, token) in self.refusals.release(confirmed) {
+        for (_, token) in self.held_errors.release(confirmed) {
             fx.completed.push((token, Ok(())));
         }
     }
@@ -352,12 +352,12 @@ impl<D: Dir, T> Partition<D, T> {
             return;
         }
         if failure.is_transient() && self.log.failure().is_none() {
-            self.last_words = None;
+            self.offsets_before_failure = None;
             return;
         }
         self.role = Role::Failed(failure.clone());
         let mut waiting = self.waiters.drain();
-        waiting.extend(self.refusals.drain());
+        waiting.extend(self.held_errors.drain());
         for token in waiting {
             fx.completed
                 .push((token, Err(ProduceError::Storage(failure.clone()))));

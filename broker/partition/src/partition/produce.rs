@@ -77,7 +77,7 @@ impl<D: Dir, T> Partition<D, T> {
         let info = match append(&mut self.log, leader_epoch) {
             Ok(info) => info,
             Err(AppendError::Storage(failure)) => {
-                self.last_words = Some(before);
+                self.offsets_before_failure = Some(before);
                 self.fail(&failure, fx);
                 return Err(ProduceError::Storage(failure));
             }
@@ -86,7 +86,7 @@ impl<D: Dir, T> Partition<D, T> {
         if !info.duplicate {
             fx.appended = true;
             self.log_changed(now, fx);
-            self.ask_for_flush(now, fx);
+            self.request_flush(now, fx);
         }
         Ok(Appended {
             base_offset: info.first_offset,
@@ -132,7 +132,7 @@ impl<D: Dir, T> Partition<D, T> {
             return;
         };
         let (number, step) = leader.confirm(now.monotonic);
-        self.refusals.park(number, deadline, token);
+        self.held_errors.park(number, deadline, token);
         self.after(step, fx);
     }
 

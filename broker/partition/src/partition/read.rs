@@ -60,7 +60,7 @@ impl ReadSpec {
     /// them in flight. Consumers get committed records, which are protected. A follower whose log
     /// has reached this epoch accepts only this epoch's batches and checks their CRC, so it rejects
     /// changed bytes.
-    fn takes_unread(&self) -> bool {
+    fn allows_zero_copy(&self) -> bool {
         let is_in_epoch = self.last_fetched_epoch.is_some()
             && self.last_fetched_epoch == self.current_leader_epoch;
         matches!(self.reader, Reader::Consumer { .. }) || is_in_epoch
@@ -249,7 +249,7 @@ impl<D: Dir, T> Partition<D, T> {
             Reader::Replica { .. } => log.plan_read(from, until, most, spec.at_least_one),
         };
         let mut plan = plan.map_err(|error| self.read_failed(error.into(), fx))?;
-        if spec.takes_unread() {
+        if spec.allows_zero_copy() {
             plan = plan.map(ReadPlan::unread);
         }
         Ok(planned(self.read_outcome(spec.reader, until, None), plan))
@@ -358,7 +358,7 @@ impl<D: Dir, T> Partition<D, T> {
         epoch: LeaderEpoch,
     ) -> Result<Option<(LeaderEpoch, Offset)>, ReadError> {
         self.check_leader(current_leader_epoch)?;
-        Ok(self.own_end_of(epoch))
+        Ok(self.local_epoch_end(epoch))
     }
 
     /// Durably advances the log start to `before`, or to the high watermark if `None`, and returns
@@ -430,7 +430,7 @@ impl<D: Dir, T> Partition<D, T> {
         let log_end = self.log.end_offset();
         spec.from_follower
             && self.known.isr.contains(&self.identity.me)
-            && self.agreed_in == Some(follower.leader_epoch())
+            && self.reconciled_epoch == Some(follower.leader_epoch())
             && !follower.is_truncating()
             && (self.log.start_offset()..=log_end).contains(&spec.from)
             && matches!(self.diverging(spec, log_end), Ok(None))
@@ -446,7 +446,7 @@ impl<D: Dir, T> Partition<D, T> {
         let Some(last) = spec.last_fetched_epoch.filter(|epoch| epoch.0 >= 0) else {
             return Ok(None);
         };
-        let Some((epoch, end)) = self.own_end_of(last) else {
+        let Some((epoch, end)) = self.local_epoch_end(last) else {
             return Err(ReadError::OffsetOutOfRange {
                 log_start: self.log.start_offset(),
                 log_end,

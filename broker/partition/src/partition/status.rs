@@ -85,7 +85,7 @@ impl<D: Dir, T> Partition<D, T> {
             size_bytes,
             log_start: view.log_start,
             high_watermark: self.high_watermark,
-            parked: self.waiters.len() + self.refusals.len(),
+            parked: self.waiters.len() + self.held_errors.len(),
             producers,
             lag,
             followers_lag: followers_lag.unwrap_or(0),
@@ -112,7 +112,7 @@ impl<D: Dir, T> Partition<D, T> {
             high_watermark: self.high_watermark,
             log_end: view.log_end,
             flushed_end: view.flushed_end,
-            parked: self.waiters.len() + self.refusals.len(),
+            parked: self.waiters.len() + self.held_errors.len(),
             followers: self.leader().map_or_else(Vec::new, |leader| {
                 leader
                     .followers()

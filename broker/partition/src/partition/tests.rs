@@ -966,7 +966,7 @@ fn a_batch_that_does_not_fit_sends_its_own_partition_back_to_comparing_histories
         };
         follower.step(|it, now, fx| it.on_fetched(&ticket, &fetched, now, fx));
         let done = &follower.last;
-        assert!(done.misfit.is_some(), "{harm}: for the log");
+        assert!(done.mismatch.is_some(), "{harm}: for the log");
         assert!(!done.appended && !done.high_watermark_advanced, "{harm}");
         assert!(done.truncated.is_none() && done.storage_failed.is_none());
         assert_eq!(location(&follower), (3, 3), "{harm}");
@@ -1280,7 +1280,7 @@ fn a_replica_that_leaves_sets_aside_what_it_alone_may_have() {
         let end = replica.it.log().end_offset();
         let mut may_be_deleted = false;
         replica.step(|it, now, fx| {
-            may_be_deleted = it.leave_for_good(last_unclean_epoch.map(LeaderEpoch), now, fx);
+            may_be_deleted = it.leave_permanently(last_unclean_epoch.map(LeaderEpoch), now, fx);
         });
         assert!(may_be_deleted, "{name}");
         match (&replica.last.set_aside[..], kept) {
@@ -1320,7 +1320,7 @@ fn what_cannot_be_set_aside_may_not_be_deleted() {
     replica.disk.fail_next_write();
     let mut may_be_deleted = true;
     replica.step(|it, now, fx| {
-        may_be_deleted = it.leave_for_good(Some(LeaderEpoch(7)), now, fx);
+        may_be_deleted = it.leave_permanently(Some(LeaderEpoch(7)), now, fx);
     });
     assert!(matches!(
         replica.last.set_aside[..],

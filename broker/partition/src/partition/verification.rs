@@ -39,7 +39,7 @@ struct Pending {
 }
 
 impl Verifications {
-    fn ask(&mut self, batch: &BatchView<'_>, first: Sequence, now: Now) -> VerificationGuard {
+    fn begin(&mut self, batch: &BatchView<'_>, first: Sequence, now: Now) -> VerificationGuard {
         let epoch = batch.producer_epoch();
         if self.pending.len() >= MAX_PENDING {
             let oldest = self.pending.iter().min_by_key(|(_, pending)| pending.at);
@@ -118,7 +118,7 @@ impl<D: Dir, T> Partition<D, T> {
             true => Sequence(0),
             false => batch.base_sequence(),
         };
-        Some(self.verifications.ask(batch, first, now))
+        Some(self.verifications.begin(batch, first, now))
     }
 
     /// Returns a token for a batch outside an open transaction that the log will reject. Kafka

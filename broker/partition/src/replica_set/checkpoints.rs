@@ -58,7 +58,7 @@ impl<S: Shell> ReplicaSet<S> {
         let mut directories: BTreeMap<DirectoryId, Checkpoints<S::Hosted>> = working
             .map(|(directory, _)| (directory, Checkpoints::default()))
             .collect();
-        for ((_, index), (location, hosted)) in self.chosen(|_, _| true) {
+        for ((_, index), (location, hosted)) in self.select(|_, _| true) {
             let Some(checkpoints) = directories.get_mut(&location.directory) else {
                 continue;
             };

@@ -29,27 +29,27 @@ struct Found {
     /// The log is damaged, or ends before its high watermark.
     is_short: bool,
     /// The machine has rebooted since the log was written, so data in the page cache may be lost.
-    has_booted: bool,
+    has_rebooted: bool,
 }
 
 impl Found {
     /// Collects the evidence from a log that was just opened.
     #[cfg_attr(feature = "mutations", without(
-        DamageGoesUntold => Self { is_short: false, has_booted: !known.same_boot }
+        DamageGoesUntold => Self { is_short: false, has_rebooted: !known.same_boot }
     ))]
     fn of<D: Dir>(log: &Log<D>, recovery: &Recovery, known: &CheckpointedState) -> Self {
         let high_watermark = recovery.high_watermark(known.high_watermark);
         let is_short = recovery.corruption.is_some() || log.end_offset() < high_watermark;
         Self {
             is_short,
-            has_booted: !known.same_boot,
+            has_rebooted: !known.same_boot,
         }
     }
 
     /// Returns the log state to report, given the topic's durability setting.
     fn state<D: Dir>(self, log: &Log<D>, durability: Durability) -> LogState {
-        let has_lost = self.is_short || (self.has_booted && durability == Durability::PageCache);
-        match (has_lost, Self::holds_nothing(log)) {
+        let has_lost = self.is_short || (self.has_rebooted && durability == Durability::PageCache);
+        match (has_lost, Self::is_empty_log(log)) {
             (true, true) => LogState::Empty,
             (true, false) => LogState::Behind,
             (false, _) => LogState::Intact,
@@ -57,7 +57,7 @@ impl Found {
     }
 
     #[cfg_attr(feature = "mutations", without(EmptyLogsGoUntold => false))]
-    fn holds_nothing<D: Dir>(log: &Log<D>) -> bool {
+    fn is_empty_log<D: Dir>(log: &Log<D>) -> bool {
         log.start_offset() == log.end_offset()
     }
 }
@@ -74,7 +74,7 @@ impl<S: Shell> ReplicaSet<S> {
                 Some(topic_id) => Some((found, topic_id)),
                 None => {
                     warn!(target: LOGGER, topic = %found.topic, partition = found.partition,
-                          "a log without a topic id is left alone: nobody can say whose it is");
+                          "ignoring a log that has no topic id");
                     None
                 }
             })
@@ -124,18 +124,18 @@ impl<S: Shell> ReplicaSet<S> {
         };
         if let Some(torn) = &recovery.torn {
             info!(target: LOGGER, topic = %found.topic, partition = found.partition, end = torn.at.0, bytes = recovery.truncated_bytes,
-                  reason = %torn.reason, "cut away the torn end of a log; nothing that was acknowledged is in it");
+                  reason = %torn.reason, "truncated the torn end of a log; it held no acknowledged records");
         }
         if let Some(corruption) = &recovery.corruption {
             error!(target: LOGGER, topic = %found.topic, partition = found.partition, offset = corruption.at.0,
-                   reason = %corruption.reason, "a log is damaged below its flushed end; its leader will be asked for the records");
+                   reason = %corruption.reason, "a log is damaged below its flushed end; the records will be fetched from the leader");
         }
         let high_watermark = recovery.high_watermark(found.known.high_watermark);
         if log.end_offset() < high_watermark {
             error!(target: LOGGER, topic = %found.topic, partition = found.partition, end = log.end_offset().0,
                    high_watermark = high_watermark.0, "a log ends before its high watermark");
         }
-        self.forget_uncut(found, topic_id, &log);
+        self.remove_untruncated_salvage(found, topic_id, &log);
         let evidence = Found::of(&log, &recovery, &found.known);
         let identity = self.identity(&found.topic, (topic_id, found.partition));
         let replica = Partition::new(
@@ -150,7 +150,12 @@ impl<S: Shell> ReplicaSet<S> {
 
     /// Deletes salvage items whose truncation never happened, since their records are still in the
     /// log.
-    fn forget_uncut(&self, found: &FoundLog<S::Dir>, topic_id: TopicId, log: &Log<S::Dir>) {
+    fn remove_untruncated_salvage(
+        &self,
+        found: &FoundLog<S::Dir>,
+        topic_id: TopicId,
+        log: &Log<S::Dir>,
+    ) {
         let (topic, partition) = (&*found.topic, found.partition);
         let mut roots = self.log_dirs.roots();
         let Some((_, root)) = roots.find(|(directory, _)| *directory == found.directory) else {
@@ -159,11 +164,11 @@ impl<S: Shell> ReplicaSet<S> {
         match log.remove_redundant_salvage(&root.subdirectory(SALVAGE), topic_id, partition) {
             Ok(forgotten) => {
                 for item in forgotten {
-                    info!(target: LOGGER, id = %item.id(), topic, partition, "what was set aside had not been cut; it is in its log still");
+                    info!(target: LOGGER, id = %item.id(), topic, partition, "the salvaged records were never truncated and are still in the log");
                 }
             }
             Err(cause) => {
-                warn!(target: LOGGER, topic, partition, %cause, "salvaged items could not be looked at");
+                warn!(target: LOGGER, topic, partition, %cause, "salvaged items could not be listed");
             }
         }
     }
@@ -192,7 +197,7 @@ impl<S: Shell> ReplicaSet<S> {
                 // The log is missing from its directory, or was perhaps in one that failed before
                 // its placement was reported.
                 Some(_) | None => {
-                    error!(target: LOGGER, topic = %topic.name, partition = index, "a replica's log is gone; its leader will be asked for all of it");
+                    error!(target: LOGGER, topic = %topic.name, partition = index, "a replica's log is missing; it will be fetched from the leader");
                     LogState::Empty
                 }
             };
@@ -217,7 +222,7 @@ impl<S: Shell> ReplicaSet<S> {
             held.lock().take().is_some_and(close_one::<S>)
         });
         if closed.contains(&false) {
-            warn!(target: LOGGER, "some logs could not be closed in an orderly way; they will be checked at the next start"
+            warn!(target: LOGGER, "some logs could not be closed cleanly; they will be checked at the next start"
             );
             return false;
         }
@@ -234,11 +239,11 @@ fn close_one<S: Shell>(((_, index), (location, hosted)): (Key, Held<S>)) -> bool
     let Some(hosted) = Arc::into_inner(hosted) else {
         warn!(target: LOGGER, topic,
             partition = index,
-            "somebody still uses a log that is being closed"
+            "a log that is being closed is still in use"
         );
         return false;
     };
-    match S::take_back(hosted).into_log().close() {
+    match S::into_partition(hosted).into_log().close() {
         Ok(_) => true,
         Err(error) => {
             warn!(target: LOGGER, topic, partition = index, cause = %error, "a log could not be closed");

@@ -31,10 +31,10 @@ pub struct RemainingWork<H> {
     /// the background (`LogDirs::remove_aside`).
     pub deleted: Vec<PendingDeletion>,
     /// New replicas.
-    pub made: Vec<Arc<H>>,
+    pub created: Vec<Arc<H>>,
     /// Replicas that were skipped because their disk is hung. The shell must update them
     /// separately.
-    pub untold: Vec<Key>,
+    pub skipped: Vec<Key>,
 }
 
 /// What happens to the files of a replica that this broker drops, and why.
@@ -56,16 +56,21 @@ impl<S: Shell> ReplicaSet<S> {
         // The image contains this process's registration, so the controllers know the state of the
         // logs.
         self.log_dirs.settle();
-        let gone = self.gone(shell, image, delta);
+        let unassigned = self.unassigned(shell, image, delta);
         RemainingWork {
-            deleted: self.let_go(shell, image, &gone),
-            made: self.make(shell, image, &self.missing(image, delta)),
-            untold: self.tell(shell, image, delta),
+            deleted: self.drop_replicas(shell, image, &unassigned),
+            created: self.create_missing(shell, image, &self.missing(image, delta)),
+            skipped: self.update_replicas(shell, image, delta),
         }
     }
 
     /// The replicas that the metadata does not assign to this broker.
-    fn gone(&self, shell: &S, image: &MetadataImage, delta: Option<&MetadataDelta>) -> Vec<Key> {
+    fn unassigned(
+        &self,
+        shell: &S,
+        image: &MetadataImage,
+        delta: Option<&MetadataDelta>,
+    ) -> Vec<Key> {
         let is_touched = |key: &Key| {
             delta.is_none_or(|delta| {
                 delta.topics_removed.contains_key(&key.0) || delta.partitions_changed.contains(key)
@@ -75,29 +80,29 @@ impl<S: Shell> ReplicaSet<S> {
             let partition = image.partition(key.0, key.1);
             partition.is_none_or(|partition| !partition.replicas.contains(&self.me))
         };
-        let mut gone = self.chosen(|key, _| is_touched(key) && is_elsewhere(key));
-        gone.retain(|(key, (location, hosted))| {
+        let mut unassigned = self.select(|key, _| is_touched(key) && is_elsewhere(key));
+        unassigned.retain(|(key, (location, hosted))| {
             !self.hangs(location.directory)
                 && image.partition(key.0, key.1).is_none_or(|partition| {
                     // Removing a replica bumps the leader epoch. If the replica knows a later
                     // epoch, this image is stale, so keep it.
-                    let knows_until = shell.with(hosted, |replica, _| replica.knows_until());
-                    knows_until <= partition.leader_epoch
+                    let known_end = shell.with(hosted, |replica, _| replica.known_end());
+                    known_end <= partition.leader_epoch
                 })
         });
-        gone.into_iter().map(|(key, _)| key).collect()
+        unassigned.into_iter().map(|(key, _)| key).collect()
     }
 
     /// Drops replicas. A log that may hold the only copy of some records is kept as a stray.
     /// Returns the logs whose files the caller must remove.
-    pub fn let_go(&self, shell: &S, image: &MetadataImage, gone: &[Key]) -> Vec<PendingDeletion> {
-        if gone.is_empty() {
+    pub fn drop_replicas(&self, shell: &S, image: &MetadataImage, unassigned: &[Key]) -> Vec<PendingDeletion> {
+        if unassigned.is_empty() {
             return Vec::new();
         }
         // Share one start time, so that the salvage time limit covers all these replicas together.
         let now = shell.now();
-        let mut nameless = Vec::with_capacity(gone.len());
-        for key in gone {
+        let mut nameless = Vec::with_capacity(unassigned.len());
+        for key in unassigned {
             let Some((location, hosted)) = self.held.write().remove(key) else {
                 continue;
             };
@@ -111,10 +116,10 @@ impl<S: Shell> ReplicaSet<S> {
                 moved.is_none_or(|moved| {
                     // A replica that was just opened does not have its topic's salvage policy yet.
                     replica.set_salvage_policy(self.settings(image, &location.topic).salvage);
-                    replica.leave_for_good(moved.last_unclean_epoch, now, fx)
+                    replica.leave_permanently(moved.last_unclean_epoch, now, fx)
                 })
             });
-            shell.leaves(&hosted);
+            shell.on_removed(&hosted);
             shell.with(&hosted, |replica, fx| replica.retire(fx));
             let disposal = match Unassigned::of(image, key.0, key.1) {
                 Unassigned::TopicDeleted => Disposal::Delete("its topic was deleted"),
@@ -192,13 +197,13 @@ impl<S: Shell> ReplicaSet<S> {
     }
 
     /// Creates the logs of the missing replicas in parallel.
-    pub fn make(
+    pub fn create_missing(
         &self,
         shell: &S,
         image: &MetadataImage,
         missing: &[Assigned],
     ) -> Vec<Arc<S::Hosted>> {
-        let made = in_parallel(self.threads, missing, |(key, topic, partition)| {
+        let created = in_parallel(self.threads, missing, |(key, topic, partition)| {
             // Do not recreate a replica whose directory has failed or may be unreadable
             // (KAFKA-16234).
             if let Some(directory) = partition.directory(self.me)
@@ -216,16 +221,16 @@ impl<S: Shell> ReplicaSet<S> {
                     Some(self.hold(shell, replica, directory, Some(partition)))
                 }
                 Err(error) => {
-                    error!(target: LOGGER, %topic, partition = key.1, cause = %error, "a log could not be made");
+                    error!(target: LOGGER, %topic, partition = key.1, cause = %error, "a log could not be created");
                     None
                 }
             }
         });
-        let made: Vec<_> = made.into_iter().flatten().collect();
-        if !made.is_empty() {
-            info!(target: LOGGER, logs = made.len(), "made new logs");
+        let created: Vec<_> = created.into_iter().flatten().collect();
+        if !created.is_empty() {
+            info!(target: LOGGER, logs = created.len(), "created new logs");
         }
-        made
+        created
     }
 
     /// Creates a log, trying another directory if the chosen one fails.
@@ -240,28 +245,33 @@ impl<S: Shell> ReplicaSet<S> {
         loop {
             let failed = log_dirs.failed().len();
             let config = settings.log.clone();
-            let made = log_dirs.create_log(topic, index, topic_id, config, shell.now());
+            let created = log_dirs.create_log(topic, index, topic_id, config, shell.now());
             let fails_no_more = || log_dirs.failed().len() == failed;
-            match made {
+            match created {
                 Err(error) if fails_no_more() => return Err(error),
                 Err(error) => warn!(target: LOGGER, %topic, partition = index, cause = %error,
-                    "a log could not be made in a directory that has failed; trying the next"),
-                Ok(made) => return Ok(made),
+                    "a log could not be created because its directory has failed; trying the next directory"),
+                Ok(created) => return Ok(created),
             }
         }
     }
 
     /// Applies changed settings and assignments to the replicas. Returns those skipped because
     /// their disk is hung.
-    fn tell(&self, shell: &S, image: &MetadataImage, delta: Option<&MetadataDelta>) -> Vec<Key> {
+    fn update_replicas(
+        &self,
+        shell: &S,
+        image: &MetadataImage,
+        delta: Option<&MetadataDelta>,
+    ) -> Vec<Key> {
         let is_changed =
             |key: &Key| delta.is_none_or(|delta| delta.partitions_changed.contains(key));
         // Broker changes affect which replicas may join an ISR.
         let brokers_changed = delta.is_none_or(|delta| !delta.brokers_changed.is_empty());
         let configured = Configured::of(delta, self.me);
         let mut settings: BTreeMap<Arc<str>, TopicSettings> = BTreeMap::new();
-        let mut untold = Vec::new();
-        let concerned = self.chosen(|key, location| {
+        let mut skipped = Vec::new();
+        let concerned = self.select(|key, location| {
             is_changed(key) || brokers_changed || configured.contains(&location.topic)
         });
         for (key, (location, hosted)) in concerned {
@@ -272,7 +282,7 @@ impl<S: Shell> ReplicaSet<S> {
                 continue;
             }
             if self.hangs(location.directory) {
-                untold.extend(is_changed(&key).then_some(key));
+                skipped.extend(is_changed(&key).then_some(key));
                 continue;
             }
             if configured.contains(&location.topic) {
@@ -288,15 +298,15 @@ impl<S: Shell> ReplicaSet<S> {
                 });
             }
             let cause = match delta {
-                None => "the broker has come up",
+                None => "broker startup",
                 Some(delta) => delta
                     .leader_causes
                     .get(&key)
-                    .map_or("a snapshot of the metadata", String::as_str),
+                    .map_or("metadata snapshot", String::as_str),
             };
             self.assign(shell, image, key, cause);
         }
-        untold
+        skipped
     }
 
     /// Applies a replica's assignment from the image. `cause` is for logging.
@@ -322,7 +332,7 @@ impl<S: Shell> ReplicaSet<S> {
                 "a partition's leader changed"
             );
         }
-        shell.told(&hosted, image, partition);
+        shell.on_assigned(&hosted, image, partition);
     }
 }
 

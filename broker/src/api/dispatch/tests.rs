@@ -34,27 +34,27 @@ fn no_topics() -> MetadataRequest {
     }
 }
 
-struct Door {
+struct TestListener {
     broker: TestBroker,
     address: String,
 }
 
-async fn door() -> Door {
+async fn server() -> TestListener {
     let broker = TestBroker::with(&[Topic::default()]).await;
     let address = broker.listen(CLIENT).await;
-    Door { broker, address }
+    TestListener { broker, address }
 }
 
 fn soon() -> Instant {
     Instant::now() + Duration::from_secs(10)
 }
 
-async fn knock(door: &Door) -> TcpStream {
-    tcp::connect(&door.address).await.expect("connected")
+async fn knock(server: &TestListener) -> TcpStream {
+    tcp::connect(&server.address).await.expect("connected")
 }
 
 /// What comes back until the connection ends or, if it does not, until one answer has come.
-async fn answer(stream: &mut TcpStream) -> Option<Bytes> {
+async fn read_response(stream: &mut TcpStream) -> Option<Bytes> {
     let read = async {
         let size = stream.read_u32().await.ok()?;
         let mut frame = vec![0; size as usize];
@@ -91,7 +91,7 @@ fn encoded<Q: RequestMessage>(version: i16, request: &Q) -> Bytes {
 
 #[tokio::test]
 async fn what_cannot_be_understood_closes_the_connection() {
-    let door = door().await;
+    let server = server().await;
     let metadata = encoded(4, &no_topics());
     let cut = |bytes: &Bytes, by: usize| {
         let mut shorter = bytes[..bytes.len() - by].to_vec();
@@ -139,12 +139,12 @@ async fn what_cannot_be_understood_closes_the_connection() {
         }),
     ];
     for (what, wire) in rows {
-        let mut stream = knock(&door).await;
+        let mut stream = knock(&server).await;
         stream.write_all(&wire).await.expect("sent");
-        assert_eq!(answer(&mut stream).await, None, "{what}");
+        assert_eq!(read_response(&mut stream).await, None, "{what}");
     }
     // And the door is still open to others.
-    let connection = Connection::connect(&door.address, Some("test"), soon())
+    let connection = Connection::connect(&server.address, Some("test"), soon())
         .await
         .expect("connected");
     let response = connection
@@ -219,7 +219,7 @@ async fn an_idle_librdkafka_admin_client_is_disconnected_when_a_broker_leaves() 
             subject: None,
             encrypted: false,
         });
-        let introduction = ApiVersionsRequest {
+        let registration = ApiVersionsRequest {
             client_software_name: software.to_owned(),
             client_software_version: "2.15.0".to_owned(),
         };
@@ -228,7 +228,7 @@ async fn an_idle_librdkafka_admin_client_is_disconnected_when_a_broker_leaves() 
                 'm' => encoded(4, &no_topics()),
                 'a' => encoded(4, &MetadataRequest::default()),
                 'p' => encoded(9, &ProduceRequest::default()),
-                'o' => encoded(3, &introduction),
+                'o' => encoded(3, &registration),
                 _ => {
                     fence(step == '-').await;
                     continue;
@@ -246,8 +246,8 @@ async fn an_idle_librdkafka_admin_client_is_disconnected_when_a_broker_leaves() 
 /// As librdkafka sends it with `client.id=Büro` from a terminal in Latin-1.
 #[tokio::test]
 async fn a_client_that_is_not_called_in_utf_8_is_answered() {
-    let door = door().await;
-    let mut stream = knock(&door).await;
+    let server = server().await;
+    let mut stream = knock(&server).await;
     let all_topics = [&[0, 4], b"B\xfcro".as_slice(), &[0xff; 4]].concat();
     let mut wire = raw(ApiKey::Metadata.key(), 1, &all_topics);
     // Its name stands where `raw` has none.
@@ -255,7 +255,7 @@ async fn a_client_that_is_not_called_in_utf_8_is_answered() {
     let size = (wire.len() - 4) as u32;
     wire[..4].copy_from_slice(&size.to_be_bytes());
     stream.write_all(&wire).await.expect("sent");
-    let mut frame = answer(&mut stream).await.expect("answered");
+    let mut frame = read_response(&mut stream).await.expect("answered");
     frame::decode_response_header(ApiKey::Metadata, 1, &mut frame).expect("a header");
     let response: kuorum_protocol::messages::metadata::MetadataResponse =
         frame::decode_body(1, frame).expect("a body");
@@ -264,13 +264,13 @@ async fn a_client_that_is_not_called_in_utf_8_is_answered() {
 
 #[tokio::test]
 async fn a_client_from_the_future_learns_what_is_spoken_here() {
-    let door = door().await;
-    let mut stream = knock(&door).await;
+    let server = server().await;
+    let mut stream = knock(&server).await;
     stream
         .write_all(&raw(ApiKey::ApiVersions.key(), 99, b"who knows"))
         .await
         .expect("sent");
-    let mut frame = answer(&mut stream).await.expect("answered");
+    let mut frame = read_response(&mut stream).await.expect("answered");
     let correlation_id =
         frame::decode_response_header(ApiKey::ApiVersions, 0, &mut frame).expect("a header");
     assert_eq!(correlation_id, 77);
@@ -291,16 +291,16 @@ async fn a_client_from_the_future_learns_what_is_spoken_here() {
         ))
         .await
         .expect("sent on the same connection");
-    assert!(answer(&mut stream).await.is_some());
-    let scraped = crate::http::metrics::scrape(&door.broker.services, Prometheus);
+    assert!(read_response(&mut stream).await.is_some());
+    let scraped = crate::http::metrics::scrape(&server.broker.services, Prometheus);
     let counted = "{clientSoftwareName=\"test\",clientSoftwareVersion=\"1.0\"} 1";
     assert!(scraped.contains(counted), "{scraped}");
 }
 
 #[tokio::test]
 async fn produces_overlap_and_are_answered_in_order() {
-    let door = door().await;
-    let mut stream = knock(&door).await;
+    let server = server().await;
+    let mut stream = knock(&server).await;
     let produce = |acks| ProduceRequest {
         acks,
         timeout_ms: 10_000,
@@ -323,7 +323,7 @@ async fn produces_overlap_and_are_answered_in_order() {
     }
     let mut offsets = Vec::new();
     for _ in 0..4 {
-        let mut frame = answer(&mut stream).await.expect("answered");
+        let mut frame = read_response(&mut stream).await.expect("answered");
         frame::decode_response_header(ApiKey::Produce, 9, &mut frame).expect("a header");
         let response: kuorum_protocol::messages::produce::ProduceResponse =
             frame::decode_body(9, frame).expect("a body");
@@ -337,7 +337,7 @@ async fn produces_overlap_and_are_answered_in_order() {
         .write_all(&encoded(9, &elsewhere))
         .await
         .expect("sent");
-    answer(&mut stream).await.expect("answered");
+    read_response(&mut stream).await.expect("answered");
     let fetch = FetchRequest {
         max_bytes: i32::MAX,
         topics: vec![FetchTopic {
@@ -352,8 +352,8 @@ async fn produces_overlap_and_are_answered_in_order() {
         ..FetchRequest::default()
     };
     stream.write_all(&encoded(12, &fetch)).await.expect("sent");
-    answer(&mut stream).await.expect("answered");
-    let scraped = crate::http::metrics::scrape(&door.broker.services, Prometheus);
+    read_response(&mut stream).await.expect("answered");
+    let scraped = crate::http::metrics::scrape(&server.broker.services, Prometheus);
     for line in [
         "kafka_server_socketservermetrics_connections{clientSoftwareName=\"unknown\",clientSoftwareVersion=\"unknown\"} 1",
         "kafka_network_requestmetrics_requests_total{request=\"Produce\"} 6",
@@ -384,7 +384,7 @@ async fn produces_overlap_and_are_answered_in_order() {
         assert!(value > Some(0.0), "{name} is {value:?} in\n{scraped}");
     }
     let by_partition = crate::http::metrics::partitions::scrape(
-        &door.broker.services,
+        &server.broker.services,
         Some("orders"),
         None,
         Prometheus,
@@ -407,7 +407,7 @@ async fn produces_overlap_and_are_answered_in_order() {
     }
     assert!(by_partition.contains(&format!("kafka_log_log_size{of} ")));
     let none = crate::http::metrics::partitions::scrape(
-        &door.broker.services,
+        &server.broker.services,
         Some("nowhere"),
         None,
         Prometheus,
@@ -507,7 +507,7 @@ async fn security_apis_are_answered_and_keep_the_connection_open() {
         for version in Q::API.advertised() {
             let wire = encoded(version, &request);
             stream.write_all(&wire).await.expect("sent");
-            let mut frame = answer(stream).await.expect("answered");
+            let mut frame = read_response(stream).await.expect("answered");
             frame::decode_response_header(Q::API, version, &mut frame).expect("a header");
             let response: Q::Response = frame::decode_body(version, frame).expect("a body");
             let mut found = Vec::new();
@@ -541,8 +541,8 @@ async fn security_apis_are_answered_and_keep_the_connection_open() {
         }],
     };
 
-    let door = door().await;
-    let stream = &mut knock(&door).await;
+    let server = server().await;
+    let stream = &mut knock(&server).await;
     expect(stream, SaslHandshakeRequest::default(), &[IllegalSaslState]).await;
     expect(
         stream,

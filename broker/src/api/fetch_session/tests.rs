@@ -18,8 +18,8 @@ fn wanted(partition: i32, fetch_offset: i64) -> Wanted {
     }
 }
 
-fn ask(id: i32, epoch: i32) -> SessionAsk {
-    SessionAsk {
+fn ask(id: i32, epoch: i32) -> SessionRequest {
+    SessionRequest {
         id,
         epoch,
         by_id: true,
@@ -31,14 +31,14 @@ fn at(seconds: u64) -> Monotonic {
     Monotonic(Duration::from_secs(seconds))
 }
 
-fn finding(high_watermark: i64, has_records: bool) -> Finding {
-    Finding {
-        told: Told {
+fn finding(high_watermark: i64, has_records: bool) -> FetchSummary {
+    FetchSummary {
+        sent: SentOffsets {
             high_watermark,
             log_start_offset: 0,
             last_stable_offset: high_watermark,
         },
-        must_tell: has_records,
+        must_include: has_records,
         has_records,
     }
 }
@@ -142,7 +142,7 @@ fn forgotten_partitions_leave_and_an_empty_session_ends() {
 fn errors() {
     let sessions = FetchSessions::new(10);
     let id = opened(&sessions, 1);
-    let by_name = SessionAsk {
+    let by_name = SessionRequest {
         by_id: false,
         ..ask(id, 1)
     };
@@ -205,7 +205,7 @@ fn no_session_is_kept_for_those_who_want_none_or_end_theirs() {
 
 #[test]
 fn who_may_take_whose_slot() {
-    let follower = |epoch| SessionAsk {
+    let follower = |epoch| SessionRequest {
         privileged: true,
         ..ask(0, epoch)
     };

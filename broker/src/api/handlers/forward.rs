@@ -18,27 +18,27 @@ use crate::api::context::Context;
 use crate::cluster::ControllerError;
 
 /// Minimum timeout of a forwarded request, regardless of the client's.
-const LEAST_PATIENCE: Duration = Duration::from_secs(1);
+const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum timeout of a forwarded request.
-const MOST_PATIENCE: Duration = Duration::from_secs(60);
+const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a response waits for the local image to show the change.
-const SIGHT_PATIENCE: Duration = Duration::from_secs(5);
+const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Clamps a client's `timeout_ms` to the forwarding limits.
-pub fn patience(timeout_ms: i32) -> Duration {
+pub fn clamp_timeout(timeout_ms: i32) -> Duration {
     let wanted = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-    wanted.clamp(LEAST_PATIENCE, MOST_PATIENCE)
+    wanted.clamp(MIN_TIMEOUT, MAX_TIMEOUT)
 }
 
 /// Asks the active controller.
 pub async fn command(
     cx: &Context,
     command: &Command,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<CommandReply, ControllerError> {
-    let reply = send(cx, command, patience).await;
+    let reply = send(cx, command, timeout).await;
     if let Err(error) = &reply {
-        warn!(cause = %error, "a request could not be passed on to the controllers");
+        warn!(cause = %error, "a request could not be forwarded to the controllers");
     }
     reply
 }
@@ -46,16 +46,16 @@ pub async fn command(
 async fn send(
     cx: &Context,
     command: &Command,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<CommandReply, ControllerError> {
     let request_id = Uuid::from_u128(cx.clock.random_u128());
-    cx.controllers.command(command, request_id, patience).await
+    cx.controllers.command(command, request_id, timeout).await
 }
 
-/// Waits until the image satisfies `shown`, for at most `SIGHT_PATIENCE`.
+/// Waits until the image satisfies `shown`, for at most `VISIBILITY_TIMEOUT`.
 pub async fn wait_until_shown(cx: &Context, shown: impl Fn(&MetadataImage) -> bool) {
-    if !cx.metadata.wait_until(shown, SIGHT_PATIENCE).await {
-        warn!("the controllers decided something that this broker's metadata does not show yet");
+    if !cx.metadata.wait_until(shown, VISIBILITY_TIMEOUT).await {
+        warn!("a forwarded change is not yet visible in this broker's metadata");
     }
 }
 
@@ -68,10 +68,10 @@ pub fn failed(error: &ControllerError) -> Outcome {
 }
 
 /// The outcome for a reply of the wrong type, which suggests a controller of another version.
-pub fn senseless() -> Outcome {
+pub fn unexpected_reply() -> Outcome {
     Outcome {
         error: ErrorCode::UnknownServerError.code(),
-        message: Some("the controller answered something else than was asked".to_owned()),
+        message: Some("the controller's response does not match the request".to_owned()),
     }
 }
 
@@ -80,7 +80,7 @@ pub fn senseless() -> Outcome {
 pub async fn create_missing_topics(
     cx: &Context,
     names: Vec<String>,
-    patience: Duration,
+    timeout: Duration,
 ) -> BTreeMap<String, ErrorCode> {
     let topics = names
         .iter()
@@ -96,11 +96,11 @@ pub async fn create_missing_topics(
         topics,
         validate_only: false,
     });
-    let reply = match send(cx, &create, patience).await {
+    let reply = match send(cx, &create, timeout).await {
         Ok(CommandReply::CreateTopics(results)) => results,
         Ok(_) => return BTreeMap::new(),
         Err(error) => {
-            debug!(cause = %error, ?names, "topics could not be made on the way");
+            debug!(cause = %error, ?names, "topics could not be auto-created");
             return BTreeMap::new();
         }
     };
@@ -112,7 +112,7 @@ pub async fn create_missing_topics(
     cx.metadata
         .wait_until(
             |image| made.iter().all(|topic| image.topic(&topic.name).is_some()),
-            patience,
+            timeout,
         )
         .await;
     refused

@@ -22,7 +22,7 @@ use tracing::warn;
 
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
-use crate::coordinators::groups::WRITE_PATIENCE;
+use crate::coordinators::groups::COMMIT_TIMEOUT;
 
 /// Everything that may be done with a group: read, delete, describe, describe and alter configs.
 const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;

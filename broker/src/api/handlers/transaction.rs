@@ -24,7 +24,7 @@ fn allowed(cx: &Context, operation: Operation, id: &str) -> Result<(), ErrorCode
 }
 
 /// What a client hears that knows PRODUCER_FENCED, or an earlier one.
-fn in_words_of(knows_fenced: bool, error: ErrorCode) -> ErrorCode {
+fn error_for_version(knows_fenced: bool, error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::ProducerFenced if !knows_fenced => ErrorCode::InvalidProducerEpoch,
         error => error,

@@ -31,13 +31,13 @@ use crate::coordinators::Coordinators;
 const VERSION: i16 = 2;
 /// Maximum number of requests in flight to one broker, so that one waiting on a slow partition does
 /// not block the rest.
-const MOST_UNDER_WAY: usize = 4;
+const MAX_IN_FLIGHT: usize = 4;
 /// Maximum number of transactions per request.
-const MOST_AT_ONCE: usize = 1000;
+const MAX_TRANSACTIONS: usize = 1000;
 /// The request timeout, which includes the leader's wait for replication.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The retry interval for markers that could not be written.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A transaction's outcome, with the `__transaction_state` partition and leader epoch of the
 /// coordinator that decided it.
@@ -82,14 +82,14 @@ impl Part {
 
 /// The destination for a partition's marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Place {
+enum Destination {
     /// Its topic was deleted.
     Gone,
     NoLeader,
     At(BrokerId),
 }
 
-impl Place {
+impl Destination {
     fn of(image: &MetadataImage, topic: &str, index: PartitionIndex) -> Self {
         let partition = image.topic(topic).and_then(|topic| topic.partition(index));
         match partition.map(|partition| partition.leader) {
@@ -149,7 +149,7 @@ struct Outbox {
     /// Markers to retry, because their partitions have no leader or the write failed.
     later: Vec<Part>,
     busy: HashMap<BrokerId, usize>,
-    under_way: FuturesUnordered<BoxFuture<'static, (BrokerId, Vec<Part>)>>,
+    in_flight: FuturesUnordered<BoxFuture<'static, (BrokerId, Vec<Part>)>>,
 }
 
 impl MarkerSender {
@@ -161,7 +161,7 @@ impl MarkerSender {
     ) {
         let mut outbox = Outbox::default();
         let mut moved = self.metadata.subscribe();
-        let mut retries = tokio::time::interval(RETRY);
+        let mut retries = tokio::time::interval(RETRY_BACKOFF);
         retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -170,7 +170,7 @@ impl MarkerSender {
                     let Some(next) = next else { return };
                     self.sort(&mut outbox, vec![Part::whole(next)]);
                 }
-                Some((to, left)) = outbox.under_way.next() => {
+                Some((to, left)) = outbox.in_flight.next() => {
                     outbox.busy.entry(to).and_modify(|busy| *busy -= 1);
                     outbox.later.extend(left);
                 }
@@ -210,14 +210,14 @@ impl MarkerSender {
                 continue;
             }
             let by_place = sorted(part.partitions, |topic, index| {
-                Place::of(&image, topic, index)
+                Destination::of(&image, topic, index)
             });
             for (place, partitions) in by_place {
                 let of = Arc::clone(&part.of);
                 match place {
-                    Place::Gone => self.told(&of.markers, &partitions),
-                    Place::NoLeader => outbox.later.push(Part { of, partitions }),
-                    Place::At(leader) => {
+                    Destination::Gone => self.mark_written(&of.markers, &partitions),
+                    Destination::NoLeader => outbox.later.push(Part { of, partitions }),
+                    Destination::At(leader) => {
                         let waiting = outbox.waiting.entry(leader).or_default();
                         waiting.push(Part { of, partitions });
                     }
@@ -229,32 +229,34 @@ impl MarkerSender {
     fn send(self: &Arc<Self>, outbox: &mut Outbox) {
         for (to, waiting) in &mut outbox.waiting {
             let busy = outbox.busy.entry(*to).or_default();
-            while !waiting.is_empty() && *busy < MOST_UNDER_WAY {
-                let parts = waiting.drain(..waiting.len().min(MOST_AT_ONCE)).collect();
+            while !waiting.is_empty() && *busy < MAX_IN_FLIGHT {
+                let parts = waiting
+                    .drain(..waiting.len().min(MAX_TRANSACTIONS))
+                    .collect();
                 let (this, to) = (Arc::clone(self), *to);
                 *busy += 1;
-                let told = async move { (to, this.tell(to, parts).await) };
-                outbox.under_way.push(Box::pin(told));
+                let mark_written = async move { (to, this.send_to(to, parts).await) };
+                outbox.in_flight.push(Box::pin(mark_written));
             }
         }
         outbox.waiting.retain(|_, waiting| !waiting.is_empty());
     }
 
     /// Sends markers to one broker and returns those that must be retried.
-    async fn tell(&self, to: BrokerId, parts: Vec<Part>) -> Vec<Part> {
+    async fn send_to(&self, to: BrokerId, parts: Vec<Part>) -> Vec<Part> {
         let request = WriteTxnMarkersRequest {
             markers: parts.iter().map(Part::marker).collect(),
         };
         let is_lost = |image: &MetadataImage| image.broker(to).is_none_or(|broker| broker.fenced);
         let answer = tokio::select! {
-            answer = self.peers.ask(to, VERSION, &request, PATIENCE) => answer,
+            answer = self.peers.ask(to, VERSION, &request, REQUEST_TIMEOUT) => answer,
             // The broker was fenced or removed, so its partitions have other leaders now.
-            _ = self.metadata.wait_until(is_lost, PATIENCE) => return parts,
+            _ = self.metadata.wait_until(is_lost, REQUEST_TIMEOUT) => return parts,
         };
         let answer = match answer {
             Ok(answer) => answer,
             Err(cause) => {
-                debug!(broker = to.0, %cause, "partitions could not be told how transactions ended");
+                debug!(broker = to.0, %cause, "transaction markers could not be sent");
                 return parts;
             }
         };
@@ -265,8 +267,8 @@ impl MarkerSender {
             let mut sorted = sorted(partitions, |topic, index| {
                 taken.contains(&(producer, topic, index))
             });
-            if let Some(told) = sorted.remove(&true) {
-                self.told(&of.markers, &told);
+            if let Some(mark_written) = sorted.remove(&true) {
+                self.mark_written(&of.markers, &mark_written);
             }
             if let Some(partitions) = sorted.remove(&false) {
                 left.push(Part { of, partitions });
@@ -277,7 +279,7 @@ impl MarkerSender {
 
     /// Notifies the coordinator that these partitions have the marker. Errors are ignored, because
     /// a new coordinator resends the markers.
-    fn told(&self, markers: &Markers, partitions: &Partitions) {
+    fn mark_written(&self, markers: &Markers, partitions: &Partitions) {
         let (id, producer) = (&markers.id, markers.producer);
         let _ = self.coordinators.act(id, |shard, now, fx| {
             for (topic, partitions) in partitions {

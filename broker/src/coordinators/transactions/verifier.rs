@@ -27,7 +27,7 @@ const VERSION: i16 = 5;
 
 /// What a leader asks the transaction coordinator to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum VerifyMode {
     /// Verify that the client has added the partitions.
     Verify,
     /// Add the partitions on the client's behalf.
@@ -54,15 +54,15 @@ impl Verifier {
         id: &str,
         producer: Producer,
         partitions: Partitions,
-        wish: Wish,
+        mode: VerifyMode,
     ) -> Verdicts {
         match leader_of(&self.metadata.image(), id) {
             None => same_for_all(&partitions, Err(ErrorCode::CoordinatorNotAvailable)),
             Some(leader) if leader == self.me => {
-                self.ask_here(id, producer, partitions, wish).await
+                self.ask_here(id, producer, partitions, mode).await
             }
             Some(leader) => {
-                let request = request(id, producer, &partitions, wish);
+                let request = request(id, producer, &partitions, mode);
                 // Partitions missing from the response keep this retriable error.
                 let unknown = Err(ErrorCode::CoordinatorNotAvailable);
                 let mut verdicts = same_for_all(&partitions, unknown);
@@ -87,7 +87,7 @@ impl Verifier {
                         }
                     }
                     Err(cause) => {
-                        debug!(broker = leader.0, %cause, "the coordinator of a transaction could not be asked");
+                        debug!(broker = leader.0, %cause, "a request to a transaction coordinator failed");
                     }
                 }
                 verdicts
@@ -101,10 +101,10 @@ impl Verifier {
         id: &str,
         producer: Producer,
         partitions: Partitions,
-        wish: Wish,
+        mode: VerifyMode,
     ) -> Verdicts {
-        match wish {
-            Wish::Verify => {
+        match mode {
+            VerifyMode::Verify => {
                 let verified = self.coordinators.act(id, |shard, _, _| {
                     each(&partitions, |topic, index| {
                         shard.verify(id, producer, topic, index)
@@ -112,7 +112,7 @@ impl Verifier {
                 });
                 verified.unwrap_or_else(|error| same_for_all(&partitions, Err(error)))
             }
-            Wish::Add => {
+            VerifyMode::Add => {
                 let add = Request::Add(Add {
                     producer,
                     partitions: partitions.clone(),
@@ -151,7 +151,7 @@ fn request(
     id: &str,
     producer: Producer,
     partitions: &Partitions,
-    wish: Wish,
+    mode: VerifyMode,
 ) -> AddPartitionsToTxnRequest {
     let topics = partitions.iter();
     let topics = topics.map(|(name, partitions)| AddPartitionsToTxnTopic {
@@ -163,7 +163,7 @@ fn request(
             transactional_id: id.to_owned(),
             producer_id: producer.id.0,
             producer_epoch: producer.epoch.0,
-            verify_only: wish == Wish::Verify,
+            verify_only: mode == VerifyMode::Verify,
             topics: topics.collect(),
         }],
         ..AddPartitionsToTxnRequest::default()

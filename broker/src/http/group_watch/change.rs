@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::leaders::{Place, Question};
 use super::{GroupWatch, elsewhere, no_group, report};
-use crate::coordinators::groups::WRITE_PATIENCE;
+use crate::coordinators::groups::COMMIT_TIMEOUT;
 
 /// Maximum number of members listed in an error.
 const NAMED: usize = 10;
@@ -148,8 +148,7 @@ fn empty(group: &str, description: &GroupDescription) -> Result<(), RpcError> {
         .iter()
         .map(|member| member.session_timeout.as_secs());
     let sentence = format!(
-        "group {group:?} is in use, and nothing was changed. Stop its members first: {}. One that has ended without saying so \
-         counts for up to {} s more",
+        "group {group:?} is in use, and nothing was changed. Stop its members first: {}. A member that crashed still counts for up to {} s",
         names.join(", "),
         sessions.max().unwrap_or(0)
     );
@@ -203,7 +202,7 @@ impl GroupWatch {
         {
             let Some(place) = place else {
                 let sentence = format!(
-                    "nothing was changed: the leader of {topic}-{partition} does not say where its log begins and ends"
+                    "nothing was changed: the leader of {topic}-{partition} did not report its start and end offsets"
                 );
                 return Err(RpcError::new(ErrorCode::LeaderNotAvailable, sentence));
             };
@@ -263,7 +262,7 @@ impl GroupWatch {
         };
         let committed = self
             .coordinators
-            .ask(group, Some(WRITE_PATIENCE), |shard, token, now, fx| {
+            .ask(group, Some(COMMIT_TIMEOUT), |shard, token, now, fx| {
                 shard.commit(group, &nobody, commits, token, now, fx);
             })
             .await;
@@ -282,7 +281,7 @@ impl GroupWatch {
         empty(group, &description)?;
         let deleted = self
             .coordinators
-            .ask(group, Some(WRITE_PATIENCE), |shard, token, _, fx| {
+            .ask(group, Some(COMMIT_TIMEOUT), |shard, token, _, fx| {
                 shard.delete(group, token, fx);
             })
             .await;
@@ -296,13 +295,13 @@ impl GroupWatch {
     fn refused(&self, group: &str, error: ErrorCode) -> RpcError {
         match error {
             ErrorCode::GroupIdNotFound => no_group(group),
-            ErrorCode::InvalidGroupId => RpcError::new(error, "a group has a name"),
+            ErrorCode::InvalidGroupId => RpcError::new(error, "the group name must not be empty"),
             ErrorCode::NonEmptyGroup
             | ErrorCode::UnknownMemberId
             | ErrorCode::IllegalGeneration
             | ErrorCode::RebalanceInProgress => {
                 let joined = self.find(group).and_then(|(now, _)| empty(group, &now));
-                let sentence = format!("somebody is joining group {group:?}: nothing was changed");
+                let sentence = format!("a member is joining group {group:?}: nothing was changed");
                 match joined {
                     Err(named) if named.code == ErrorCode::NonEmptyGroup.code() => named,
                     _ => RpcError::new(ErrorCode::NonEmptyGroup, sentence),
@@ -311,8 +310,7 @@ impl GroupWatch {
             _ => RpcError::new(
                 ErrorCode::RequestTimedOut,
                 format!(
-                    "the coordinator of group {group:?} could not make sure of it ({}): it may have been carried out, so look \
-                     before you ask again",
+                    "the coordinator of group {group:?} could not confirm the change ({}): it may have been applied, so check before retrying",
                     error.name()
                 ),
             ),

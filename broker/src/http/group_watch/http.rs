@@ -51,7 +51,11 @@ async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> 
         return going_down();
     };
     let Some(survey) = services.group_watch.survey().await else {
-        return (StatusCode::SERVICE_UNAVAILABLE, "looking took too long\n").into_response();
+        return (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "collecting the groups' lag timed out\n",
+        )
+            .into_response();
     };
     let limit = query.limit.unwrap_or(GROUPS).min(GROUPS);
     let wanted = survey

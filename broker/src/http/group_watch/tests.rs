@@ -13,7 +13,7 @@ use kuorum_transport::http::client::{self, Body, Transport};
 
 use super::change::{Chosen, Reset, To};
 use super::*;
-use crate::coordinators::groups::WRITE_PATIENCE;
+use crate::coordinators::groups::COMMIT_TIMEOUT;
 use crate::testing::{ME, TestBroker, Topic, batch_at, topic_id};
 
 const GROUP: &str = "billing";
@@ -126,7 +126,7 @@ impl Office {
             loop {
                 let commits = (0..partitions).map(commit).collect();
                 let committed = coordinators
-                    .ask(group, Some(WRITE_PATIENCE), |shard, token, now, fx| {
+                    .ask(group, Some(COMMIT_TIMEOUT), |shard, token, now, fx| {
                         shard.commit(group, &nobody, commits, token, now, fx);
                     })
                     .await;

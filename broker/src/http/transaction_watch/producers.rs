@@ -164,7 +164,7 @@ async fn end(services: Arc<BrokerServices>, hanging: AbortHangingRequest) -> Res
         error => Err(RpcError::new(
             ErrorCode::RequestTimedOut,
             format!(
-                "the leader could not make sure of it ({}): it may have been carried out, so look before you ask again",
+                "the leader could not confirm the change ({}): it may have been applied, so check before retrying",
                 error.name()
             ),
         )),

@@ -14,37 +14,37 @@ use kuorum_protocol::messages::fetch::NO_SESSION;
 
 /// The replicas `R` that follow one leader.
 #[derive(Debug)]
-pub(super) struct Questions<R> {
+pub(super) struct FetcherSession<R> {
     following: HashMap<Key, R>,
     session: i32,
-    /// Partitions with a pending fetch. Every followed partition is either here or in `unasked`.
+    /// Partitions with a pending fetch. Every followed partition is either here or in `idle`.
     open: HashMap<Key, Ticket>,
-    unasked: BTreeSet<Key>,
+    idle: BTreeSet<Key>,
     /// Pending fetches of earlier sessions. Their responses are still accepted, because on a slow
     /// link every response might outlive its session.
     earlier: HashMap<i32, HashMap<Key, Ticket>>,
 }
 
-impl<R> Default for Questions<R> {
+impl<R> Default for FetcherSession<R> {
     fn default() -> Self {
         Self {
             following: HashMap::new(),
             session: 1,
             open: HashMap::new(),
-            unasked: BTreeSet::new(),
+            idle: BTreeSet::new(),
             earlier: HashMap::new(),
         }
     }
 }
 
-impl<R> Questions<R> {
+impl<R> FetcherSession<R> {
     /// Adds a partition that follows this leader in `epoch`.
     pub(super) fn follow(&mut self, key: Key, replica: R, epoch: LeaderEpoch) {
         self.following.insert(key, replica);
         match self.open.get(&key) {
             Some(ticket) if ticket.leader_epoch == epoch => {}
             Some(_) => self.renew(),
-            None => drop(self.unasked.insert(key)),
+            None => drop(self.idle.insert(key)),
         }
     }
 
@@ -54,7 +54,7 @@ impl<R> Questions<R> {
             self.renew();
         }
         self.following.remove(&key);
-        self.unasked.remove(&key);
+        self.idle.remove(&key);
         for open in self.earlier.values_mut() {
             open.remove(&key);
         }
@@ -77,13 +77,13 @@ impl<R> Questions<R> {
     }
 
     /// Returns the partitions without a pending fetch, ordered by topic and partition.
-    pub(super) fn unasked(&self) -> impl Iterator<Item = (&Key, &R)> {
-        self.unasked.iter().map(|key| (key, &self.following[key]))
+    pub(super) fn idle(&self) -> impl Iterator<Item = (&Key, &R)> {
+        self.idle.iter().map(|key| (key, &self.following[key]))
     }
 
     /// Records that a fetch is being sent for the partition.
     pub(super) fn open(&mut self, key: Key, ticket: Ticket) {
-        assert!(self.unasked.remove(&key), "one question at a time");
+        assert!(self.idle.remove(&key), "one pending fetch per partition");
         self.open.insert(key, ticket);
     }
 
@@ -92,7 +92,7 @@ impl<R> Questions<R> {
     pub(super) fn close(&mut self, session: i32, key: Key) -> Option<(&R, Ticket)> {
         let ticket = if session == self.session {
             let ticket = self.open.remove(&key)?;
-            self.unasked.insert(key);
+            self.idle.insert(key);
             ticket
         } else {
             self.earlier.get_mut(&session)?.remove(&key)?
@@ -103,7 +103,7 @@ impl<R> Questions<R> {
     /// Starts a new session, in which no partition has a pending fetch.
     pub(super) fn renew(&mut self) {
         if self.any_open() {
-            self.unasked.extend(self.open.keys());
+            self.idle.extend(self.open.keys());
             self.earlier
                 .insert(self.session, std::mem::take(&mut self.open));
         }
@@ -138,44 +138,49 @@ mod tests {
     }
 
     /// Both partitions have asked, in session 1 and leader epoch 5.
-    fn asked() -> Questions<char> {
-        let mut questions = Questions::default();
+    fn asked() -> FetcherSession<char> {
+        let mut fetches = FetcherSession::default();
         for (key, name) in [(A, 'a'), (B, 'b')] {
-            questions.follow(key, name, LeaderEpoch(5));
-            questions.open(key, ticket(5));
+            fetches.follow(key, name, LeaderEpoch(5));
+            fetches.open(key, ticket(5));
         }
-        questions
+        fetches
     }
 
     #[test]
     fn who_asks_next_and_in_which_session() {
-        type Row = (&'static str, fn(&mut Questions<char>), &'static str, i32);
+        type Row = (
+            &'static str,
+            fn(&mut FetcherSession<char>),
+            &'static str,
+            i32,
+        );
         let rows: [Row; 6] = [
             ("an answer", |it| assert!(it.close(1, A).is_some()), "a", 1),
             ("a stray", |it| assert!(it.close(7, A).is_none()), "", 1),
             ("same epoch", |it| it.follow(A, 'a', LeaderEpoch(5)), "", 1),
             ("new epoch", |it| it.follow(A, 'a', LeaderEpoch(6)), "ab", 2),
             ("one leaves", |it| it.leave(A), "b", 2),
-            ("renewal", Questions::renew, "ab", 2),
+            ("renewal", FetcherSession::renew, "ab", 2),
         ];
-        for (name, event, unasked, session) in rows {
-            let mut questions = asked();
-            event(&mut questions);
-            let names: String = questions.unasked().map(|(_, name)| name).collect();
-            assert_eq!((&*names, questions.session()), (unasked, session), "{name}");
+        for (name, event, idle, session) in rows {
+            let mut fetches = asked();
+            event(&mut fetches);
+            let names: String = fetches.idle().map(|(_, name)| name).collect();
+            assert_eq!((&*names, fetches.session()), (idle, session), "{name}");
         }
     }
 
     #[test]
     fn a_late_answer_belongs_to_the_question_of_its_own_session() {
-        let mut questions = asked();
-        questions.follow(A, 'a', LeaderEpoch(6));
-        questions.open(A, ticket(6));
-        questions.leave(B);
-        questions.follow(B, 'c', LeaderEpoch(5));
-        assert_eq!(questions.close(1, B), None, "that was another replica");
-        assert_eq!(questions.close(1, A), Some((&'a', ticket(5))));
-        assert_eq!(questions.close(1, A), None);
-        assert_eq!(questions.close(2, A), Some((&'a', ticket(6))));
+        let mut fetches = asked();
+        fetches.follow(A, 'a', LeaderEpoch(6));
+        fetches.open(A, ticket(6));
+        fetches.leave(B);
+        fetches.follow(B, 'c', LeaderEpoch(5));
+        assert_eq!(fetches.close(1, B), None, "that was another replica");
+        assert_eq!(fetches.close(1, A), Some((&'a', ticket(5))));
+        assert_eq!(fetches.close(1, A), None);
+        assert_eq!(fetches.close(2, A), Some((&'a', ticket(6))));
     }
 }

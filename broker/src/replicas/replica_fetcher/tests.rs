@@ -28,58 +28,58 @@ fn fetcher(broker: &TestBroker, partitions: i32) -> LeaderFetcher {
         (Supervisor::new(), Handle::current()),
         CancellationToken::new(),
     );
-    let nudge = Arc::new(Notify::new());
-    let mut questions = Questions::default();
+    let wake = Arc::new(Notify::new());
+    let mut fetches = FetcherSession::default();
     for index in 0..partitions {
         let hosted = broker.services.replicas.get(topic_id("orders"), index);
         let hosted = hosted.expect("it is hosted");
         // The broker's own fetcher would ask as well.
         broker.fetchers.leave(&hosted);
-        hosted.set_fetcher(Some(Arc::clone(&nudge)));
-        questions.follow(hosted.key(), hosted, LeaderEpoch(0));
+        hosted.set_fetcher(Some(Arc::clone(&wake)));
+        fetches.follow(hosted.key(), hosted, LeaderEpoch(0));
     }
     let shared = Shared {
         leader: BrokerId(2),
-        nudge,
-        questions: Mutex::new(questions),
+        wake,
+        fetches: Mutex::new(fetches),
         address: Arc::default(),
-        sight: Mutex::default(),
+        reachability: Mutex::default(),
     };
     LeaderFetcher::new(&fetchers, Arc::new(shared))
 }
 
-fn wishes_at(fetcher: &mut LeaderFetcher, now: Now) -> Wishes {
+fn wishes_at(fetcher: &mut LeaderFetcher, now: Now) -> DueRequests {
     let shared = Arc::clone(&fetcher.shared);
-    fetcher.wishes(&shared.questions.lock(), now)
+    fetcher.due_requests(&shared.fetches.lock(), now)
 }
 
 /// These ask, and that is the leader's response.
-fn exchange(fetcher: &mut LeaderFetcher, asked: &[Asked], response: FetchResponse) {
-    fetcher.lanes[0].busy = Some(open(&mut fetcher.shared.questions.lock(), asked));
-    fetcher.take(Returned {
+fn exchange(fetcher: &mut LeaderFetcher, asked: &[RequestedPartition], response: FetchResponse) {
+    fetcher.lanes[0].busy = Some(open(&mut fetcher.shared.fetches.lock(), asked));
+    fetcher.take(Completion {
         took: Duration::ZERO,
         lane: 0,
         connection: None,
-        answer: Ok(Answer::Fetched(response)),
+        answer: Ok(LeaderResponse::Fetched(response)),
     });
 }
 
 /// What everybody wants once nothing is being flushed and every rest is over.
-async fn wishes(fetcher: &mut LeaderFetcher) -> Wishes {
-    let nudge = Arc::clone(&fetcher.shared.nudge);
+async fn due_requests(fetcher: &mut LeaderFetcher) -> DueRequests {
+    let wake = Arc::clone(&fetcher.shared.wake);
     loop {
         let later = fetcher.clock.now() + Duration::from_secs(1);
-        let wishes = wishes_at(fetcher, later);
-        if !wishes.flushing {
-            return wishes;
+        let due_requests = wishes_at(fetcher, later);
+        if !due_requests.flushing {
+            return due_requests;
         }
-        tokio::time::timeout(Duration::from_secs(10), nudge.notified())
+        tokio::time::timeout(Duration::from_secs(10), wake.notified())
             .await
             .expect("a flush ends");
     }
 }
 
-fn indexes(asked: &[Asked]) -> Vec<i32> {
+fn indexes(asked: &[RequestedPartition]) -> Vec<i32> {
     let mut indexes: Vec<i32> = asked.iter().map(|one| one.hosted.index).collect();
     indexes.sort_unstable();
     indexes
@@ -95,14 +95,14 @@ fn record_at(offset: i64) -> Vec<u8> {
 }
 
 /// The leader answers with these records of partitions 0, 1, …; everything is visible at once.
-fn answered(fetcher: &mut LeaderFetcher, asked: &[Asked], records: Vec<Vec<u8>>) {
+fn responded(fetcher: &mut LeaderFetcher, asked: &[RequestedPartition], records: Vec<Vec<u8>>) {
     told(fetcher, asked, 0, records);
 }
 
 /// The same, and its logs begin at `log_start_offset`.
 fn told(
     fetcher: &mut LeaderFetcher,
-    asked: &[Asked],
+    asked: &[RequestedPartition],
     log_start_offset: i64,
     records: Vec<Vec<u8>>,
 ) {
@@ -155,27 +155,27 @@ async fn one_bad_partition_of_an_answer_holds_up_no_other() {
             all[bad] = bad_ones;
             all
         };
-        let asked = wishes(&mut fetcher).await.fetches;
+        let asked = due_requests(&mut fetcher).await.fetches;
         assert_eq!(indexes(&asked), [0, 1, 2]);
-        answered(&mut fetcher, &asked, vec![record_at(0); 3]);
+        responded(&mut fetcher, &asked, vec![record_at(0); 3]);
         assert_eq!(places(&broker), [(1, 1); 3]);
 
-        let mut asked = wishes(&mut fetcher).await.fetches;
+        let mut asked = due_requests(&mut fetcher).await.fetches;
         asked.sort_unstable_by_key(|one| one.hosted.index);
         assert_eq!(indexes(&asked), [0, 1, 2]);
         let mut records = vec![record_at(1); 3];
         *records[bad].last_mut().expect("it has bytes") ^= 1;
-        answered(&mut fetcher, &asked, records);
+        responded(&mut fetcher, &asked, records);
         let expected = with_bad((1, 1), (2, 2));
         assert_eq!(places(&broker), expected, "partition {bad} is bad");
 
         // The others go on fetching while it compares histories.
-        let next = wishes(&mut fetcher).await;
+        let next = due_requests(&mut fetcher).await;
         let bad_index = i32::try_from(bad).expect("a few");
         let others: Vec<i32> = (0..3).filter(|index| *index != bad_index).collect();
         assert_eq!(indexes(&next.fetches), others);
         assert_eq!(indexes(&next.epochs), [bad_index]);
-        answered(&mut fetcher, &next.fetches, vec![record_at(2); 3]);
+        responded(&mut fetcher, &next.fetches, vec![record_at(2); 3]);
         let expected = with_bad((1, 1), (3, 3));
         assert_eq!(places(&broker), expected, "partition {bad} is bad");
     }
@@ -190,9 +190,9 @@ async fn who_has_heard_of_a_deletion_says_so_at_once() {
     }])
     .await;
     let mut fetcher = fetcher(&broker, 1);
-    let asked = wishes(&mut fetcher).await.fetches;
-    answered(&mut fetcher, &asked, vec![record_at(0)]);
-    let asked = wishes(&mut fetcher).await.fetches;
+    let asked = due_requests(&mut fetcher).await.fetches;
+    responded(&mut fetcher, &asked, vec![record_at(0)]);
+    let asked = due_requests(&mut fetcher).await.fetches;
     told(&mut fetcher, &asked, 1, vec![Vec::new()]);
     let now = fetcher.clock.now();
     let step = wishes_at(&mut fetcher, now)
@@ -216,7 +216,7 @@ async fn who_got_no_answer_asks_again_unless_the_leader_keeps_questions() {
     .await;
     for (session_id, asks_again) in [(0, &[0, 1, 2][..]), (1, &[])] {
         let mut fetcher = fetcher(&broker, 3);
-        let asked = wishes(&mut fetcher).await.fetches;
+        let asked = due_requests(&mut fetcher).await.fetches;
         let response = FetchResponse {
             session_id,
             ..FetchResponse::default()
@@ -235,30 +235,39 @@ async fn a_leader_is_lost_from_sight_when_its_connection_breaks() {
         let (from, to) = tokio::io::split(near);
         (Connection::over(from, to, None), far)
     };
-    let mut sight = Sight::default();
-    assert!(sight.just_lost().is_none(), "nobody has asked it anything");
+    let mut reachability = Reachability::default();
+    assert!(
+        reachability.recently_unreachable().is_none(),
+        "nobody has asked it anything"
+    );
     let (connection, far) = connected();
-    sight.answered(Some(&connection));
-    assert!(sight.just_lost().is_none());
+    reachability.responded(Some(&connection));
+    assert!(reachability.recently_unreachable().is_none());
     drop(far);
     while !connection.is_closed() {
         tokio::task::yield_now().await;
     }
-    assert!(sight.just_lost().is_some());
-    tokio::time::advance(DOUBTED / 2).await;
-    sight.broke();
-    assert!(sight.just_lost().is_some(), "it was refused");
-    tokio::time::advance(DOUBTED / 2).await;
+    assert!(reachability.recently_unreachable().is_some());
+    tokio::time::advance(UNREACHABLE_WINDOW / 2).await;
+    reachability.broke();
     assert!(
-        sight.just_lost().is_none(),
+        reachability.recently_unreachable().is_some(),
+        "it was refused"
+    );
+    tokio::time::advance(UNREACHABLE_WINDOW / 2).await;
+    assert!(
+        reachability.recently_unreachable().is_none(),
         "by now the controllers know better"
     );
     let (connection, _far) = connected();
-    sight.answered(Some(&connection));
-    assert!(sight.just_lost().is_none());
-    tokio::time::advance(10 * DOUBTED).await;
-    sight.broke();
-    assert!(sight.just_lost().is_some(), "it was found in between");
+    reachability.responded(Some(&connection));
+    assert!(reachability.recently_unreachable().is_none());
+    tokio::time::advance(10 * UNREACHABLE_WINDOW).await;
+    reachability.broke();
+    assert!(
+        reachability.recently_unreachable().is_some(),
+        "it was found in between"
+    );
 }
 
 /// Without its fetcher a replica would follow nobody, and nobody would be told.
@@ -288,24 +297,27 @@ async fn a_fetcher_that_panics_is_reported() {
 #[test]
 fn portions_fit_the_link() {
     let (most, parked) = (10 << 20, Duration::from_millis(500));
-    let mut portion = Portion::new(most);
+    let mut fetch_size = FetchSize::new(most);
     // Each row is some answers in a row: how many, what share of the portion came, after how many
     // milliseconds, and the portion then.
     for (times, share, millis, then) in [
         (1, 1, 40_000, most / 2),
-        (20, 1, 2_000, LEAST_PORTION),
-        (5, 100, 400, LEAST_PORTION),
-        (5, 1, 1_400, LEAST_PORTION),
-        (1, 1, 100, 2 * LEAST_PORTION),
+        (20, 1, 2_000, MIN_FETCH_BYTES),
+        (5, 100, 400, MIN_FETCH_BYTES),
+        (5, 1, 1_400, MIN_FETCH_BYTES),
+        (1, 1, 100, 2 * MIN_FETCH_BYTES),
         (20, 1, 100, most),
     ] {
         for _ in 0..times {
             let took = Duration::from_millis(millis);
-            portion.learn(portion.bytes / share, took, parked);
+            fetch_size.learn(fetch_size.bytes / share, took, parked);
         }
-        assert_eq!(portion.bytes, then, "{times} times {share} in {millis} ms");
+        assert_eq!(
+            fetch_size.bytes, then,
+            "{times} times {share} in {millis} ms"
+        );
     }
-    let mut small = Portion::new(1_000);
+    let mut small = FetchSize::new(1_000);
     small.learn(1_000, Duration::from_secs(9), parked);
     assert_eq!(small.bytes, 1_000, "what is configured is never exceeded");
 }

@@ -26,7 +26,7 @@ pub(super) struct Hosts {
     pub(super) dependencies: Dependencies,
     pub(super) sinks: Arc<EffectSinks>,
     /// Whether the broker has several log directories to place a replica in.
-    pub(super) have_choice: bool,
+    pub(super) has_several_dirs: bool,
     /// The blocking threads of each log directory.
     pub(super) disk_threads: Mutex<Vec<(DirectoryId, Arc<DiskThreads>)>>,
 }
@@ -82,7 +82,7 @@ impl Shell for Hosts {
             fetched_throttled: AtomicBool::new(false),
             arriving: AtomicBool::new(false),
             traffic: self.sinks.metrics.topics.of(identity.topic_id),
-            awaits_wish: AtomicBool::new(comes && self.have_choice),
+            awaits_dir_request: AtomicBool::new(comes && self.has_several_dirs),
             disk_threads,
             pulse,
             sinks: Arc::clone(&self.sinks),
@@ -98,7 +98,7 @@ impl Shell for Hosts {
         hosted
     }
 
-    fn take_back(hosted: Hosted) -> Partition<AnyDir> {
+    fn into_partition(hosted: Hosted) -> Partition<AnyDir> {
         hosted.state.into_inner()
     }
 
@@ -110,11 +110,12 @@ impl Shell for Hosts {
         hosted.with(act)
     }
 
-    fn told(&self, hosted: &Arc<Hosted>, image: &MetadataImage, partition: &PartitionImage) {
+    fn on_assigned(&self, hosted: &Arc<Hosted>, image: &MetadataImage, partition: &PartitionImage) {
         hosted.note_throttle(image, partition, self.me);
         match partition.leader {
             // Do not fetch yet. This is called again when the wait for AlterReplicaLogDirs ends.
-            Some(leader) if leader != self.me && hosted.awaits_wish.load(Ordering::Relaxed) => {}
+            Some(leader)
+                if leader != self.me && hosted.awaits_dir_request.load(Ordering::Relaxed) => {}
             Some(leader) if leader != self.me => {
                 let fetchers = &self.dependencies.fetchers;
                 fetchers.follow(hosted, leader, partition.leader_epoch);
@@ -127,7 +128,7 @@ impl Shell for Hosts {
         }
     }
 
-    fn leaves(&self, hosted: &Arc<Hosted>) {
+    fn on_removed(&self, hosted: &Arc<Hosted>) {
         self.dependencies.fetchers.leave(hosted);
         hosted.removed.store(true, Ordering::Release);
         // Wait for a running flush, which writes by path. No new one starts after this.

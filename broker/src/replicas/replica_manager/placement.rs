@@ -16,10 +16,10 @@ use super::{Hosted, Key, ReplicaManager};
 /// How long a replica added to a broker with several directories waits for AlterReplicaLogDirs
 /// before it fetches. Kafka's tool starts the reassignment first and names the directories
 /// afterwards.
-const WISHES_COME_WITHIN: Duration = Duration::from_secs(2);
+const DIR_REQUEST_WAIT: Duration = Duration::from_secs(2);
 
 /// A topic, a partition and the path of the requested log directory.
-pub type Wish = (String, PartitionIndex, String);
+pub type DirRequest = (String, PartitionIndex, String);
 
 impl ReplicaManager {
     /// Records the requested directories, and recreates replicas that are in another directory and
@@ -30,11 +30,11 @@ impl ReplicaManager {
     /// REPLICA_NOT_AVAILABLE if the replica does not exist yet; it will be created in that
     /// directory. POLICY_VIOLATION if that preference cannot be recorded. INVALID_REQUEST, with a
     /// logged warning, if the replica is in another directory and cannot be moved.
-    pub async fn place(self: &Arc<Self>, wishes: Vec<Wish>) -> Vec<Result<(), ErrorCode>> {
+    pub async fn place(self: &Arc<Self>, requests: Vec<DirRequest>) -> Vec<Result<(), ErrorCode>> {
         let this = Arc::clone(self);
         let placed = tokio::task::spawn_blocking(move || {
-            let place = |(topic, index, path): &Wish| this.place_one(topic, *index, path);
-            wishes.iter().map(place).collect()
+            let place = |(topic, index, path): &DirRequest| this.place_one(topic, *index, path);
+            requests.iter().map(place).collect()
         });
         placed
             .await
@@ -54,7 +54,7 @@ impl ReplicaManager {
             None => return Err(ErrorCode::LogDirNotFound),
         };
         // Hold the lock so that no replica is created or deleted meanwhile.
-        let image = self.acted_on.lock();
+        let image = self.applied.lock();
         let known = image.topic(topic);
         let known = known.and_then(|known| Some((known.id, known.partition(index)?)));
         let hosted = known.and_then(|(id, _)| self.get(id, index));
@@ -65,49 +65,51 @@ impl ReplicaManager {
             };
         };
         if hosted.directory == wanted {
-            if hosted.awaits_wish.swap(false, Ordering::Relaxed) {
-                let cause = "made in the directory wanted";
+            if hosted.awaits_dir_request.swap(false, Ordering::Relaxed) {
+                let cause = "created in the requested directory";
                 self.set.assign(&self.hosts, &image, hosted.key(), cause);
             }
             return Ok(());
         }
-        if !hosted.awaits_wish.load(Ordering::Relaxed) || !log_dirs.prefer(topic, index, wanted) {
+        if !hosted.awaits_dir_request.load(Ordering::Relaxed)
+            || !log_dirs.prefer(topic, index, wanted)
+        {
             warn!(topic, partition = index, directory = %hosted.directory, wanted = path,
-                  "a replica is not moved from one directory to another; move it to another broker and back, and name the directory then");
+                  "moving a replica between log directories is not supported; reassign it to another broker and back, naming the directory");
             return Err(ErrorCode::InvalidRequest);
         }
         info!(
             topic,
             partition = index,
             directory = path,
-            "a replica that comes here is made anew in the directory wanted"
+            "recreating an incoming replica in the requested directory"
         );
         let key = (topic_id, index);
         self.remove(self.set.let_go(&self.hosts, &image, &[key]));
         let missing = [(key, Arc::from(topic), Arc::clone(partition))];
         let made = self.set.make(&self.hosts, &image, &missing).pop();
         let made = made.ok_or(ErrorCode::KafkaStorageError)?;
-        made.awaits_wish.store(false, Ordering::Relaxed);
-        let cause = "made in another directory";
+        made.awaits_dir_request.store(false, Ordering::Relaxed);
+        let cause = "created in another directory";
         self.set.assign(&self.hosts, &image, key, cause);
         Ok(())
     }
 
     /// Starts the timeout for new replicas that are waiting for AlterReplicaLogDirs.
-    pub(super) fn await_wishes(self: &Arc<Self>, new: &[Arc<Hosted>]) {
+    pub(super) fn await_dir_requests(self: &Arc<Self>, new: &[Arc<Hosted>]) {
         let waiting = new
             .iter()
-            .filter(|hosted| hosted.awaits_wish.load(Ordering::Relaxed));
+            .filter(|hosted| hosted.awaits_dir_request.load(Ordering::Relaxed));
         let keys: Vec<Key> = waiting.map(|hosted| hosted.key()).collect();
         if keys.is_empty() {
             return;
         }
         let this = Arc::downgrade(self);
         tokio::spawn(async move {
-            tokio::time::sleep(WISHES_COME_WITHIN).await;
+            tokio::time::sleep(DIR_REQUEST_WAIT).await;
             let end = move || {
                 if let Some(this) = this.upgrade() {
-                    this.wait_no_longer(&keys);
+                    this.stop_awaiting_dirs(&keys);
                 }
             };
             // It fails only if the broker is going down.
@@ -116,11 +118,12 @@ impl ReplicaManager {
     }
 
     /// Starts fetching for the replicas that are still waiting for AlterReplicaLogDirs.
-    pub(super) fn wait_no_longer(self: &Arc<Self>, keys: &[Key]) {
-        let image = self.acted_on.lock();
+    pub(super) fn stop_awaiting_dirs(self: &Arc<Self>, keys: &[Key]) {
+        let image = self.applied.lock();
         for key in keys {
             let hosted = self.get(key.0, key.1);
-            if hosted.is_some_and(|hosted| hosted.awaits_wish.swap(false, Ordering::Relaxed)) {
+            if hosted.is_some_and(|hosted| hosted.awaits_dir_request.swap(false, Ordering::Relaxed))
+            {
                 self.set.assign(&self.hosts, &image, *key, "a reassignment");
             }
         }

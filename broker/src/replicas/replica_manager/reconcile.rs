@@ -22,57 +22,58 @@ impl ReplicaManager {
         }
         let (this, image) = (Arc::clone(self), Arc::clone(image));
         // Creating and truncating logs blocks.
-        let acted = tokio::task::spawn_blocking(move || this.act_on(&image, delta.as_ref())).await;
+        let acted =
+            tokio::task::spawn_blocking(move || this.reconcile(&image, delta.as_ref())).await;
         if let Err(panic) = acted {
             std::panic::resume_unwind(panic.into_panic());
         }
     }
 
-    fn act_on(self: &Arc<Self>, image: &Arc<MetadataImage>, delta: Option<&MetadataDelta>) {
-        let mut acted_on = self.acted_on.lock();
-        self.tell(image, delta);
-        *acted_on = Arc::clone(image);
+    fn reconcile(self: &Arc<Self>, image: &Arc<MetadataImage>, delta: Option<&MetadataDelta>) {
+        let mut applied = self.applied.lock();
+        self.update(image, delta);
+        *applied = Arc::clone(image);
     }
 
     /// Reapplies the whole image, for partitions that missed changes while their disk was hung.
-    pub(super) fn act_again(self: &Arc<Self>) {
-        let acted_on = self.acted_on.lock();
-        self.tell(&acted_on, None);
+    pub(super) fn reconcile_all(self: &Arc<Self>) {
+        let applied = self.applied.lock();
+        self.update(&applied, None);
     }
 
-    fn tell(self: &Arc<Self>, image: &Arc<MetadataImage>, delta: Option<&MetadataDelta>) {
-        self.tell_addresses(image);
+    fn update(self: &Arc<Self>, image: &Arc<MetadataImage>, delta: Option<&MetadataDelta>) {
+        self.update_addresses(image);
         self.hosts.sinks.throttle.configure(image, self.hosts.me);
         let left = self.set.apply(&self.hosts, image, delta);
         self.remove(left.deleted);
-        self.await_wishes(&left.made);
-        for key in left.untold {
-            self.tell_in_time(image, key);
+        self.await_dir_requests(&left.created);
+        for key in left.skipped {
+            self.update_in_background(image, key);
         }
     }
 
-    fn tell_addresses(&self, image: &MetadataImage) {
+    fn update_addresses(&self, image: &MetadataImage) {
         let others = image.brokers().filter(|broker| broker.id != self.hosts.me);
         let addresses = others.filter_map(|broker| {
             let address = broker.listener(crate::config::INTERNAL)?;
             Some((broker.id, format!("{}:{}", address.host, address.port)))
         });
-        self.hosts.dependencies.fetchers.know(addresses);
+        self.hosts.dependencies.fetchers.set_addresses(addresses);
     }
 
     /// Applies the image to a replica on a hung disk in the background, so that other replicas do
     /// not wait. The whole image is reapplied once the disk recovers.
-    fn tell_in_time(self: &Arc<Self>, image: &Arc<MetadataImage>, key: Key) {
+    fn update_in_background(self: &Arc<Self>, image: &Arc<MetadataImage>, key: Key) {
         let Some(hosted) = self.get(key.0, key.1) else {
             return;
         };
         let threads = Arc::clone(hosted.disk_threads());
         let (this, image) = (Arc::clone(self), Arc::clone(image));
-        let tell = move || {
-            let cause = "its disk does not answer";
+        let update = move || {
+            let cause = "its disk is not responding";
             this.set.assign(&this.hosts, &image, key, cause);
         };
-        tokio::spawn(async move { threads.run(tell).await });
+        tokio::spawn(async move { threads.run(update).await });
     }
 
     /// Removes the files of deleted logs on a background thread, because they may be many and

@@ -406,8 +406,13 @@ async fn a_replica_is_made_where_it_is_wanted_and_stays_where_it_is() {
     let paths = &broker.services.config.log_dirs;
     let [first, second] = [0, 1].map(|place: usize| paths[place].display().to_string());
     let place = async |topic: &str, path: &str| {
-        let wish = (topic.to_owned(), 0, path.to_owned());
-        broker.services.replicas.place(vec![wish]).await.remove(0)
+        let request = (topic.to_owned(), 0, path.to_owned());
+        broker
+            .services
+            .replicas
+            .place(vec![request])
+            .await
+            .remove(0)
     };
     let lies_in = |topic: &str| {
         let hosted = broker.services.replicas.get(topic_id(topic), 0).unwrap();
@@ -461,7 +466,7 @@ async fn a_replica_is_made_where_it_is_wanted_and_stays_where_it_is() {
     let waits = |topic: &str| {
         let hosted = broker.services.replicas.get(topic_id(topic), 0).unwrap();
         hosted
-            .awaits_wish
+            .awaits_dir_request
             .load(std::sync::atomic::Ordering::Relaxed)
     };
     make("early", &[2, 1], &[1]).await;
@@ -472,6 +477,6 @@ async fn a_replica_is_made_where_it_is_wanted_and_stays_where_it_is() {
     broker
         .services
         .replicas
-        .wait_no_longer(&[(topic_id("late"), 0)]);
+        .stop_awaiting_dirs(&[(topic_id("late"), 0)]);
     assert!(!waits("late"));
 }

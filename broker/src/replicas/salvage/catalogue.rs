@@ -43,20 +43,20 @@ impl Catalogue {
     /// Opens the index in `path`, replacing a damaged one with an empty one. Returns `None` if that
     /// fails too, and all items are then summarized at every start.
     pub fn open(path: &Path) -> Option<Self> {
-        let trouble = match open_carefully(path) {
+        let trouble = match open_or_rebuild(path) {
             Ok(catalogue) => return Some(catalogue),
             Err(trouble) => trouble,
         };
         let aside = path.with_file_name(DAMAGED);
-        let emptied = if_there(fs::remove_dir_all(&aside));
-        let emptied = emptied.and_then(|()| if_there(fs::rename(path, &aside)));
+        let emptied = if_exists(fs::remove_dir_all(&aside));
+        let emptied = emptied.and_then(|()| if_exists(fs::rename(path, &aside)));
         let again = emptied
             .map_err(|error| error.to_string())
-            .and_then(|()| open_carefully(path));
+            .and_then(|()| open_or_rebuild(path));
         match again {
             Ok(catalogue) => {
                 warn!(cause = trouble, aside = %aside.display(),
-                      "the catalogue of salvaged items was damaged; it is set aside and made again from the files");
+                      "the catalogue of salvaged items was damaged; it is moved aside and rebuilt from the files");
                 Some(catalogue)
             }
             Err(error) => {
@@ -86,7 +86,7 @@ impl Catalogue {
             item: item.clone(),
             summary: summary.clone(),
         };
-        let json = serde_json::to_vec(&row).expect("a summary holds nothing JSON cannot say");
+        let json = serde_json::to_vec(&row).expect("a summary is always valid JSON");
         let id = item.id();
         let mut changes = self.removals(&id);
         for (at, part) in json.chunks(VALUE_BYTES).enumerate() {
@@ -125,7 +125,7 @@ impl Catalogue {
         if let Err(error) = self.db.write(changes) {
             debug!(
                 %error,
-                "the catalogue of salvaged items took no note of a change"
+                "the catalogue of salvaged items could not be updated"
             );
         }
     }
@@ -138,7 +138,7 @@ fn prefix(id: &ItemId) -> Vec<u8> {
     key
 }
 
-fn open_carefully(path: &Path) -> Result<Catalogue, String> {
+fn open_or_rebuild(path: &Path) -> Result<Catalogue, String> {
     // A damaged database can make sled panic.
     let opened = panic::catch_unwind(AssertUnwindSafe(|| {
         let config = sled::Config::new()
@@ -156,7 +156,7 @@ fn open_carefully(path: &Path) -> Result<Catalogue, String> {
 }
 
 /// Treats `NotFound` as success.
-fn if_there(changed: io::Result<()>) -> io::Result<()> {
+fn if_exists(changed: io::Result<()>) -> io::Result<()> {
     match changed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         changed => changed,

@@ -38,7 +38,7 @@ const MAX_ITEMS: usize = 10_000;
 /// Maximum number of concurrent reads of item contents.
 const READERS: usize = 4;
 /// Maximum number of characters of an error message in an event, whose limit is 256 bytes.
-const LONGEST_REASON: usize = 60;
+const MAX_REASON_CHARS: usize = 60;
 
 /// The broker-wide limits on salvage.
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +101,7 @@ impl Salvage {
         let dirs = log_dirs.salvage_dirs();
         for (directory, dir) in &dirs {
             if let Err(cause) = salvage::remove_leftovers(dir) {
-                warn!(%directory, %cause, "what was left of salvaging could not be removed");
+                warn!(%directory, %cause, "an incomplete salvaged item could not be removed");
             }
         }
         Arc::new(Self {
@@ -144,7 +144,7 @@ impl Salvage {
             SalvageOutcome::Kept(item) => {
                 let (id, bytes, complete) = (item.id(), item.bytes, item.complete);
                 warn!(%id, topic, partition, from = item.first_offset.0, to = item.end_offset.0, bytes, complete,
-                      cause = item.cause, "set aside what this replica cuts off; kuorum salvage shows it");
+                      cause = item.cause, "salvaged the records that this replica truncates; see kuorum salvage");
                 let kept = BrokerEventKind::SalvageSetAside {
                     item: id.to_string(),
                     first_offset: item.first_offset,
@@ -156,7 +156,7 @@ impl Salvage {
                 return self.wake.notify_one();
             }
             SalvageOutcome::AlreadyKept(item) => {
-                info!(id = %item.id(), topic, partition, "what is cut off was set aside before");
+                info!(id = %item.id(), topic, partition, "the truncated records were already salvaged");
                 return self.wake.notify_one();
             }
             SalvageOutcome::OutOfBounds => "salvage.max.bytes leaves no room for it".to_owned(),
@@ -166,9 +166,9 @@ impl Salvage {
             topic,
             partition,
             cause = reason,
-            "what is cut off could not be set aside"
+            "the truncated records could not be salvaged"
         );
-        let reason = reason.chars().take(LONGEST_REASON).collect();
+        let reason = reason.chars().take(MAX_REASON_CHARS).collect();
         let failed = BrokerEventKind::SalvageFailed { reason };
         self.report(topic_id, partition, failed);
     }
@@ -186,7 +186,7 @@ impl Salvage {
             let this = Arc::clone(&self);
             // Skip retention until the topic configs are known.
             let image = caught_up.then(|| metadata.image());
-            let looked = tokio::task::spawn_blocking(move || this.look(image.as_deref())).await;
+            let looked = tokio::task::spawn_blocking(move || this.scan(image.as_deref())).await;
             if let Err(panic) = looked {
                 std::panic::resume_unwind(panic.into_panic());
             }
@@ -201,12 +201,12 @@ impl Salvage {
 
     /// Scans the directories and summarizes new items. Given an `image`, also deletes the items
     /// that exceed its retention limits.
-    pub fn look(&self, image: Option<&MetadataImage>) {
+    pub fn scan(&self, image: Option<&MetadataImage>) {
         let mut catalogue = self.catalogue.lock();
         let mut found: BTreeMap<String, Entry> = BTreeMap::new();
         for (directory, dir) in &self.dirs {
             let items = salvage::items(dir).unwrap_or_else(|cause| {
-                warn!(%directory, %cause, "salvaged items could not be looked at");
+                warn!(%directory, %cause, "salvaged items could not be listed");
                 Vec::new()
             });
             for item in items {
@@ -229,7 +229,7 @@ impl Salvage {
         *self.entries.write() = found;
         if let Some(image) = image {
             for (id, why) in self.too_many(image) {
-                if let Err(cause) = self.let_go(catalogue.as_ref(), &id, why) {
+                if let Err(cause) = self.evict(catalogue.as_ref(), &id, why) {
                     warn!(%id, %cause, "a salvaged item could not be deleted");
                 }
             }
@@ -255,7 +255,7 @@ impl Salvage {
             let share = of_partition.entry(place).or_default();
             let with_it = share.saturating_add(item.bytes);
             let why = if keep.is_some_and(|keep| age > keep) {
-                "its time is over (salvage.retention.ms)"
+                "it has expired (salvage.retention.ms)"
             } else if most.is_some_and(|most| with_it > most.unsigned_abs()) {
                 // Also delete all older items of the partition, even if they would fit.
                 *share = u64::MAX;
@@ -283,10 +283,10 @@ impl Salvage {
     /// If the disk fails.
     pub fn delete(&self, id: &ItemId) -> io::Result<bool> {
         let catalogue = self.catalogue.lock();
-        self.let_go(catalogue.as_ref(), id, "on request")
+        self.evict(catalogue.as_ref(), id, "on request")
     }
 
-    fn let_go(&self, catalogue: Option<&Catalogue>, id: &ItemId, why: &str) -> io::Result<bool> {
+    fn evict(&self, catalogue: Option<&Catalogue>, id: &ItemId, why: &str) -> io::Result<bool> {
         let Some(entry) = self.get(id) else {
             return Ok(false);
         };
@@ -298,7 +298,7 @@ impl Salvage {
         if was_there {
             let (item, records) = (entry.item(), entry.summary.records);
             warn!(%id, topic = item.topic, partition = id.partition, records, bytes = item.bytes, cause = why,
-                  "a salvaged item is gone");
+                  "a salvaged item was deleted");
             let gone = BrokerEventKind::SalvageDeleted {
                 item: id.to_string(),
                 records: Some(records),
@@ -344,7 +344,7 @@ fn count(catalogue: &mut Option<Catalogue>, dir: &AnyDir, item: Item) -> io::Res
         None => {
             let summary = contents.summarise()?;
             if let Some(damage) = &summary.damage {
-                error!(id = %contents.id(), damage, "a salvaged item is damaged; what lies before the damage counts");
+                error!(id = %contents.id(), damage, "a salvaged item is damaged; only the records before the damage are counted");
             }
             if let Some(catalogue) = catalogue {
                 catalogue.put(contents.item(), &summary);

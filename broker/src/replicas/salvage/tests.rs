@@ -68,7 +68,7 @@ fn data(broker: &TestBroker) -> PathBuf {
 #[tokio::test]
 async fn what_was_cut_is_one_item_and_comes_back_as_a_producers_batches() {
     let broker = after_an_unclean_election(50, 20).await;
-    broker.services.salvage.look(None);
+    broker.services.salvage.scan(None);
     let entry = only_item(&broker);
     let item = entry.item();
     assert_eq!((item.first_offset.0, item.end_offset.0), (20, 50));
@@ -105,7 +105,7 @@ async fn an_ordinary_cut_keeps_nothing_and_so_does_a_topic_that_does_not_want_it
     }])
     .await;
     lose(&broker, 10, 5, 1).await;
-    broker.services.salvage.look(None);
+    broker.services.salvage.scan(None);
     assert!(broker.services.salvage.list("", 10).is_empty());
     assert!(!data(&broker).join("salvage").exists());
 }
@@ -121,7 +121,7 @@ fn await_release(path: &Path) {
 #[tokio::test]
 async fn the_catalogue_is_made_again_from_the_files() {
     let broker = after_an_unclean_election(50, 20).await;
-    broker.services.salvage.look(None);
+    broker.services.salvage.scan(None);
     let counted = only_item(&broker).summary;
     let path = data(&broker).join("salvage").join(catalogue::DIRECTORY);
     let reopened = || {
@@ -132,7 +132,7 @@ async fn the_catalogue_is_made_again_from_the_files() {
             broker.services.clock.clone(),
             Arc::default(),
         );
-        salvage.look(None);
+        salvage.scan(None);
         salvage
     };
     *broker.services.salvage.catalogue.lock() = None;
@@ -207,7 +207,7 @@ async fn what_could_not_be_set_aside_is_told() {
 async fn the_oldest_goes_first() {
     let broker = after_an_unclean_election(50, 20).await;
     let salvage = &broker.services.salvage;
-    salvage.look(None);
+    salvage.scan(None);
     let item = only_item(&broker);
     let bytes = item.item().bytes;
     let set = |name: &str, value: String| MetadataRecord::Config {
@@ -217,7 +217,7 @@ async fn the_oldest_goes_first() {
     };
     let keeps = async |records: Vec<MetadataRecord>| {
         broker.learn(records).await;
-        salvage.look(Some(&broker.services.metadata.image()));
+        salvage.scan(Some(&broker.services.metadata.image()));
         salvage.list("", 10).len()
     };
     assert_eq!(
@@ -266,7 +266,7 @@ async fn the_oldest_goes_first() {
     made(3, now - 1);
     made(2, now);
     made(9, now - 2);
-    small.look(Some(&MetadataImage::default()));
+    small.scan(Some(&MetadataImage::default()));
     let kept: Vec<i32> = small
         .list("", 10)
         .iter()
@@ -278,7 +278,7 @@ async fn the_oldest_goes_first() {
 #[tokio::test]
 async fn controllers_are_told_and_may_delete() {
     let broker = after_an_unclean_election(50, 20).await;
-    broker.services.salvage.look(None);
+    broker.services.salvage.scan(None);
     let id = only_item(&broker).item().id().to_string();
     let address = broker.listen_http().await.to_string();
     let base = "/internal/v1/salvage";

@@ -12,7 +12,7 @@ use kuorum_protocol::messages::describe_acls::{DescribeAclsRequest, DescribeAcls
 
 use crate::api::context::Context;
 
-const WHY: &str = "there is no authorizer here: everybody may do everything";
+const WHY: &str = "no authorizer is configured on the broker";
 
 /// Returns SECURITY_DISABLED.
 pub async fn describe_acls(

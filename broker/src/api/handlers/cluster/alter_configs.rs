@@ -10,7 +10,7 @@ use kuorum_protocol::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
-use super::config_changes::{Asked, change, check_keys, shows_value, target};
+use super::config_changes::{ResourceChange, change, check_keys, shows_value, target};
 use crate::api::context::Context;
 use crate::coordinators::group_configs;
 
@@ -21,7 +21,7 @@ pub async fn alter_configs(
     _version: i16,
 ) -> AlterConfigsResponse {
     let validate_only = request.validate_only;
-    let asked = request.resources.iter().map(|resource| Asked {
+    let asked = request.resources.iter().map(|resource| ResourceChange {
         kind: resource.resource_type,
         name: &resource.resource_name,
         wanted: read(resource).and_then(|wanted| within_limits(cx, wanted)),

@@ -33,7 +33,7 @@ pub async fn alter_partition_reassignments(
         allow_replication_factor_change,
         ..Default::default()
     };
-    let failed = match forward::command(cx, &command, forward::patience(timeout_ms)).await {
+    let failed = match forward::command(cx, &command, forward::clamp_timeout(timeout_ms)).await {
         Ok(CommandReply::Reassign(results)) => {
             let shown = |image: &MetadataImage| {
                 let mut decided = wanted.iter().zip(&results);
@@ -45,7 +45,7 @@ pub async fn alter_partition_reassignments(
                 ..answer
             };
         }
-        Ok(_) => forward::senseless(),
+        Ok(_) => forward::unexpected_reply(),
         Err(error) => forward::failed(&error),
     };
     AlterPartitionReassignmentsResponse {

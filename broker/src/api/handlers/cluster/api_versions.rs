@@ -11,10 +11,10 @@ use crate::api::context::Context;
 use crate::api::handlers::TABLE;
 
 /// The first version in which a client introduces its software (KIP-511).
-const INTRODUCES_ITSELF: i16 = 3;
+const CLIENT_SOFTWARE_SINCE: i16 = 3;
 
 /// Before this version, clients cannot parse a feature whose minimum level is 0 (KAFKA-17492).
-const LEVEL_0: i16 = 4;
+const FEATURE_LEVEL_0_SINCE: i16 = 4;
 
 /// Answers from the API table.
 pub async fn api_versions(
@@ -22,15 +22,15 @@ pub async fn api_versions(
     request: ApiVersionsRequest,
     version: i16,
 ) -> ApiVersionsResponse {
-    answer(&cx.metadata.image(), &request, version)
+    build_response(&cx.metadata.image(), &request, version)
 }
 
-fn answer(
+fn build_response(
     image: &MetadataImage,
     request: &ApiVersionsRequest,
     version: i16,
 ) -> ApiVersionsResponse {
-    if version >= INTRODUCES_ITSELF
+    if version >= CLIENT_SOFTWARE_SINCE
         && !(is_software_word(&request.client_software_name)
             && is_software_word(&request.client_software_version))
     {
@@ -41,7 +41,7 @@ fn answer(
     }
     let finalized = image.features().filter(|(_, level)| *level > 0);
     let supported = FEATURES.iter();
-    let supported = supported.filter(|feature| feature.min_level > 0 || version >= LEVEL_0);
+    let supported = supported.filter(|feature| feature.min_level > 0 || version >= FEATURE_LEVEL_0_SINCE);
     ApiVersionsResponse {
         error_code: ErrorCode::None.code(),
         api_keys: TABLE
@@ -112,7 +112,7 @@ mod tests {
             client_software_name: "test".to_owned(),
             client_software_version: "1".to_owned(),
         };
-        let response = answer(&MetadataImage::default(), &request, 4);
+        let response = build_response(&MetadataImage::default(), &request, 4);
         assert_eq!(response.error_code, 0);
         assert_eq!(response.api_keys.len(), TABLE.len());
         let produce = response
@@ -122,13 +122,13 @@ mod tests {
             .expect("Produce is served");
         assert_eq!((produce.min_version, produce.max_version), (0, 13));
         let features = |version| {
-            let answer = answer(&MetadataImage::default(), &request, version);
+            let answer = build_response(&MetadataImage::default(), &request, version);
             answer.supported_features.len()
         };
         assert_eq!((features(3), features(4)), (1, 3), "two begin at level 0");
-        let refused = answer(&MetadataImage::default(), &ApiVersionsRequest::default(), 3);
+        let refused = build_response(&MetadataImage::default(), &ApiVersionsRequest::default(), 3);
         assert_eq!(refused.error_code, ErrorCode::InvalidRequest.code());
-        let old = answer(&MetadataImage::default(), &ApiVersionsRequest::default(), 2);
+        let old = build_response(&MetadataImage::default(), &ApiVersionsRequest::default(), 2);
         assert_eq!(old.error_code, 0, "old clients do not introduce themselves");
     }
 }

@@ -20,13 +20,13 @@ use crate::api::context::Context;
 use crate::api::handlers::forward;
 
 /// The requests carry no timeout; Kafka's clients wait this long by default.
-const PATIENCE: Duration = Duration::from_secs(30);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the response waits for the local image to show the change.
-const SIGHT: Duration = Duration::from_secs(1);
+const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One resource of a request, with its requested change or validation error.
 #[derive(Debug)]
-pub struct Asked<'a, W> {
+pub struct ResourceChange<'a, W> {
     pub kind: i8,
     pub name: &'a str,
     pub wanted: Result<W, Outcome>,
@@ -36,7 +36,7 @@ pub struct Asked<'a, W> {
 /// reflects a change.
 pub async fn change<W: Clone>(
     cx: &Context,
-    asked: Vec<Asked<'_, W>>,
+    asked: Vec<ResourceChange<'_, W>>,
     validate_only: bool,
     command: impl FnOnce(Vec<W>) -> Command,
     shows: impl Fn(&MetadataImage, &W) -> bool,
@@ -70,14 +70,17 @@ pub async fn change<W: Clone>(
             .map(|(one, _)| one)
             .collect();
         let all_shown = |image: &MetadataImage| done.iter().all(|one| shows(image, one));
-        cx.metadata.wait_until(all_shown, SIGHT).await;
+        cx.metadata.wait_until(all_shown, VISIBILITY_TIMEOUT).await;
     }
     let mut decided = decided.into_iter();
     judged
         .into_iter()
         .zip(kinds)
         .map(|(one, kind)| match one {
-            Ok(_) => for_kind(kind, decided.next().unwrap_or_else(forward::senseless)),
+            Ok(_) => for_kind(
+                kind,
+                decided.next().unwrap_or_else(forward::unexpected_reply),
+            ),
             Err(outcome) => outcome,
         })
         .collect()
@@ -110,11 +113,11 @@ pub fn check_keys<'a>(keys: impl Iterator<Item = (&'a str, bool)>) -> Result<(),
 }
 
 async fn decide<W>(cx: &Context, wanted: &[W], command: Command) -> Vec<Outcome> {
-    match forward::command(cx, &command, PATIENCE).await {
+    match forward::command(cx, &command, FORWARD_TIMEOUT).await {
         Ok(CommandReply::AlterConfigs(results)) => {
             results.into_iter().map(|result| result.outcome).collect()
         }
-        Ok(_) => vec![forward::senseless(); wanted.len()],
+        Ok(_) => vec![forward::unexpected_reply(); wanted.len()],
         Err(error) => vec![forward::failed(&error); wanted.len()],
     }
 }
@@ -151,7 +154,7 @@ pub fn target(kind: i8, name: &str) -> Result<ConfigResource, Outcome> {
         resource_type::BROKER => name
             .parse()
             .map(|id| ConfigResource::Broker(BrokerId(id)))
-            .map_err(|_| refusal(&format!("{name} is not a broker's number"))),
+            .map_err(|_| refusal(&format!("{name} is not a broker id"))),
         resource_type::GROUP if name.is_empty() => Err(refusal("the group's name is empty")),
         resource_type::GROUP => Ok(ConfigResource::Group(name.to_owned())),
         other => Err(refusal(&format!(

@@ -54,9 +54,9 @@ pub async fn create_partitions(
                 outcome: outcome.clone(),
             })
         };
-        match forward::command(cx, &create, forward::patience(request.timeout_ms)).await {
+        match forward::command(cx, &create, forward::clamp_timeout(request.timeout_ms)).await {
             Ok(CommandReply::CreatePartitions(replies)) => results.extend(replies),
-            Ok(_) => results.extend(all(forward::senseless())),
+            Ok(_) => results.extend(all(forward::unexpected_reply())),
             Err(error) => results.extend(all(forward::failed(&error))),
         }
     }

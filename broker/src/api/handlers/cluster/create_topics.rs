@@ -49,12 +49,12 @@ pub async fn create_topics(
             topics: asked.iter().map(|topic| wanted(topic)).collect(),
             validate_only: request.validate_only,
         });
-        match forward::command(cx, &create, forward::patience(request.timeout_ms)).await {
+        match forward::command(cx, &create, forward::clamp_timeout(request.timeout_ms)).await {
             Ok(CommandReply::CreateTopics(replies)) => results.extend(replies),
             Ok(_) => results.extend(
                 asked
                     .iter()
-                    .map(|topic| failure(&topic.name, forward::senseless())),
+                    .map(|topic| failure(&topic.name, forward::unexpected_reply())),
             ),
             Err(error) => results.extend(
                 asked
@@ -78,7 +78,7 @@ pub async fn create_topics(
     CreateTopicsResponse {
         topics: results
             .into_iter()
-            .map(|result| answer(&image, result, version))
+            .map(|result| build_response(&image, result, version))
             .collect(),
         ..Default::default()
     }
@@ -132,7 +132,11 @@ fn failure(name: &str, outcome: Outcome) -> CreateTopicResult {
     }
 }
 
-fn answer(image: &MetadataImage, result: CreateTopicResult, version: i16) -> CreatableTopicResult {
+fn build_response(
+    image: &MetadataImage,
+    result: CreateTopicResult,
+    version: i16,
+) -> CreatableTopicResult {
     let configs = (version >= 5 && result.outcome.is_ok()).then(|| {
         describe_configs::topic_values(image, &result.name, &result.configs)
             .into_iter()

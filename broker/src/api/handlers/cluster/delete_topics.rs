@@ -38,11 +38,12 @@ pub async fn delete_topics(
     let delete = Command::DeleteTopics(DeleteTopics {
         topics: topics.clone(),
     });
-    let results = match forward::command(cx, &delete, forward::patience(request.timeout_ms)).await {
-        Ok(CommandReply::DeleteTopics(results)) => results,
-        Ok(_) => failures(&topics, &forward::senseless()),
-        Err(error) => failures(&topics, &forward::failed(&error)),
-    };
+    let results =
+        match forward::command(cx, &delete, forward::clamp_timeout(request.timeout_ms)).await {
+            Ok(CommandReply::DeleteTopics(results)) => results,
+            Ok(_) => failures(&topics, &forward::unexpected_reply()),
+            Err(error) => failures(&topics, &forward::failed(&error)),
+        };
     let gone: Vec<TopicId> = results
         .iter()
         .filter(|result| result.outcome.is_ok())
@@ -55,7 +56,7 @@ pub async fn delete_topics(
     DeleteTopicsResponse {
         responses: without_repeats(results)
             .into_iter()
-            .map(|result| answer(result, version))
+            .map(|result| build_response(result, version))
             .chain(invalid)
             .collect(),
         ..Default::default()
@@ -116,7 +117,7 @@ fn failures(topics: &[TopicSelector], outcome: &Outcome) -> Vec<DeleteTopicResul
         .collect()
 }
 
-fn answer(result: DeleteTopicResult, version: i16) -> DeletableTopicResult {
+fn build_response(result: DeleteTopicResult, version: i16) -> DeletableTopicResult {
     DeletableTopicResult {
         name: if version < 6 {
             Some(result.name.unwrap_or_default())

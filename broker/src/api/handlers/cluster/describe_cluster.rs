@@ -6,7 +6,7 @@ use kuorum_protocol::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
 
-use super::metadata::who_answers;
+use super::metadata::responder;
 use super::view;
 use crate::api::context::Context;
 
@@ -19,26 +19,26 @@ pub async fn describe_cluster(
     request: DescribeClusterRequest,
     _version: i16,
 ) -> DescribeClusterResponse {
-    answer(
+    build_response(
         &cx.metadata.image(),
         &request,
         &cx.config.cluster_id,
         &cx.listener,
-        &who_answers(cx),
+        &responder(cx),
     )
 }
 
-pub(super) fn answer(
+pub(super) fn build_response(
     image: &MetadataImage,
     request: &DescribeClusterRequest,
     cluster_id: &str,
     listener: &str,
-    who: &view::Answering,
+    who: &view::Responder,
 ) -> DescribeClusterResponse {
     let blank = DescribeClusterResponse {
         endpoint_type: BROKERS,
         controller_id: -1,
-        cluster_authorized_operations: view::OPERATIONS_NOT_ASKED,
+        cluster_authorized_operations: view::OPERATIONS_OMITTED,
         ..Default::default()
     };
     if request.endpoint_type != BROKERS {
@@ -84,7 +84,7 @@ pub(super) fn answer(
         cluster_authorized_operations: if request.include_cluster_authorized_operations {
             view::CLUSTER_OPERATIONS
         } else {
-            view::OPERATIONS_NOT_ASKED
+            view::OPERATIONS_OMITTED
         },
         ..blank
     }

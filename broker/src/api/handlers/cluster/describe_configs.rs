@@ -139,7 +139,7 @@ fn values(
         )),
         resource_type::TOPIC => Err((
             ErrorCode::InvalidTopicException,
-            format!("{name} is not a topic's name"),
+            format!("{name} is not a valid topic name"),
         )),
         // For the cluster default, return only explicitly set values.
         resource_type::BROKER if name.is_empty() => {

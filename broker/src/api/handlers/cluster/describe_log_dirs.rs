@@ -67,7 +67,7 @@ pub async fn describe_log_dirs(
             Some((directory, true)) if !offline.contains(&directory) => ErrorCode::None,
             _ => ErrorCode::KafkaStorageError,
         };
-        let (total_bytes, usable_bytes) = room(path);
+        let (total_bytes, usable_bytes) = disk_space(path);
         let topics = opened
             .and_then(|(directory, _)| found.remove(&directory))
             .unwrap_or_default()
@@ -91,7 +91,7 @@ pub async fn describe_log_dirs(
 }
 
 /// Returns the total and usable bytes of a directory's file system; −1 if unknown.
-fn room(path: &Path) -> (i64, i64) {
+fn disk_space(path: &Path) -> (i64, i64) {
     let Ok(stat) = rustix::fs::statvfs(path) else {
         return (-1, -1);
     };

@@ -19,7 +19,7 @@ use crate::api::handlers::forward;
 /// The topic name of the metadata log, which has one partition.
 const CLUSTER_METADATA: &str = "__cluster_metadata";
 /// The forwarding timeout, since the request has none.
-const PATIENCE: Duration = Duration::from_secs(10);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Asks the active controller.
 pub async fn describe_quorum(
@@ -27,8 +27,8 @@ pub async fn describe_quorum(
     request: DescribeQuorumRequest,
     _version: i16,
 ) -> DescribeQuorumResponse {
-    match cx.controllers.describe_quorum(PATIENCE).await {
-        Ok(quorum) => answer(&cx.metadata.image(), &request.topics, &quorum),
+    match cx.controllers.describe_quorum(FORWARD_TIMEOUT).await {
+        Ok(quorum) => build_response(&cx.metadata.image(), &request.topics, &quorum),
         Err(error) => {
             let failed = forward::failed(&error);
             DescribeQuorumResponse {
@@ -40,7 +40,7 @@ pub async fn describe_quorum(
     }
 }
 
-fn answer(
+fn build_response(
     image: &MetadataImage,
     asked: &[TopicData],
     quorum: &QuorumReply,

@@ -16,7 +16,7 @@ use super::view;
 use crate::api::context::Context;
 
 /// Maximum partitions per response, regardless of the request's limit.
-const PARTITIONS_MOST: usize = 2000;
+const MAX_PARTITIONS: usize = 2000;
 
 /// Responds from the latest metadata image.
 pub async fn describe_topic_partitions(
@@ -24,10 +24,10 @@ pub async fn describe_topic_partitions(
     request: DescribeTopicPartitionsRequest,
     _version: i16,
 ) -> DescribeTopicPartitionsResponse {
-    answer(&cx.metadata.image(), &request, &cx.listener)
+    build_response(&cx.metadata.image(), &request, &cx.listener)
 }
 
-pub(super) fn answer(
+pub(super) fn build_response(
     image: &MetadataImage,
     request: &DescribeTopicPartitionsRequest,
     listener: &str,
@@ -46,7 +46,7 @@ pub(super) fn answer(
     }
     let wanted = wanted(image, request);
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
-    let mut room = limit.clamp(1, PARTITIONS_MOST);
+    let mut room = limit.clamp(1, MAX_PARTITIONS);
     let mut topics = Vec::new();
     let mut next = None;
     for (name, topic) in &wanted {

@@ -42,7 +42,7 @@ pub async fn elect_leaders(
         election,
         partitions,
     });
-    match forward::command(cx, &elect, forward::patience(request.timeout_ms)).await {
+    match forward::command(cx, &elect, forward::clamp_timeout(request.timeout_ms)).await {
         Ok(CommandReply::ElectLeaders(results)) => ElectLeadersResponse {
             replica_election_results: by_topic(results),
             ..Default::default()

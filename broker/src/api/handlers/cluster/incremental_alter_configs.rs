@@ -12,7 +12,7 @@ use kuorum_protocol::messages::incremental_alter_configs::{
     IncrementalAlterConfigsResponse,
 };
 
-use super::config_changes::{Asked, change, check_keys, refusal, shows_value, target};
+use super::config_changes::{ResourceChange, change, check_keys, refusal, shows_value, target};
 use super::describe_configs::resource_type;
 use crate::api::context::Context;
 use crate::coordinators::group_configs;
@@ -24,7 +24,7 @@ pub async fn incremental_alter_configs(
     _version: i16,
 ) -> IncrementalAlterConfigsResponse {
     let validate_only = request.validate_only;
-    let asked = request.resources.iter().map(|resource| Asked {
+    let asked = request.resources.iter().map(|resource| ResourceChange {
         kind: resource.resource_type,
         name: &resource.resource_name,
         wanted: match resource.resource_type {

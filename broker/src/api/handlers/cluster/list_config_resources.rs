@@ -15,10 +15,10 @@ pub async fn list_config_resources(
     request: ListConfigResourcesRequest,
     version: i16,
 ) -> ListConfigResourcesResponse {
-    answer(&cx.metadata.image(), &request, version)
+    build_response(&cx.metadata.image(), &request, version)
 }
 
-fn answer(
+fn build_response(
     image: &MetadataImage,
     request: &ListConfigResourcesRequest,
     version: i16,

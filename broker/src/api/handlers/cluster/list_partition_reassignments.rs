@@ -18,10 +18,10 @@ pub async fn list_partition_reassignments(
     request: ListPartitionReassignmentsRequest,
     _version: i16,
 ) -> ListPartitionReassignmentsResponse {
-    answer(&cx.metadata.image(), &request)
+    build_response(&cx.metadata.image(), &request)
 }
 
-fn answer(
+fn build_response(
     image: &MetadataImage,
     request: &ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {

@@ -23,14 +23,14 @@ use crate::api::reply::Reply;
 use crate::cluster::MetadataCache;
 
 /// How long to wait for auto-created topics before returning a retriable error.
-const CREATION_PATIENCE: Duration = Duration::from_millis(1500);
+const AUTO_CREATE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// How long after losing contact with a leader a request waits for a new one: the default
 /// `broker.disconnect.grace.ms` plus an election. A client that sees no leader may back off for
 /// most of a second.
-const WORD_PATIENCE: Duration = Duration::from_millis(400);
+const NEW_LEADER_WAIT: Duration = Duration::from_millis(400);
 /// How often to check whether a lost leader is reachable again.
-const LOOK_AGAIN: Duration = Duration::from_millis(25);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Responds from the latest metadata image. Missing topics are created if both the request and the
 /// broker allow it.
@@ -39,73 +39,73 @@ pub async fn metadata(
     request: MetadataRequest,
     version: i16,
 ) -> Reply<MetadataResponse> {
-    let question = Question::read(&request, version);
+    let query = MetadataQuery::read(&request, version);
     let image = cx.metadata.image();
     let mut refused = BTreeMap::new();
-    if question.may_create && cx.config.auto_create_topics_enable {
-        let missing: Vec<String> = question
+    if query.may_create && cx.config.auto_create_topics_enable {
+        let missing: Vec<String> = query
             .names()
             .filter(|name| image.topic(name).is_none() && view::is_valid_topic_name(name))
             .map(str::to_owned)
             .collect();
         if !missing.is_empty() {
-            refused = forward::create_missing_topics(cx, missing, CREATION_PATIENCE).await;
+            refused = forward::create_missing_topics(cx, missing, AUTO_CREATE_TIMEOUT).await;
         }
     }
-    if question
-        .doubted(&cx.metadata.image(), &cx.replicas.just_lost())
+    if query
+        .unreachable_leader(&cx.metadata.image(), &cx.replicas.recently_unreachable())
         .is_none()
     {
-        return Reply::Now(answer(cx, &question, &refused, version));
+        return Reply::Now(build_response(cx, &query, &refused, version));
     }
     let cx = cx.clone();
     Reply::Later(Box::pin(async move {
-        wait_for_word(&cx.metadata, &question, || cx.replicas.just_lost()).await;
-        answer(&cx, &question, &refused, version)
+        wait_for_new_leaders(&cx.metadata, &query, || cx.replicas.recently_unreachable()).await;
+        build_response(&cx, &query, &refused, version)
     }))
 }
 
 /// Returns this broker's id and the leaders that it has just lost contact with.
-pub(super) fn who_answers(cx: &Context) -> view::Answering {
-    let lost = cx.replicas.just_lost();
-    view::Answering {
+pub(super) fn responder(cx: &Context) -> view::Responder {
+    let lost = cx.replicas.recently_unreachable();
+    view::Responder {
         me: cx.membership.is_unfenced().then_some(cx.membership.id),
         lost: lost.into_iter().map(|(leader, _)| leader).collect(),
         draw: cx.clock.random(),
     }
 }
 
-fn answer(
+fn build_response(
     cx: &Context,
-    question: &Question,
+    query: &MetadataQuery,
     refused: &BTreeMap<String, ErrorCode>,
     version: i16,
 ) -> MetadataResponse {
     let cluster = Cluster {
-        who: who_answers(cx),
+        who: responder(cx),
         id: &cx.config.cluster_id,
         listener: &cx.listener,
         refused,
     };
-    question.answer(&cx.metadata.image(), &cluster, version)
+    query.build_response(&cx.metadata.image(), &cluster, version)
 }
 
 /// Waits until the requested partitions' lost leaders are replaced or reachable again, or
-/// `WORD_PATIENCE` has passed.
-pub(super) async fn wait_for_word(
+/// `NEW_LEADER_WAIT` has passed.
+pub(super) async fn wait_for_new_leaders(
     metadata: &MetadataCache,
-    question: &Question,
+    query: &MetadataQuery,
     lost: impl Fn() -> Vec<(BrokerId, Instant)>,
 ) {
-    while let Some(leader) = question.doubted(&metadata.image(), &lost()) {
-        let word = |image: &MetadataImage| !question.is_led_by(image, leader);
-        metadata.wait_until(word, LOOK_AGAIN).await;
+    while let Some(leader) = query.unreachable_leader(&metadata.image(), &lost()) {
+        let word = |image: &MetadataImage| !query.is_led_by(image, leader);
+        metadata.wait_until(word, RECHECK_INTERVAL).await;
     }
 }
 
 /// A Metadata request in version-independent form.
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct MetadataQuery {
     wanted: Wanted,
     may_create: bool,
     topic_operations: bool,
@@ -123,7 +123,7 @@ enum Subject {
     Name(String),
     Id(TopicId),
     /// A combination of name and id that is invalid in this version.
-    Nonsense {
+    Invalid {
         name: Option<String>,
         id: TopicId,
     },
@@ -134,7 +134,7 @@ impl Subject {
         match self {
             Self::Name(name) => image.topic(name),
             Self::Id(id) => image.topic_by_id(*id),
-            Self::Nonsense { .. } => None,
+            Self::Invalid { .. } => None,
         }
     }
 }
@@ -145,12 +145,12 @@ pub(super) struct Cluster<'a> {
     pub(super) id: &'a str,
     pub(super) listener: &'a str,
     /// Leaders that this broker has lost contact with are omitted from the response.
-    pub(super) who: view::Answering,
+    pub(super) who: view::Responder,
     /// Topics that could not be made, and why.
     pub(super) refused: &'a BTreeMap<String, ErrorCode>,
 }
 
-impl Question {
+impl MetadataQuery {
     pub(super) fn read(request: &MetadataRequest, version: i16) -> Self {
         let mut seen = HashSet::new();
         let wanted = match &request.topics {
@@ -169,7 +169,7 @@ impl Question {
                             name if version >= 12 && !id.is_zero() && name.is_some() => {
                                 Subject::Id(id)
                             }
-                            name => Subject::Nonsense {
+                            name => Subject::Invalid {
                                 name: name.clone(),
                                 id,
                             },
@@ -193,15 +193,19 @@ impl Question {
         };
         subjects.iter().filter_map(|subject| match subject {
             Subject::Name(name) => Some(name.as_str()),
-            Subject::Id(_) | Subject::Nonsense { .. } => None,
+            Subject::Id(_) | Subject::Invalid { .. } => None,
         })
     }
 
     /// Returns a leader of a requested partition that was lost so recently that an election may be
     /// pending.
-    fn doubted(&self, image: &MetadataImage, lost: &[(BrokerId, Instant)]) -> Option<BrokerId> {
+    fn unreachable_leader(
+        &self,
+        image: &MetadataImage,
+        lost: &[(BrokerId, Instant)],
+    ) -> Option<BrokerId> {
         lost.iter()
-            .filter(|(_, since)| since.elapsed() < WORD_PATIENCE)
+            .filter(|(_, since)| since.elapsed() < NEW_LEADER_WAIT)
             .map(|(leader, _)| *leader)
             .find(|leader| self.is_led_by(image, *leader))
     }
@@ -221,7 +225,7 @@ impl Question {
         }
     }
 
-    pub(super) fn answer(
+    pub(super) fn build_response(
         &self,
         image: &MetadataImage,
         cluster: &Cluster<'_>,
@@ -262,7 +266,7 @@ impl Question {
             cluster_authorized_operations: if self.cluster_operations {
                 view::CLUSTER_OPERATIONS
             } else {
-                view::OPERATIONS_NOT_ASKED
+                view::OPERATIONS_OMITTED
             },
             ..Default::default()
         }
@@ -281,7 +285,7 @@ impl Question {
         let (error, name, id) = match subject {
             Subject::Name(name) => (missing(name, cluster), Some(name.clone()), TopicId::ZERO),
             Subject::Id(id) => (ErrorCode::UnknownTopicId, None, *id),
-            Subject::Nonsense { name, id } => (ErrorCode::InvalidRequest, name.clone(), *id),
+            Subject::Invalid { name, id } => (ErrorCode::InvalidRequest, name.clone(), *id),
         };
         MetadataResponseTopic {
             error_code: error.code(),
@@ -294,7 +298,7 @@ impl Question {
             topic_id: id.0,
             topic_authorized_operations: match subject {
                 Subject::Name(_) if self.topic_operations => view::TOPIC_OPERATIONS,
-                _ => view::OPERATIONS_NOT_ASKED,
+                _ => view::OPERATIONS_OMITTED,
             },
             ..Default::default()
         }
@@ -337,7 +341,7 @@ impl Question {
             topic_authorized_operations: if self.topic_operations {
                 view::TOPIC_OPERATIONS
             } else {
-                view::OPERATIONS_NOT_ASKED
+                view::OPERATIONS_OMITTED
             },
         }
     }
@@ -348,7 +352,7 @@ impl Question {
 fn controller_id(
     nodes: &[view::Node],
     topics: &[MetadataResponseTopic],
-    who: &view::Answering,
+    who: &view::Responder,
 ) -> i32 {
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
     let ids: HashSet<i32> = partitions.map(|partition| partition.leader_id).collect();

@@ -92,8 +92,8 @@ mod of_metadata {
     use tokio::time::Instant;
     use uuid::Uuid;
 
-    use super::super::metadata::{Cluster, Question, wait_for_word};
-    use super::super::view::Answering;
+    use super::super::metadata::{Cluster, MetadataQuery, wait_for_new_leaders};
+    use super::super::view::Responder;
     use super::{image, partition, topic_id};
     use crate::cluster::MetadataCache;
 
@@ -110,13 +110,13 @@ mod of_metadata {
         let cluster = Cluster {
             id: "c1",
             listener: "CLIENT",
-            who: Answering {
+            who: Responder {
                 lost: lost.to_vec(),
-                ..Answering::default()
+                ..Responder::default()
             },
             refused: &refused,
         };
-        Question::read(&request, version).answer(&image(), &cluster, version)
+        MetadataQuery::read(&request, version).build_response(&image(), &cluster, version)
     }
 
     fn ask(topics: Option<Vec<MetadataRequestTopic>>, version: i16) -> MetadataResponse {
@@ -183,14 +183,14 @@ mod of_metadata {
             let cluster = Cluster {
                 id: "c1",
                 listener: "CLIENT",
-                who: Answering {
+                who: Responder {
                     me: Some(BrokerId(1)),
                     lost: Vec::from_iter(lost),
                     draw: 1,
                 },
                 refused: &BTreeMap::new(),
             };
-            let response = Question::read(&request, 12).answer(&image, &cluster, 12);
+            let response = MetadataQuery::read(&request, 12).build_response(&image, &cluster, 12);
             assert_eq!(response.controller_id, expected, "{topic} without {lost:?}");
         }
     }
@@ -218,16 +218,16 @@ mod of_metadata {
                 topics: Some(topics),
                 ..Default::default()
             };
-            Question::read(&request, 12)
+            MetadataQuery::read(&request, 12)
         };
         let (start, found) = (Instant::now(), Cell::new(false));
-        let waited = async |question: &Question| {
+        let waited = async |query: &MetadataQuery| {
             let asked = Instant::now();
             let lost = || match found.get() {
                 true => Vec::new(),
                 false => vec![(BrokerId(1), start)],
             };
-            wait_for_word(&metadata, question, lost).await;
+            wait_for_new_leaders(&metadata, query, lost).await;
             asked.elapsed().as_millis()
         };
         assert_eq!(waited(&asks_for(&["b", "c"])).await, 0, "it leads neither");
@@ -238,8 +238,8 @@ mod of_metadata {
             image.apply_records(6, &[partition(10, 0, &[1, 2, 3], Some(2))]);
             metadata.publish(Arc::new(image), 6);
         };
-        let question = asks_for(&["a"]);
-        let (waited_for_word, ()) = tokio::join!(waited(&question), elected);
+        let query = asks_for(&["a"]);
+        let (waited_for_word, ()) = tokio::join!(waited(&query), elected);
         assert_eq!(waited_for_word, 90);
 
         // It is found again.
@@ -248,13 +248,13 @@ mod of_metadata {
             tokio::time::advance(Duration::from_millis(40)).await;
             found.set(true);
         };
-        let (waited_for_it, ()) = tokio::join!(waited(&question), is_found);
+        let (waited_for_it, ()) = tokio::join!(waited(&query), is_found);
         assert!((40..=50).contains(&waited_for_it), "{waited_for_it}");
 
         // Nothing is decided: it is not waited for longer than for a death to be noticed, and once.
         found.set(false);
-        assert!((260..300).contains(&waited(&question).await));
-        assert_eq!(waited(&question).await, 0);
+        assert!((260..300).contains(&waited(&query).await));
+        assert_eq!(waited(&query).await, 0);
     }
 
     #[test]
@@ -321,7 +321,7 @@ mod of_topic_partitions {
         Cursor, DescribeTopicPartitionsRequest, TopicRequest,
     };
 
-    use super::super::describe_topic_partitions::answer;
+    use super::super::describe_topic_partitions::build_response;
     use super::image;
 
     /// A topic and its partitions on one page.
@@ -345,7 +345,7 @@ mod of_topic_partitions {
                 partition_index: index,
             }),
         };
-        let answer = answer(&image(), &request, "CLIENT");
+        let answer = build_response(&image(), &request, "CLIENT");
         let topics = answer
             .topics
             .into_iter()
@@ -406,7 +406,7 @@ mod of_topic_partitions {
                 .collect(),
             ..Default::default()
         };
-        let answer = answer(&image(), &request, "CLIENT");
+        let answer = build_response(&image(), &request, "CLIENT");
         assert_eq!(
             answer.topics[0].partitions[0].eligible_leader_replicas,
             Some(vec![2])
@@ -425,8 +425,8 @@ mod of_brokers {
     use kuorum_metadata::record::MetadataRecord;
     use kuorum_protocol::{BrokerEpoch, BrokerId};
 
-    use super::super::describe_cluster::answer;
-    use super::super::view::{self, Answering};
+    use super::super::describe_cluster::build_response;
+    use super::super::view::{self, Responder};
     use super::image;
 
     #[test]
@@ -437,7 +437,7 @@ mod of_brokers {
                 endpoint_type: 1,
                 ..Default::default()
             };
-            let answer = answer(&image(), &request, "c1", "CLIENT", &Answering::default());
+            let answer = build_response(&image(), &request, "c1", "CLIENT", &Responder::default());
             assert_eq!(
                 answer
                     .brokers
@@ -452,7 +452,7 @@ mod of_brokers {
             endpoint_type: 2,
             ..Default::default()
         };
-        let answer = answer(&image(), &request, "c1", "CLIENT", &Answering::default());
+        let answer = build_response(&image(), &request, "c1", "CLIENT", &Responder::default());
         assert_eq!(
             ErrorCode::from(answer.error_code),
             ErrorCode::MismatchedEndpointType
@@ -491,7 +491,7 @@ mod of_brokers {
             image.apply_records(6, &leaving);
             let nodes = view::nodes_in_service(&image, "CLIENT");
             let named = [0, 1].map(|draw| {
-                let who = Answering {
+                let who = Responder {
                     me: me.map(BrokerId),
                     lost: lost.iter().copied().map(BrokerId).collect(),
                     draw,

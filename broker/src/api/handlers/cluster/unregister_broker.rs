@@ -12,7 +12,7 @@ use crate::api::context::Context;
 use crate::api::handlers::forward;
 
 /// The forwarding timeout, since the request has none.
-const PATIENCE: Duration = Duration::from_secs(20);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Forwards the request, and waits until the broker is gone from the local metadata.
 pub async fn unregister_broker(
@@ -22,9 +22,9 @@ pub async fn unregister_broker(
 ) -> UnregisterBrokerResponse {
     let broker_id = BrokerId(request.broker_id);
     let unregister = Command::UnregisterBroker { broker_id };
-    let outcome = match forward::command(cx, &unregister, PATIENCE).await {
+    let outcome = match forward::command(cx, &unregister, FORWARD_TIMEOUT).await {
         Ok(CommandReply::UnregisterBroker(outcome)) => outcome,
-        Ok(_) => forward::senseless(),
+        Ok(_) => forward::unexpected_reply(),
         Err(error) => forward::failed(&error),
     };
     if outcome.is_ok() {

@@ -32,10 +32,10 @@ pub async fn update_features(
         updates: updates.clone(),
         validate_only: request.validate_only,
     });
-    let patience = forward::patience(request.timeout_ms);
-    let outcome = match forward::command(cx, &update, patience).await {
+    let timeout = forward::clamp_timeout(request.timeout_ms);
+    let outcome = match forward::command(cx, &update, timeout).await {
         Ok(CommandReply::UpdateFeatures(outcome)) => outcome,
-        Ok(_) => forward::senseless(),
+        Ok(_) => forward::unexpected_reply(),
         Err(error) => forward::failed(&error),
     };
     let is_done = outcome.is_ok();

@@ -6,7 +6,7 @@ use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 
 /// The value of an authorized operations field that was not requested.
-pub const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
+pub const OPERATIONS_OMITTED: i32 = i32::MIN;
 /// Everything that may be done with a topic: read, write, create, delete, alter, describe, describe
 /// and alter configs.
 pub const TOPIC_OPERATIONS: i32 = bits(&[3, 4, 5, 6, 7, 8, 10, 11]);
@@ -65,7 +65,7 @@ pub fn nodes_in_service(image: &MetadataImage, listener: &str) -> Vec<Node> {
 
 /// The responding broker's local knowledge.
 #[derive(Clone, Debug, Default)]
-pub struct Answering {
+pub struct Responder {
     /// The responding broker, unless it is fenced.
     pub me: Option<BrokerId>,
     /// Brokers that it has just lost contact with, which may not be fenced yet.
@@ -79,7 +79,7 @@ pub struct Answering {
 ///
 /// Clients stick to this id (librdkafka until the request times out), so it must be alive. The
 /// responding broker therefore names itself, unless it is fenced or shutting down.
-pub fn controller_id(nodes: &[Node], who: &Answering) -> i32 {
+pub fn controller_id(nodes: &[Node], who: &Responder) -> i32 {
     let stays = |node: &&Node| !node.leaving;
     let is_me = |node: &&Node| who.me == Some(BrokerId(node.id));
     if let Some(me) = nodes.iter().filter(stays).find(is_me) {

@@ -9,13 +9,13 @@ use kuorum_protocol::messages::consumer_group_heartbeat::{
 };
 use uuid::Uuid;
 
-use super::{WRITE_PATIENCE, allowed};
+use super::{COMMIT_TIMEOUT, allowed};
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 use crate::coordinators::group_configs;
 
 /// From this version on members make their ids themselves.
-const OWN_ID: i16 = 1;
+const CLIENT_MEMBER_ID_SINCE: i16 = 1;
 
 /// Processes a heartbeat and returns the member's epoch and assignment.
 pub async fn consumer_group_heartbeat(
@@ -27,7 +27,7 @@ pub async fn consumer_group_heartbeat(
     let joins = request.member_epoch == JOIN_EPOCH;
     let beat = read(cx, request, version);
     let outcome = match beat.check() {
-        Err(words) => return refusal(ErrorCode::InvalidRequest, words),
+        Err(error_text) => return refusal(ErrorCode::InvalidRequest, error_text),
         Ok(()) => ask(cx, &group, beat).await,
     };
     match outcome {
@@ -44,12 +44,15 @@ pub async fn consumer_group_heartbeat(
             }),
             ..ConsumerGroupHeartbeatResponse::default()
         },
-        Ok(_) => refusal(ErrorCode::UnknownServerError, "an answer to something else"),
+        Ok(_) => refusal(
+            ErrorCode::UnknownServerError,
+            "the coordinator's response does not match the request",
+        ),
         Err(error @ ErrorCode::GroupIdNotFound) if joins => {
             let cause = super::explain_protocol_refusal(cx, &group);
-            refusal(error, cause.as_deref().unwrap_or(words(error)))
+            refusal(error, cause.as_deref().unwrap_or(error_text(error)))
         }
-        Err(error) => refusal(error, words(error)),
+        Err(error) => refusal(error, error_text(error)),
     }
 }
 
@@ -62,7 +65,7 @@ fn heartbeat_interval_ms(cx: &Context, group: &str) -> i32 {
 fn read(cx: &Context, request: ConsumerGroupHeartbeatRequest, version: i16) -> Heartbeat {
     let is_new = request.member_epoch == JOIN_EPOCH && request.member_id.is_empty();
     Heartbeat {
-        member_id: match is_new && version < OWN_ID {
+        member_id: match is_new && version < CLIENT_MEMBER_ID_SINCE {
             true => Uuid::from_u128(cx.clock.random_u128()).to_string(),
             false => request.member_id,
         },
@@ -89,7 +92,7 @@ async fn ask(cx: &Context, group: &str, beat: Heartbeat) -> Outcome {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
     cx.coordinators
-        .ask(group, Some(WRITE_PATIENCE), |shard, token, now, fx| {
+        .ask(group, Some(COMMIT_TIMEOUT), |shard, token, now, fx| {
             shard.consumer_heartbeat(group, beat, token, now, fx);
         })
         .await
@@ -117,27 +120,27 @@ fn write(partitions: Partitions) -> Vec<TopicPartitions> {
         .collect()
 }
 
-fn refusal(error: ErrorCode, words: &str) -> ConsumerGroupHeartbeatResponse {
+fn refusal(error: ErrorCode, error_text: &str) -> ConsumerGroupHeartbeatResponse {
     ConsumerGroupHeartbeatResponse {
         error_code: error.code(),
-        error_message: Some(words.to_owned()),
+        error_message: Some(error_text.to_owned()),
         ..ConsumerGroupHeartbeatResponse::default()
     }
 }
 
 /// Returns the error message for an error code.
-fn words(error: ErrorCode) -> &'static str {
+fn error_text(error: ErrorCode) -> &'static str {
     match error {
         ErrorCode::UnknownMemberId => "The group does not have this member.",
         ErrorCode::FencedMemberEpoch => {
-            "The member has another epoch. It must give up its partitions and join again."
+            "The member epoch is fenced. The member must give up its partitions and rejoin."
         }
         ErrorCode::FencedInstanceId => "Another member has this instance id now.",
-        ErrorCode::UnreleasedInstanceId => "Another member has this instance id and is alive.",
+        ErrorCode::UnreleasedInstanceId => "The instance id is still in use by another member.",
         ErrorCode::UnsupportedAssignor => {
             "The assignor is not one of group.consumer.assignors of the broker."
         }
-        ErrorCode::InvalidRegularExpression => "The regular expression cannot be understood.",
+        ErrorCode::InvalidRegularExpression => "The regular expression is not valid.",
         ErrorCode::GroupMaxSizeReached => "The group has group.consumer.max.size members.",
         ErrorCode::GroupIdNotFound => "The group does not exist, or uses the classic protocol.",
         ErrorCode::UnsupportedVersion => {

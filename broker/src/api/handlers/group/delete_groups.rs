@@ -6,7 +6,7 @@ use kuorum_protocol::messages::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
 
-use super::{WRITE_PATIENCE, allowed, code};
+use super::{COMMIT_TIMEOUT, allowed, code};
 use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 
@@ -24,7 +24,7 @@ pub async fn delete_groups(
             Err(error) => Err(error),
             Ok(()) => cx
                 .coordinators
-                .ask(&group, Some(WRITE_PATIENCE), |shard, token, _, fx| {
+                .ask(&group, Some(COMMIT_TIMEOUT), |shard, token, _, fx| {
                     shard.delete(&group, token, fx);
                 })
                 .await

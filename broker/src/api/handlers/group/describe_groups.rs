@@ -11,7 +11,7 @@ use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 
 /// From this version on, an unknown group is an error. Earlier versions report it as `Dead`.
-const KNOWS_UNKNOWN: i16 = 6;
+const NOT_FOUND_ERROR_SINCE: i16 = 6;
 
 /// Describes each group.
 pub async fn describe_groups(
@@ -27,7 +27,7 @@ pub async fn describe_groups(
         });
         let mut described = match found {
             Ok(Some(found)) => describe(found),
-            Ok(None) if version >= KNOWS_UNKNOWN => DescribedGroup {
+            Ok(None) if version >= NOT_FOUND_ERROR_SINCE => DescribedGroup {
                 error_code: ErrorCode::GroupIdNotFound.code(),
                 error_message: Some(format!("Group {group} not found.")),
                 group_state: "Dead".to_owned(),

@@ -18,9 +18,9 @@ use crate::api::handlers::forward;
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 /// From this version on several keys may be asked for.
-const SEVERAL_KEYS: i16 = 4;
+const BATCHED_SINCE: i16 = 4;
 /// How long the response waits for the topic to be created.
-const PATIENCE: Duration = Duration::from_secs(5);
+const AUTO_CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Names the coordinator of each key.
 pub async fn find_coordinator(
@@ -55,7 +55,7 @@ pub async fn find_coordinator(
             ..Coordinator::default()
         },
     };
-    if version >= SEVERAL_KEYS {
+    if version >= BATCHED_SINCE {
         return FindCoordinatorResponse {
             coordinators: request.coordinator_keys.into_iter().map(find).collect(),
             ..FindCoordinatorResponse::default()
@@ -76,7 +76,7 @@ pub async fn find_coordinator(
 /// log and the cluster's health say why it did not.
 pub(super) async fn create_if_missing(cx: &Context, name: &str) {
     if cx.metadata.image().topic(name).is_none() {
-        forward::create_missing_topics(cx, vec![name.to_owned()], PATIENCE).await;
+        forward::create_missing_topics(cx, vec![name.to_owned()], AUTO_CREATE_TIMEOUT).await;
     }
 }
 
@@ -86,7 +86,7 @@ fn locate(
     recorded_in: Option<&str>,
     key: &str,
 ) -> Result<Node, (ErrorCode, &'static str)> {
-    let name = recorded_in.ok_or((ErrorCode::InvalidRequest, "no such kind of coordinator"))?;
+    let name = recorded_in.ok_or((ErrorCode::InvalidRequest, "unknown coordinator key type"))?;
     let (resource, error) = match name == CONSUMER_OFFSETS {
         true => (Resource::Group(key), ErrorCode::GroupAuthorizationFailed),
         false => (
@@ -99,7 +99,7 @@ fn locate(
     }
     let topic = image.topic(name).ok_or((
         ErrorCode::CoordinatorNotAvailable,
-        "the coordinators' topic could not be made: see the cluster's health",
+        "the coordinator's internal topic could not be created; check the cluster's health",
     ))?;
     let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     let partition = topic.partition(kuorum_coordinator::partition_of(key, count));
@@ -110,6 +110,6 @@ fn locate(
         .and_then(|broker| view::node(broker, &cx.listener))
         .ok_or((
             ErrorCode::CoordinatorNotAvailable,
-            "the partition of the coordinators' topic has no leader",
+            "the partition of the coordinator's internal topic has no leader",
         ))
 }

@@ -14,9 +14,9 @@ use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 
 /// From this version on a new member is to come back with the id that it is given (KIP-394).
-const ID_REQUIRED: i16 = 4;
+const MEMBER_ID_REQUIRED_SINCE: i16 = 4;
 /// From this version on a leader understands that there is nothing to assign (KIP-814).
-const MAY_SKIP: i16 = 9;
+const SKIP_ASSIGNMENT_SINCE: i16 = 9;
 
 /// Joins, and waits for the others.
 pub async fn join_group(
@@ -37,7 +37,7 @@ pub async fn join_group(
     {
         asked_as.clear();
     }
-    answer(outcome, asked_as, version)
+    build_response(outcome, asked_as, version)
 }
 
 async fn ask(cx: &Context, request: JoinGroupRequest, version: i16) -> Outcome {
@@ -61,8 +61,8 @@ async fn ask(cx: &Context, request: JoinGroupRequest, version: i16) -> Outcome {
         rebalance_timeout: millis(rebalance_timeout),
         protocol_type: request.protocol_type,
         protocols: protocols.collect(),
-        id_required: version >= ID_REQUIRED,
-        may_skip_assignment: version >= MAY_SKIP,
+        id_required: version >= MEMBER_ID_REQUIRED_SINCE,
+        may_skip_assignment: version >= SKIP_ASSIGNMENT_SINCE,
         unique: Uuid::from_u128(cx.clock.random_u128()).to_string(),
     };
     let group = request.group_id;
@@ -78,7 +78,7 @@ async fn ask(cx: &Context, request: JoinGroupRequest, version: i16) -> Outcome {
     outcome
 }
 
-fn answer(outcome: Outcome, asked_as: String, version: i16) -> JoinGroupResponse {
+fn build_response(outcome: Outcome, asked_as: String, version: i16) -> JoinGroupResponse {
     let error = match outcome {
         Ok(Response::Joined(joined)) => return success(joined, version),
         Ok(Response::MemberIdRequired(member_id)) => {

@@ -11,7 +11,7 @@ use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 
 /// From this version on several members may be named.
-const SEVERAL: i16 = 3;
+const BATCHED_SINCE: i16 = 3;
 
 /// Removes members.
 pub async fn leave_group(
@@ -19,7 +19,7 @@ pub async fn leave_group(
     request: LeaveGroupRequest,
     version: i16,
 ) -> LeaveGroupResponse {
-    let leaving: Vec<_> = match version < SEVERAL {
+    let leaving: Vec<_> = match version < BATCHED_SINCE {
         true => vec![Leaving {
             member_id: request.member_id,
             instance_id: None,
@@ -45,7 +45,7 @@ pub async fn leave_group(
             error_code: error.code(),
             ..LeaveGroupResponse::default()
         },
-        Ok(results) if version < SEVERAL => LeaveGroupResponse {
+        Ok(results) if version < BATCHED_SINCE => LeaveGroupResponse {
             error_code: results.first().map_or(0, number),
             ..LeaveGroupResponse::default()
         },

@@ -8,14 +8,14 @@ use kuorum_protocol::messages::offset_commit::{
 };
 use kuorum_protocol::{LeaderEpoch, Offset, TopicId};
 
-use super::{WRITE_PATIENCE, allowed};
+use super::{COMMIT_TIMEOUT, allowed};
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 
 /// From this version on the generation may be a member epoch of KIP-848.
-const MEMBER_EPOCHS: i16 = 9;
+const MEMBER_EPOCHS_SINCE: i16 = 9;
 /// From this version on, topics are identified by id.
-pub(super) const BY_ID: i16 = 10;
+pub(super) const TOPIC_IDS_SINCE: i16 = 10;
 /// Leaves the retention to the broker. Versions without the field decode to this too.
 const DEFAULT_RETENTION: i64 = -1;
 
@@ -30,7 +30,7 @@ pub async fn offset_commit(
     let mut commits = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let known = match version >= BY_ID {
+        let known = match version >= TOPIC_IDS_SINCE {
             true => image.topic_by_id(TopicId(topic.topic_id)),
             false => image.topic(&topic.name),
         };
@@ -42,7 +42,7 @@ pub async fn offset_commit(
                 topic.partition(index).is_some()
             });
             let checked = match known {
-                None if version >= BY_ID => Err(ErrorCode::UnknownTopicId),
+                None if version >= TOPIC_IDS_SINCE => Err(ErrorCode::UnknownTopicId),
                 _ => {
                     let note = partition.committed_metadata.as_deref();
                     check(cx, name, is_there, note.unwrap_or_default())
@@ -75,13 +75,13 @@ pub async fn offset_commit(
         instance_id: request.group_instance_id,
         generation: request.generation_id_or_member_epoch,
         connection: cx.connection,
-        classic_only: version < MEMBER_EPOCHS,
+        classic_only: version < MEMBER_EPOCHS_SINCE,
     };
     let committed = match allowed(cx, Operation::Read, &group) {
         Err(error) => Err(error),
         Ok(()) => cx
             .coordinators
-            .ask(&group, Some(WRITE_PATIENCE), |shard, token, now, fx| {
+            .ask(&group, Some(COMMIT_TIMEOUT), |shard, token, now, fx| {
                 shard.commit(&group, &who, commits, token, now, fx);
             })
             .await

@@ -6,7 +6,7 @@ use kuorum_protocol::messages::offset_delete::{
     OffsetDeleteResponseTopic,
 };
 
-use super::{WRITE_PATIENCE, allowed_in_named, code};
+use super::{COMMIT_TIMEOUT, allowed_in_named, code};
 use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 
@@ -36,7 +36,7 @@ pub async fn offset_delete(
         Err(error) => Err(error),
         Ok(()) => cx
             .coordinators
-            .ask(&group, Some(WRITE_PATIENCE), |shard, token, _, fx| {
+            .ask(&group, Some(COMMIT_TIMEOUT), |shard, token, _, fx| {
                 results = shard
                     .delete_offsets(&group, &which, token, fx)
                     .unwrap_or_default();

@@ -16,14 +16,14 @@ use kuorum_protocol::messages::offset_fetch::{
 use uuid::Uuid;
 
 use super::offset_commit::BY_ID;
-use super::{WRITE_PATIENCE, allowed};
+use super::{COMMIT_TIMEOUT, allowed};
 use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 
 /// From this version on several groups may be named.
-const SEVERAL: i16 = 8;
+const BATCHED_SINCE: i16 = 8;
 /// From this version on, the response has a top-level error code.
-const OWN_ERROR: i16 = 2;
+const TOP_LEVEL_ERROR_SINCE: i16 = 2;
 
 /// Offsets by topic, shared by both response layouts.
 type Found = Vec<(String, Vec<OffsetFetchResponsePartitions>)>;
@@ -34,7 +34,7 @@ pub async fn offset_fetch(
     request: OffsetFetchRequest,
     version: i16,
 ) -> OffsetFetchResponse {
-    if version >= SEVERAL {
+    if version >= BATCHED_SINCE {
         let image = cx.metadata.image();
         let groups = request.groups.into_iter();
         let groups = groups
@@ -58,7 +58,7 @@ pub async fn offset_fetch(
     };
     let found = match fetch(cx, &request.group_id, wanted).await {
         // Early versions report errors only per partition.
-        Err(error) if version < OWN_ERROR => topics
+        Err(error) if version < TOP_LEVEL_ERROR_SINCE => topics
             .unwrap_or_default()
             .into_iter()
             .map(|(name, indexes)| {
@@ -79,7 +79,7 @@ pub async fn offset_fetch(
             .into_iter()
             .map(|(name, partitions)| OffsetFetchResponseTopic {
                 name,
-                partitions: partitions.into_iter().map(as_before).collect(),
+                partitions: partitions.into_iter().map(single_group_topics).collect(),
             })
             .collect(),
         ..OffsetFetchResponse::default()
@@ -148,7 +148,7 @@ async fn fetch(cx: &Context, group: &str, wanted: OffsetsQuery) -> Result<Found,
     allowed(cx, Operation::Describe, group)?;
     let asked = cx
         .coordinators
-        .ask(group, Some(WRITE_PATIENCE), |shard, token, _, fx| {
+        .ask(group, Some(COMMIT_TIMEOUT), |shard, token, _, fx| {
             shard.fetch_offsets(group, wanted, token, fx);
         });
     match asked.await {
@@ -196,7 +196,7 @@ fn nothing(index: i32, error: ErrorCode) -> OffsetFetchResponsePartitions {
     }
 }
 
-fn as_before(partition: OffsetFetchResponsePartitions) -> OffsetFetchResponsePartition {
+fn single_group_topics(partition: OffsetFetchResponsePartitions) -> OffsetFetchResponsePartition {
     OffsetFetchResponsePartition {
         partition_index: partition.partition_index,
         committed_offset: partition.committed_offset,

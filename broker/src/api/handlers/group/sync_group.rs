@@ -9,7 +9,7 @@ use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 
 /// From this version on, the request must include the protocol type and name.
-const SAYS_PROTOCOL: i16 = 5;
+const PROTOCOL_REQUIRED_SINCE: i16 = 5;
 
 /// Returns the member's assignment.
 pub async fn sync_group(
@@ -18,7 +18,7 @@ pub async fn sync_group(
     version: i16,
 ) -> SyncGroupResponse {
     let says_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
-    let outcome = match version >= SAYS_PROTOCOL && !says_protocol {
+    let outcome = match version >= PROTOCOL_REQUIRED_SINCE && !says_protocol {
         true => Err(ErrorCode::InconsistentGroupProtocol),
         false => ask(cx, request).await,
     };

@@ -47,19 +47,19 @@ const GROUP: &str = "billing";
 const OFFSETS: &str = "__consumer_offsets";
 
 /// A broker that coordinates groups until it is dropped.
-struct Office {
+struct Fixture {
     broker: TestBroker,
     stop: CancellationToken,
     coordinates: JoinHandle<()>,
 }
 
-impl Drop for Office {
+impl Drop for Fixture {
     fn drop(&mut self) {
         self.stop.cancel();
     }
 }
 
-impl Office {
+impl Fixture {
     async fn open() -> Self {
         let internal = |name| Topic {
             name,
@@ -195,19 +195,19 @@ fn joining(member_id: &str) -> JoinGroupRequest {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_commits_and_a_new_leader_epoch_knows_it() {
-    let office = Office::open().await;
-    let member = office.member().await;
+    let fixture = Fixture::open().await;
+    let member = fixture.member().await;
     let (id, generation) = (member.member_id.as_str(), member.generation_id);
-    assert_eq!(office.committed().await, (0, Some(-1)));
-    assert_eq!(office.commit(id, generation, "").await, 0);
-    assert_eq!(office.committed().await, (0, Some(42)));
+    assert_eq!(fixture.committed().await, (0, Some(-1)));
+    assert_eq!(fixture.commit(id, generation, "").await, 0);
+    assert_eq!(fixture.committed().await, (0, Some(42)));
 
     let change = PartitionChange {
         leader_epoch: Some(LeaderEpoch(1)),
         leader: Some(Some(ME)),
         ..PartitionChange::of(topic_id(OFFSETS), 0, PartitionEpoch(1), "a test")
     };
-    office
+    fixture
         .broker
         .learn(vec![MetadataRecord::PartitionChange(change)])
         .await;
@@ -217,23 +217,23 @@ async fn a_member_commits_and_a_new_leader_epoch_knows_it() {
         member_id: id.to_owned(),
         ..HeartbeatRequest::default()
     };
-    let mut seen = office.committed().await;
+    let mut seen = fixture.committed().await;
     while seen.0 != 0 {
         assert_ne!(seen.1, Some(-1), "a client that hears it begins anew");
         tokio::task::yield_now().await;
-        seen = office.committed().await;
+        seen = fixture.committed().await;
     }
     assert_eq!(seen, (0, Some(42)));
-    assert_eq!(heartbeat(&office.client(), beat(), 3).await.error_code, 0);
+    assert_eq!(heartbeat(&fixture.client(), beat(), 3).await.error_code, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_that_was_made_again_is_read_from_its_beginning() {
-    let mut office = Office::open().await;
-    let member = office.member().await;
+    let mut fixture = Fixture::open().await;
+    let member = fixture.member().await;
     let (id, generation) = (member.member_id.as_str(), member.generation_id);
-    assert_eq!(office.commit(id, generation, "").await, 0);
-    assert_eq!(office.committed().await, (0, Some(42)));
+    assert_eq!(fixture.commit(id, generation, "").await, 0);
+    assert_eq!(fixture.committed().await, (0, Some(42)));
     let again = TopicId(Uuid::from_u128(7));
     let records = vec![
         MetadataRecord::RemoveTopic {
@@ -245,22 +245,22 @@ async fn a_topic_that_was_made_again_is_read_from_its_beginning() {
         },
         MetadataRecord::Partition(PartitionRecord::of(again, 0, vec![ME])),
     ];
-    office.miss(records).await;
-    let mut seen = office.committed().await;
+    fixture.miss(records).await;
+    let mut seen = fixture.committed().await;
     while seen.0 != 0 {
         tokio::task::yield_now().await;
-        seen = office.committed().await;
+        seen = fixture.committed().await;
     }
     assert_eq!(seen, (0, Some(-1)));
-    assert_eq!(office.commit(id, generation, "").await, 0);
-    assert_eq!(office.committed().await, (0, Some(42)));
+    assert_eq!(fixture.commit(id, generation, "").await, 0);
+    assert_eq!(fixture.committed().await, (0, Some(42)));
 }
 
 /// Who commits what, and what it hears.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_may_not_commit_is_told_why() {
-    let office = Office::open().await;
-    let member = office.member().await;
+    let fixture = Fixture::open().await;
+    let member = fixture.member().await;
     let (id, generation) = (member.member_id.as_str(), member.generation_id);
     let long = "x".repeat(4097);
     for (member_id, generation, note, expected) in [
@@ -276,16 +276,16 @@ async fn who_may_not_commit_is_told_why() {
         ("nobody", generation, "", ErrorCode::UnknownMemberId),
         ("", -1, "", ErrorCode::UnknownMemberId),
     ] {
-        let heard = ErrorCode::from(office.commit(member_id, generation, note).await);
+        let heard = ErrorCode::from(fixture.commit(member_id, generation, note).await);
         assert_eq!(heard, expected, "{member_id:?} in {generation}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_are_in_groups_with_names() {
-    let office = Office::open().await;
-    let _loaded = office.member().await;
-    let cx = office.client();
+    let fixture = Fixture::open().await;
+    let _loaded = fixture.member().await;
+    let cx = fixture.client();
     let leaving = LeaveGroupRequest {
         members: vec![MemberIdentity::default()],
         ..LeaveGroupRequest::default()
@@ -323,10 +323,10 @@ async fn members_are_in_groups_with_names() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_offset_of_a_partition_that_is_not_there_cannot_be_deleted() {
-    let office = Office::open().await;
-    let member = office.member().await;
-    leave_group(&office.client(), leaving(&member.member_id), 2).await;
-    assert_eq!(office.commit("", -1, "").await, 0);
+    let fixture = Fixture::open().await;
+    let member = fixture.member().await;
+    leave_group(&fixture.client(), leaving(&member.member_id), 2).await;
+    assert_eq!(fixture.commit("", -1, "").await, 0);
     let topics = [("orders", 0), ("orders", 7), ("nothing", 0)];
     let request = OffsetDeleteRequest {
         group_id: GROUP.to_owned(),
@@ -340,7 +340,7 @@ async fn an_offset_of_a_partition_that_is_not_there_cannot_be_deleted() {
             })
             .collect(),
     };
-    let answer = offset_delete(&office.client(), request, 0).await;
+    let answer = offset_delete(&fixture.client(), request, 0).await;
     let heard = answer
         .topics
         .iter()
@@ -348,14 +348,14 @@ async fn an_offset_of_a_partition_that_is_not_there_cannot_be_deleted() {
     let heard: Vec<_> = heard.map(ErrorCode::from).collect();
     let missing = ErrorCode::UnknownTopicOrPartition;
     assert_eq!(heard, [ErrorCode::None, missing, missing]);
-    assert_eq!(office.committed().await, (0, Some(-1)));
+    assert_eq!(fixture.committed().await, (0, Some(-1)));
 }
 
 /// What a member says that it speaks, and what it hears.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_says_what_it_speaks_where_the_version_asks_for_it() {
-    let office = Office::open().await;
-    let member = office.member().await;
+    let fixture = Fixture::open().await;
+    let member = fixture.member().await;
     let both = (Some("consumer"), Some("range"));
     for (version, (protocol_type, name), expected) in [
         (4, (None, None), ErrorCode::None),
@@ -372,7 +372,7 @@ async fn a_member_says_what_it_speaks_where_the_version_asks_for_it() {
             protocol_name: name.map(str::to_owned),
             ..SyncGroupRequest::default()
         };
-        let answer = sync_group(&office.client(), request, version).await;
+        let answer = sync_group(&fixture.client(), request, version).await;
         let heard = ErrorCode::from(answer.error_code);
         assert_eq!(heard, expected, "{version} {protocol_type:?} {name:?}");
     }
@@ -380,8 +380,8 @@ async fn a_member_says_what_it_speaks_where_the_version_asks_for_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_is_described_and_an_unknown_one_is_dead() {
-    let office = Office::open().await;
-    let member = office.member().await;
+    let fixture = Fixture::open().await;
+    let member = fixture.member().await;
     for (group, version, error, state, members) in [
         (GROUP, 5, ErrorCode::None, "Stable", 1),
         ("nobody's", 5, ErrorCode::None, "Dead", 0),
@@ -391,7 +391,7 @@ async fn a_group_is_described_and_an_unknown_one_is_dead() {
             groups: vec![group.to_owned()],
             ..DescribeGroupsRequest::default()
         };
-        let mut answer = describe_groups(&office.client(), request, version).await;
+        let mut answer = describe_groups(&fixture.client(), request, version).await;
         let described = answer.groups.remove(0);
         assert_eq!(
             ErrorCode::from(described.error_code),

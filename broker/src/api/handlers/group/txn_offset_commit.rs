@@ -20,15 +20,15 @@ use crate::api::context::Context;
 use crate::api::handlers::transaction::is_verified;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
-use crate::coordinators::transactions::verifier::Wish;
+use crate::coordinators::transactions::verifier::VerifyMode;
 
 /// From this version on clients leave it to the coordinator to add the offsets to the transaction
 /// (KIP-890).
-const ADDS: i16 = 5;
+const IMPLICIT_ADD_SINCE: i16 = 5;
 /// From this version on clients know TRANSACTION_ABORTABLE.
-const KNOWS_ABORTABLE: i16 = 4;
+const ABORTABLE_ERROR_SINCE: i16 = 4;
 /// From this version on, clients retry on COORDINATOR_LOAD_IN_PROGRESS.
-const KNOWS_LOADING: i16 = 2;
+const RETRIES_LOADING_SINCE: i16 = 2;
 
 /// Commits the valid offsets and returns a result per partition.
 pub async fn txn_offset_commit(
@@ -71,7 +71,7 @@ pub async fn txn_offset_commit(
     if all.any(|partition| reaches_group(partition.error_code))
         && let Err(error) = commit(cx, request, commits, version).await
     {
-        let error = in_words_of(version, error).code();
+        let error = error_for_version(version, error).code();
         let all = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         for partition in all.filter(|partition| reaches_group(partition.error_code)) {
             partition.error_code = error;
@@ -102,9 +102,9 @@ async fn commit(
         epoch: ProducerEpoch(request.producer_epoch),
     };
     let place = offsets_partition(cx, group).await?;
-    let wish = match version >= ADDS {
-        true => Wish::Add,
-        false => Wish::Verify,
+    let mode = match version >= IMPLICIT_ADD_SINCE {
+        true => VerifyMode::Add,
+        false => VerifyMode::Verify,
     };
     let who = Committer {
         member_id: request.member_id,
@@ -114,10 +114,10 @@ async fn commit(
         classic_only: false,
     };
     let is_open = async {
-        if wish == Wish::Verify && !is_verified(cx) {
+        if mode == VerifyMode::Verify && !is_verified(cx) {
             return Ok(());
         }
-        let verdicts = cx.verifier.ask(id, producer, place, wish).await;
+        let verdicts = cx.verifier.ask(id, producer, place, mode).await;
         verdicts.into_values().collect()
     };
     let groups = &cx.coordinators;
@@ -136,15 +136,17 @@ pub(crate) async fn offsets_partition(cx: &Context, group: &str) -> Result<Parti
 }
 
 /// Maps an error to one that clients of this version handle correctly.
-fn in_words_of(version: i16, error: ErrorCode) -> ErrorCode {
+fn error_for_version(version: i16, error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        ErrorCode::TransactionAbortable if version < KNOWS_ABORTABLE => ErrorCode::InvalidTxnState,
-        // Make the client retry without rediscovering the coordinator.
-        ErrorCode::ConcurrentTransactions if version < ADDS => {
-            in_words_of(version, ErrorCode::CoordinatorLoadInProgress)
+        ErrorCode::TransactionAbortable if version < ABORTABLE_ERROR_SINCE => {
+            ErrorCode::InvalidTxnState
         }
-        ErrorCode::CoordinatorLoadInProgress if version < KNOWS_LOADING => {
+        // Make the client retry without rediscovering the coordinator.
+        ErrorCode::ConcurrentTransactions if version < IMPLICIT_ADD_SINCE => {
+            error_for_version(version, ErrorCode::CoordinatorLoadInProgress)
+        }
+        ErrorCode::CoordinatorLoadInProgress if version < RETRIES_LOADING_SINCE => {
             ErrorCode::CoordinatorNotAvailable
         }
         error => error,

@@ -48,15 +48,15 @@ pub async fn delete_records(
         }
         topics.push((topic.name, found));
     }
-    let patience = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let deadline = cx
         .clock
-        .instant(cx.clock.now().monotonic + patience.min(MAX_WAIT));
+        .instant(cx.clock.now().monotonic + timeout.min(MAX_WAIT));
     let starts = cx.replicas.delete_records(here, deadline).await;
     let mut starts = starts.into_iter();
     let mut start_of = |found: Result<(), ErrorCode>| {
         found?;
-        starts.next().expect("one answer for each that was asked")
+        starts.next().expect("one result per requested partition")
     };
     let topics = topics
         .into_iter()
@@ -64,7 +64,7 @@ pub async fn delete_records(
             name,
             partitions: found
                 .into_iter()
-                .map(|(index, found)| on_the_wire(index, start_of(found)))
+                .map(|(index, found)| to_response(index, start_of(found)))
                 .collect(),
         })
         .collect();
@@ -99,7 +99,7 @@ fn may_shrink<'a>(
     Ok(topic)
 }
 
-fn on_the_wire(index: i32, start: Result<Offset, ErrorCode>) -> DeleteRecordsPartitionResult {
+fn to_response(index: i32, start: Result<Offset, ErrorCode>) -> DeleteRecordsPartitionResult {
     match start {
         Ok(start) => DeleteRecordsPartitionResult {
             partition_index: index,

@@ -16,21 +16,21 @@ use kuorum_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use kuorum_protocol::{BrokerEpoch, BrokerId, TopicId};
 
 use crate::api::context::Context;
-use crate::api::fetch_memory::Share;
-use crate::api::fetch_session::{FINAL_EPOCH, FetchPlan, SessionAsk, TopicKey, Wanted};
+use crate::api::fetch_memory::Reservation;
+use crate::api::fetch_session::{FINAL_EPOCH, FetchPlan, SessionRequest, TopicKey, Wanted};
 use crate::api::pending_writes::await_own_writes;
 use crate::api::reply::Reply;
 use kuorum_partition::{Isolation, ReadOutcome, Reader};
 use kuorum_protocol::messages::fetch::NO_SESSION;
-use response::{answer, refused};
+use response::{build_response, refused};
 use turn::{Read, Reading};
 
 /// Topics have ids on the wire from this version on.
-const BY_ID: i16 = 13;
+const TOPIC_IDS_SINCE: i16 = 13;
 
 /// Clients that fetch with this version or a later one move their position past an empty batch.
 /// kafkajs (version 11) and kafka-go (version 10) do not.
-const PASSES_EMPTY_BATCHES: i16 = 12;
+const SKIPS_EMPTY_BATCHES_SINCE: i16 = 12;
 
 /// A parked fetch waits no longer than this, whatever the client says.
 const MAX_WAIT: Duration = Duration::from_secs(300);
@@ -40,17 +40,17 @@ const READ_COMMITTED: i8 = 1;
 
 /// Reads what there is, waiting for `min_bytes` up to `max_wait_ms`.
 pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<FetchResponse> {
-    let asker = Asker::read(cx, &request, version);
+    let requester = Requester::read(cx, &request, version);
     cx.metrics.fetch_requests.inc();
-    if asker.is_replica() && !cx.is_node {
+    if requester.is_replica() && !cx.is_node {
         return refused(&request, ErrorCode::ClusterAuthorizationFailed);
     }
     await_own_writes(cx).await;
-    let ask = SessionAsk {
+    let ask = SessionRequest {
         id: request.session_id,
         epoch: request.session_epoch,
-        by_id: version >= BY_ID,
-        privileged: asker.is_replica(),
+        by_id: version >= TOPIC_IDS_SINCE,
+        privileged: requester.is_replica(),
     };
     let now = cx.clock.now();
     let random = cx.clock.random();
@@ -60,19 +60,19 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<F
     if let Reader::Replica {
         broker,
         broker_epoch,
-    } = asker.reader
+    } = requester.reader
         && ask.id != NO_SESSION
         && ask.epoch == FINAL_EPOCH
     {
         let Some(session) = cx.follower_sessions.find(broker, broker_epoch, ask.id) else {
-            return answer(cx, ask.id, [], None, &asker);
+            return build_response(cx, ask.id, [], None, &requester);
         };
-        let reading = Reading::begin(cx, &asker, limits, Arc::clone(&session.parked));
+        let reading = Reading::begin(cx, &requester, limits, Arc::clone(&session.parked));
         if !session.ask(named) {
             return refused(&FetchRequest::default(), ErrorCode::InvalidRequest);
         }
-        let told = follower::read_until(&reading, &session).await;
-        return answer(cx, ask.id, told, None, &asker);
+        let sent = follower::read_until(&reading, &session).await;
+        return build_response(cx, ask.id, sent, None, &requester);
     }
     let plan = match cx
         .sessions
@@ -82,23 +82,23 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<F
         Err(error) => return refused(&FetchRequest::default(), error),
     };
     let session_id = plan.session_id();
-    let reading = Reading::begin(cx, &asker, limits, Arc::default());
+    let reading = Reading::begin(cx, &requester, limits, Arc::default());
     let Some((mut reads, share)) = read_until(&reading, &plan).await else {
-        return answer(cx, session_id, [], None, &asker);
+        return build_response(cx, session_id, [], None, &requester);
     };
-    if !asker.is_replica() {
+    if !requester.is_replica() {
         out_of_range::confirm(cx, &plan.wanted, &mut reads).await;
     }
     let findings: Vec<_> = reads.iter().map(Read::finding).collect();
     let is_news = cx.sessions.finish(&plan, &findings);
     let all = plan.wanted.into_iter().zip(reads).zip(is_news);
-    let told = all.filter_map(|(read, is_news)| is_news.then_some(read));
-    answer(cx, session_id, told, share, &asker)
+    let sent = all.filter_map(|(read, is_news)| is_news.then_some(read));
+    build_response(cx, session_id, sent, share, &requester)
 }
 
 /// The consumer or follower that sent the fetch.
 #[derive(Debug)]
-struct Asker {
+struct Requester {
     reader: Reader,
     /// The brokers in a consumer's rack.
     nearby: Vec<BrokerId>,
@@ -106,7 +106,7 @@ struct Asker {
     may_stall: bool,
 }
 
-impl Asker {
+impl Requester {
     fn read(cx: &Context, request: &FetchRequest, version: i16) -> Self {
         // Version 15 moved the replica's id into a struct of its own (KIP-903).
         let state = &request.replica_state;
@@ -126,7 +126,7 @@ impl Asker {
         }
         Self {
             nearby,
-            may_stall: id < 0 && version < PASSES_EMPTY_BATCHES,
+            may_stall: id < 0 && version < SKIPS_EMPTY_BATCHES_SINCE,
             reader: match id {
                 0.. => Reader::Replica {
                     broker: BrokerId(id),
@@ -188,9 +188,15 @@ impl Limits {
 
 /// Reads until there is enough data, a result is urgent, or the wait expires. Returns `None` if a
 /// newer fetch from the same follower superseded this one.
-async fn read_until(reading: &Reading<'_>, plan: &FetchPlan) -> Option<(Vec<Read>, Option<Share>)> {
+async fn read_until(
+    reading: &Reading<'_>,
+    plan: &FetchPlan,
+) -> Option<(Vec<Read>, Option<Reservation>)> {
     let Reading {
-        cx, asker, limits, ..
+        cx,
+        requester,
+        limits,
+        ..
     } = reading;
     if plan.wanted.is_empty() {
         return Some((Vec::new(), None));
@@ -198,13 +204,13 @@ async fn read_until(reading: &Reading<'_>, plan: &FetchPlan) -> Option<(Vec<Read
     // `None` marks a partition that must be read again.
     let mut reads: Vec<Option<Read>> = plan.wanted.iter().map(|_| None).collect();
     loop {
-        let mut share = (!asker.is_replica()).then(|| cx.fetch_memory.take(limits.max_bytes));
-        let room = share.as_ref().map_or(limits.max_bytes, Share::bytes);
+        let mut share = (!requester.is_replica()).then(|| cx.fetch_memory.take(limits.max_bytes));
+        let room = share.as_ref().map_or(limits.max_bytes, Reservation::bytes);
         let places = plan.wanted.iter().enumerate();
         let mut due: Vec<_> = places.filter(|(at, _)| reads[*at].is_none()).collect();
         // When memory is short, only the first partition is sure to be served, so shuffle. Sessions
         // already rotate.
-        if room < limits.max_bytes && !plan.is_in_turns() {
+        if room < limits.max_bytes && !plan.rotates() {
             due.sort_by_cached_key(|_| cx.clock.random());
         }
         let turn = reading.turn(&due, room).await?;
@@ -222,7 +228,7 @@ async fn read_until(reading: &Reading<'_>, plan: &FetchPlan) -> Option<(Vec<Read
         };
         drop(share);
         reading.wait(until).await?;
-        for at in reading.parked.take_news() {
+        for at in reading.parked.take_changed() {
             reads[at] = None;
         }
     }
@@ -260,7 +266,7 @@ fn forgotten(request: &FetchRequest, version: i16) -> Vec<(TopicKey, i32)> {
 }
 
 fn topic_key(name: &str, id: TopicId, version: i16) -> TopicKey {
-    if version >= BY_ID {
+    if version >= TOPIC_IDS_SINCE {
         TopicKey::Id(id)
     } else {
         TopicKey::Name(name.into())

@@ -16,7 +16,7 @@ use kuorum_partition::LeaderHint;
 
 /// Why this broker cannot serve a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Elsewhere {
+pub enum NotServed {
     /// No such topic or partition.
     UnknownPartition,
     /// No topic has this id.
@@ -25,12 +25,12 @@ pub enum Elsewhere {
     NotHere(LeaderHint),
 }
 
-impl From<Elsewhere> for ErrorCode {
-    fn from(elsewhere: Elsewhere) -> Self {
+impl From<NotServed> for ErrorCode {
+    fn from(elsewhere: NotServed) -> Self {
         match elsewhere {
-            Elsewhere::UnknownPartition => Self::UnknownTopicOrPartition,
-            Elsewhere::UnknownTopicId => Self::UnknownTopicId,
-            Elsewhere::NotHere(_) => Self::NotLeaderOrFollower,
+            NotServed::UnknownPartition => Self::UnknownTopicOrPartition,
+            NotServed::UnknownTopicId => Self::UnknownTopicId,
+            NotServed::NotHere(_) => Self::NotLeaderOrFollower,
         }
     }
 }
@@ -41,11 +41,11 @@ pub fn topic<'a>(
     name: &str,
     id: TopicId,
     by_id: bool,
-) -> Result<&'a Arc<TopicImage>, Elsewhere> {
+) -> Result<&'a Arc<TopicImage>, NotServed> {
     if by_id {
-        image.topic_by_id(id).ok_or(Elsewhere::UnknownTopicId)
+        image.topic_by_id(id).ok_or(NotServed::UnknownTopicId)
     } else {
-        image.topic(name).ok_or(Elsewhere::UnknownPartition)
+        image.topic(name).ok_or(NotServed::UnknownPartition)
     }
 }
 
@@ -54,13 +54,13 @@ pub fn replica(
     cx: &Context,
     topic: &TopicImage,
     index: PartitionIndex,
-) -> Result<Arc<Hosted>, Elsewhere> {
-    let partition = topic.partition(index).ok_or(Elsewhere::UnknownPartition)?;
+) -> Result<Arc<Hosted>, NotServed> {
+    let partition = topic.partition(index).ok_or(NotServed::UnknownPartition)?;
     // A replica on a hung disk is about to lose leadership.
     cx.replicas
         .get(topic.id, index)
         .filter(|hosted| !hosted.hangs())
-        .ok_or(Elsewhere::NotHere(LeaderHint {
+        .ok_or(NotServed::NotHere(LeaderHint {
             leader: partition.leader,
             leader_epoch: partition.leader_epoch,
         }))

@@ -21,7 +21,7 @@ use crate::api::pending_writes::await_own_writes;
 use kuorum_partition::{FoundOffset, Isolation, OffsetQuery, ReadError, Reader};
 
 /// OFFSET_NOT_AVAILABLE is known to clients from this version on.
-const KNOWS_NOT_AVAILABLE: i16 = 5;
+const NOT_AVAILABLE_ERROR_SINCE: i16 = 5;
 
 /// Looks up the offset of each requested partition.
 pub async fn list_offsets(
@@ -60,7 +60,7 @@ pub async fn list_offsets(
                     } else {
                         one(cx, &image, &topic.name, asked, reader, version)
                     };
-                    on_the_wire(asked.partition_index, found)
+                    to_response(asked.partition_index, found)
                 })
                 .collect();
             ListOffsetsTopicResponse {
@@ -133,14 +133,14 @@ fn one(
             found.map(|found| query.and(found))
         })
         .map_err(|error| match error {
-            ReadError::OffsetNotAvailable if version < KNOWS_NOT_AVAILABLE => {
+            ReadError::OffsetNotAvailable if version < NOT_AVAILABLE_ERROR_SINCE => {
                 ErrorCode::LeaderNotAvailable
             }
             error => (&error).into(),
         })
 }
 
-fn on_the_wire(
+fn to_response(
     index: i32,
     found: Result<Option<FoundOffset>, ErrorCode>,
 ) -> ListOffsetsPartitionResponse {

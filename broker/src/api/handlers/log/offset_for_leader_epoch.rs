@@ -29,7 +29,7 @@ pub async fn offset_for_leader_epoch(
             partitions: topic
                 .partitions
                 .iter()
-                .map(|asked| on_the_wire(asked.partition, one(cx, &image, &topic.topic, asked)))
+                .map(|asked| to_response(asked.partition, one(cx, &image, &topic.topic, asked)))
                 .collect(),
             topic: topic.topic,
         })
@@ -60,7 +60,7 @@ fn one(
         .map_err(|error| (&error).into())
 }
 
-fn on_the_wire(
+fn to_response(
     partition: i32,
     end: Result<Option<(LeaderEpoch, Offset)>, ErrorCode>,
 ) -> EpochEndOffset {

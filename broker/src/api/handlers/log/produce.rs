@@ -26,23 +26,23 @@ use kuorum_storage::AppendError;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::leaders::{self, Elsewhere, Endpoints};
+use super::leaders::{self, Endpoints, NotServed};
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 use crate::api::pending_writes;
 use crate::api::reply::Reply;
-use crate::replicas::disk_threads::with_patience;
+use crate::replicas::disk_threads::run_blocking;
 use kuorum_partition::{Appended, LeaderHint, ProduceError, VerificationGuard};
 
 /// Topics have ids on the wire from this version on.
-const BY_ID: i16 = 13;
+const TOPIC_IDS_SINCE: i16 = 13;
 
 /// TRANSACTION_ABORTABLE is known to clients from this version on.
-const KNOWS_ABORTABLE: i16 = 11;
+const ABORTABLE_ERROR_SINCE: i16 = 11;
 
 /// From this version on clients leave it to the leader to make a partition part of their
 /// transaction, and each transaction has an epoch of its own (KIP-890).
-const ADDS_PARTITIONS: i16 = 12;
+const IMPLICIT_ADD_SINCE: i16 = 12;
 
 /// The client id that may write to internal topics, as in Kafka: that of its own tools.
 const ADMIN_CLIENT: &str = "__admin_client";
@@ -67,11 +67,11 @@ pub async fn produce(
 ) -> Reply<ProduceResponse> {
     let acks = Acks::from_wire(request.acks);
     cx.metrics.produce_requests.inc();
-    let patience = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let options = AppendOptions {
         acks,
         version,
-        deadline: cx.clock.now().monotonic + patience.min(MAX_WAIT),
+        deadline: cx.clock.now().monotonic + timeout.min(MAX_WAIT),
     };
     let transactional_id = request.transactional_id.clone();
     let mut outcome = Progress::new(request, cx.clock.instant(options.deadline));
@@ -85,9 +85,9 @@ pub async fn produce(
     }
     if outcome.is_to_do() {
         // Limit concurrent compression work, which could starve other tasks.
-        let turn = cx.unpacking.acquire().await;
-        let turn = turn.expect("nobody closes it");
-        with_patience(|| outcome.append(cx, options, RunOn::BlockingThread));
+        let turn = cx.decompression_permits.acquire().await;
+        let turn = turn.expect("the semaphore is never closed");
+        run_blocking(|| outcome.append(cx, options, RunOn::BlockingThread));
         drop(turn);
     }
     match acks {
@@ -101,10 +101,10 @@ pub async fn produce(
             let cx = cx.clone();
             Reply::Later(Box::pin(async move {
                 let settled = outcome.settle().await;
-                settled.answer(&cx)
+                settled.build_response(&cx)
             }))
         }
-        _ => Reply::Now(outcome.settled().answer(cx)),
+        _ => Reply::Now(outcome.settled().build_response(cx)),
     }
 }
 
@@ -142,7 +142,7 @@ enum State {
     /// Appended with `acks=1`, and waiting until the deadline for the flush that makes it visible.
     Flushing(Appended, Parked, Instant),
     /// Rejected, and waiting for confirmation that this broker is still the leader.
-    Doubted(ProduceError, Parked),
+    AwaitingConfirmation(ProduceError, Parked),
 }
 
 type Parked = oneshot::Receiver<Result<(), ProduceError>>;
@@ -153,7 +153,7 @@ enum PartitionError {
     Denied,
     /// The topic is internal.
     Internal,
-    Elsewhere(Elsewhere),
+    NotServed(NotServed),
     Batch(InvalidBatch),
     /// The transactional id is missing or not authorized.
     NoTransactionalId,
@@ -195,7 +195,7 @@ fn append_one(
     if is_internal_topic(&topic.name) && cx.client_id.as_deref() != Some(ADMIN_CLIENT) {
         return Err(PartitionError::Internal);
     }
-    let hosted = leaders::replica(cx, topic, index).map_err(PartitionError::Elsewhere)?;
+    let hosted = leaders::replica(cx, topic, index).map_err(PartitionError::NotServed)?;
     let acks = options.acks.ok_or(PartitionError::Acks)?;
     let now = cx.clock.now();
     // Check admission first, so that a non-leader skips validation.
@@ -275,13 +275,13 @@ fn append_one(
     let appended = match appended {
         Ok(appended) => appended,
         Err(error) if error.is_gap() && acks != Acks::None => {
-            return Ok(State::Doubted(error, receiver));
+            return Ok(State::AwaitingConfirmation(error, receiver));
         }
         // Only a transactional batch gets the abortable error. A non-transactional write into an
         // open transaction is a client bug.
         Err(ProduceError::Refused(AppendError::InvalidTransactionState)) if is_transactional => {
             let refused = ErrorCode::InvalidTxnState;
-            return Err(PartitionError::Unverified(verification::told(
+            return Err(PartitionError::Unverified(verification::error_for_version(
                 refused, options,
             )));
         }
@@ -338,13 +338,18 @@ impl Progress {
             RunOn::BlockingThread => MAX_DECOMPRESS_BYTES,
         };
         for topic in &mut self.topics {
-            let found = leaders::topic(&image, &topic.name, topic.id, options.version >= BY_ID);
+            let found = leaders::topic(
+                &image,
+                &topic.name,
+                topic.id,
+                options.version >= TOPIC_IDS_SINCE,
+            );
             for (index, state) in &mut topic.partitions {
                 let State::ToDo(records, guard) = state else {
                     continue;
                 };
                 let records = (std::mem::take(records), *guard);
-                let appended = found.map_err(PartitionError::Elsewhere).and_then(|topic| {
+                let appended = found.map_err(PartitionError::NotServed).and_then(|topic| {
                     let at = (topic.as_ref(), *index);
                     append_one(cx, &image, at, records, options, (run_on, &mut budget))
                 });
@@ -361,7 +366,7 @@ impl Progress {
         self.states().any(|state| {
             matches!(
                 state,
-                State::Waiting(..) | State::Flushing(..) | State::Doubted(..)
+                State::Waiting(..) | State::Flushing(..) | State::AwaitingConfirmation(..)
             )
         })
     }
@@ -435,7 +440,9 @@ impl State {
                 };
             }
             Self::Waiting(appended, parked) => (Ok(appended), parked),
-            Self::Doubted(refused, parked) => (Err(PartitionError::Partition(refused)), parked),
+            Self::AwaitingConfirmation(refused, parked) => {
+                (Err(PartitionError::Partition(refused)), parked)
+            }
         };
         match timeout_at(deadline, parked).await {
             Ok(Ok(Ok(()))) => done,
@@ -448,7 +455,7 @@ impl State {
 }
 
 impl Settled {
-    fn answer(self, cx: &Context) -> ProduceResponse {
+    fn build_response(self, cx: &Context) -> ProduceResponse {
         let image = cx.metadata.image();
         let mut endpoints = Endpoints::default();
         let mut failed = 0;
@@ -465,7 +472,7 @@ impl Settled {
                         Err(error) => {
                             failed += 1;
                             let mut response =
-                                error.on_the_wire(index, &image, &cx.listener, &mut endpoints);
+                                error.to_response(index, &image, &cx.listener, &mut endpoints);
                             if error.reports_log_start() {
                                 let id = image.topic(&topic.name).map_or(topic.id, |it| it.id);
                                 response.log_start_offset = log_start(cx, id, index);
@@ -518,7 +525,7 @@ impl PartitionError {
             Self::Acks => ErrorCode::InvalidRequiredAcks,
             Self::Denied => ErrorCode::TopicAuthorizationFailed,
             Self::Internal => ErrorCode::InvalidTopicException,
-            Self::Elsewhere(elsewhere) => (*elsewhere).into(),
+            Self::NotServed(elsewhere) => (*elsewhere).into(),
             Self::Batch(invalid) => invalid.into(),
             Self::NoTransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
             Self::Unverified(error) => *error,
@@ -552,13 +559,13 @@ impl PartitionError {
     /// Returns the current leader for errors that redirect the client.
     fn hint(&self) -> Option<LeaderHint> {
         match self {
-            Self::Elsewhere(Elsewhere::NotHere(hint))
+            Self::NotServed(NotServed::NotHere(hint))
             | Self::Partition(ProduceError::NotLeader(hint)) => Some(*hint),
             _ => None,
         }
     }
 
-    fn on_the_wire(
+    fn to_response(
         &self,
         index: i32,
         image: &MetadataImage,
@@ -602,9 +609,9 @@ impl std::fmt::Display for PartitionError {
             Self::Batch(invalid) => invalid.fmt(f),
             Self::Partition(error) => error.fmt(f),
             Self::Unverified(ErrorCode::NotEnoughReplicas) => {
-                f.write_str("the coordinator of the transaction cannot be asked now")
+                f.write_str("the transaction coordinator is not available")
             }
-            Self::Denied | Self::Elsewhere(_) | Self::NoTransactionalId | Self::Unverified(_) => {
+            Self::Denied | Self::NotServed(_) | Self::NoTransactionalId | Self::Unverified(_) => {
                 f.write_str(self.code().name())
             }
         }

@@ -25,10 +25,10 @@ use crate::api::reply::Reply;
 use kuorum_partition::ProduceError;
 
 /// How long to wait for replication. The coordinator retries after a timeout.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pending result of one marker in one partition.
-type Ending = BoxFuture<'static, Result<(), ErrorCode>>;
+type PendingMarker = BoxFuture<'static, Result<(), ErrorCode>>;
 
 /// Appends every marker, then waits for the replicas.
 pub async fn write_txn_markers(
@@ -37,7 +37,7 @@ pub async fn write_txn_markers(
     _version: i16,
 ) -> Reply<WriteTxnMarkersResponse> {
     let image = cx.metadata.image();
-    let deadline = cx.clock.now().monotonic + PATIENCE;
+    let deadline = cx.clock.now().monotonic + REPLICATION_TIMEOUT;
     let markers = request.markers.into_iter();
     let endings: Vec<_> = markers
         .map(|marker| each_partition(cx, &image, marker, deadline).boxed())
@@ -94,7 +94,7 @@ fn end_one(
     (topic, index): (&str, PartitionIndex),
     end: &TransactionEnd,
     deadline: Monotonic,
-) -> Ending {
+) -> PendingMarker {
     let hosted = leaders::topic(image, topic, TopicId::ZERO, false)
         .and_then(|topic| leaders::replica(cx, topic, index));
     let hosted = match hosted {

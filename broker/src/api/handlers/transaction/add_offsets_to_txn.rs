@@ -8,13 +8,13 @@ use kuorum_protocol::messages::add_offsets_to_txn::{
 };
 use kuorum_protocol::{ProducerEpoch, ProducerId};
 
-use super::{allowed, in_words_of};
+use super::{allowed, error_for_version};
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 use crate::api::handlers::group::txn_offset_commit::offsets_partition;
 
 /// From this version on clients know PRODUCER_FENCED.
-const KNOWS_FENCED: i16 = 2;
+const PRODUCER_FENCED_SINCE: i16 = 2;
 
 /// Adds the group's partition of `__consumer_offsets`.
 pub async fn add_offsets_to_txn(
@@ -24,7 +24,7 @@ pub async fn add_offsets_to_txn(
 ) -> AddOffsetsToTxnResponse {
     let added = add(cx, &request).await;
     let error = added.err().map_or(0, |error| {
-        in_words_of(version >= KNOWS_FENCED, error).code()
+        error_for_version(version >= PRODUCER_FENCED_SINCE, error).code()
     });
     AddOffsetsToTxnResponse {
         error_code: error,

@@ -12,15 +12,15 @@ use kuorum_protocol::messages::add_partitions_to_txn::{
 };
 use kuorum_protocol::{PartitionIndex, ProducerEpoch, ProducerId};
 
-use super::{allowed, in_words_of};
+use super::{allowed, error_for_version};
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 use crate::coordinators::transactions::verifier::{Verdicts, Wish, each, same_for_all};
 
 /// From this version on clients know PRODUCER_FENCED.
-const KNOWS_FENCED: i16 = 2;
+const PRODUCER_FENCED_SINCE: i16 = 2;
 /// From this version on only brokers ask.
-const FROM_BROKERS: i16 = 4;
+const BROKERS_ONLY_SINCE: i16 = 4;
 
 /// Adds partitions, or looks whether they are there.
 pub async fn add_partitions_to_txn(
@@ -28,9 +28,9 @@ pub async fn add_partitions_to_txn(
     request: AddPartitionsToTxnRequest,
     version: i16,
 ) -> AddPartitionsToTxnResponse {
-    if version < FROM_BROKERS {
+    if version < BROKERS_ONLY_SINCE {
         let verdicts = for_client(cx, &request).await;
-        let mut topics = results(verdicts, version >= KNOWS_FENCED);
+        let mut topics = results(verdicts, version >= PRODUCER_FENCED_SINCE);
         let requested = request.v3_and_below_topics.into_iter();
         let empty = requested.filter(|topic| topic.partitions.is_empty());
         topics.extend(empty.map(|topic| AddPartitionsToTxnTopicResult {
@@ -137,7 +137,7 @@ fn results(verdicts: Verdicts, knows_fenced: bool) -> Vec<AddPartitionsToTxnTopi
             partition_index: index,
             partition_error_code: verdict
                 .err()
-                .map_or(0, |error| in_words_of(knows_fenced, error).code()),
+                .map_or(0, |error| error_for_version(knows_fenced, error).code()),
         };
         match topics.last_mut().filter(|topic| topic.name == name) {
             Some(topic) => topic.results_by_partition.push(result),

@@ -6,15 +6,15 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
 use kuorum_protocol::{ProducerEpoch, ProducerId};
 
-use super::{allowed, in_words_of};
+use super::{allowed, error_for_version};
 use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 use crate::coordinators::transactions::producer_of;
 
 /// From this version on clients know PRODUCER_FENCED.
-const KNOWS_FENCED: i16 = 2;
+const PRODUCER_FENCED_SINCE: i16 = 2;
 /// From this version on each end gives the producer a new epoch.
-const WITH_EPOCH: i16 = 5;
+const EPOCH_BUMP_SINCE: i16 = 5;
 
 /// Ends a transaction.
 pub async fn end_txn(cx: &Context, request: EndTxnRequest, version: i16) -> EndTxnResponse {
@@ -25,7 +25,7 @@ pub async fn end_txn(cx: &Context, request: EndTxnRequest, version: i16) -> EndT
             ..EndTxnResponse::default()
         },
         Err(error) => EndTxnResponse {
-            error_code: in_words_of(version >= KNOWS_FENCED, error).code(),
+            error_code: error_for_version(version >= PRODUCER_FENCED_SINCE, error).code(),
             ..EndTxnResponse::default()
         },
     }
@@ -40,7 +40,7 @@ async fn end(cx: &Context, request: &EndTxnRequest, version: i16) -> Result<Prod
             epoch: ProducerEpoch(request.producer_epoch),
         },
         is_commit: request.committed,
-        version: match version >= WITH_EPOCH {
+        version: match version >= EPOCH_BUMP_SINCE {
             true => RAISES_EPOCHS,
             false => 0,
         },

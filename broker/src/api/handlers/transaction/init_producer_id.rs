@@ -7,13 +7,13 @@ use kuorum_protocol::messages::init_producer_id::{InitProducerIdRequest, InitPro
 use kuorum_protocol::{ProducerEpoch, ProducerId};
 use tracing::warn;
 
-use super::{allowed, in_words_of};
+use super::{allowed, error_for_version};
 use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 use crate::coordinators::transactions::producer_of;
 
 /// From this version on clients know PRODUCER_FENCED.
-const KNOWS_FENCED: i16 = 4;
+const PRODUCER_FENCED_SINCE: i16 = 4;
 
 /// Hands out an id, or the next epoch.
 pub async fn init_producer_id(
@@ -32,7 +32,7 @@ pub async fn init_producer_id(
             ..InitProducerIdResponse::default()
         },
         Err(error) => InitProducerIdResponse {
-            error_code: in_words_of(version >= KNOWS_FENCED, error).code(),
+            error_code: error_for_version(version >= PRODUCER_FENCED_SINCE, error).code(),
             producer_id: ProducerId::NONE.0,
             producer_epoch: -1,
             ..InitProducerIdResponse::default()
@@ -42,7 +42,7 @@ pub async fn init_producer_id(
 
 async fn new(cx: &Context) -> Result<Producer, ErrorCode> {
     let id = cx.producer_ids.next().await.map_err(|error| {
-        warn!(cause = %error, "no producer id could be had");
+        warn!(cause = %error, "a producer id could not be allocated");
         // Clients ask again; they would give up on most other codes.
         ErrorCode::CoordinatorLoadInProgress
     })?;

@@ -14,7 +14,7 @@ use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 
 /// States that Kafka's coordinators have for a moment, and these never.
-const NEVER_SEEN: [&str; 2] = ["Dead", "PrepareEpochFence"];
+const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// Lists ids, only some if asked.
 pub async fn list_transactions(
@@ -27,7 +27,7 @@ pub async fn list_transactions(
     for name in request.state_filters {
         match State::ALL.into_iter().find(|state| state.name() == name) {
             Some(state) => states.push(state),
-            None if NEVER_SEEN.contains(&&*name) => {}
+            None if UNUSED_STATES.contains(&&*name) => {}
             None => unknown.push(name),
         }
     }

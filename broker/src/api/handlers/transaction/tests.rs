@@ -31,7 +31,7 @@ use crate::testing::{TestBroker, Topic};
 const ID: &str = "shop";
 
 /// A broker that coordinates transactions until it is dropped, and a client of it.
-struct Office {
+struct Fixture {
     broker: TestBroker,
     client: Connection,
     _stop: DropGuard,
@@ -49,7 +49,7 @@ fn topic(name: &str) -> Topic<'_> {
     }
 }
 
-impl Office {
+impl Fixture {
     async fn open() -> Self {
         Self::with(vec![Topic::default(), topic("__transaction_state")]).await
     }
@@ -181,29 +181,29 @@ fn orders(partitions: &[i32]) -> Vec<AddPartitionsToTxnTopic> {
 
 #[tokio::test]
 async fn a_producer_gets_an_id_and_its_successor_the_next_epoch() {
-    let office = Office::open().await;
-    let first = office.producer().await;
+    let fixture = Fixture::open().await;
+    let first = fixture.producer().await;
     assert_eq!((first.id.0, first.epoch.0), (1000, 0));
-    let second = office.producer().await;
+    let second = fixture.producer().await;
     assert_eq!((second.id, second.epoch.0), (first.id, 1));
-    let other = office.init(asks(None, 0), 4).await;
+    let other = fixture.init(asks(None, 0), 4).await;
     assert_eq!((other.producer_id, other.producer_epoch), (1001, 0));
 }
 
 #[tokio::test]
 async fn if_one_partition_does_not_exist_none_is_added() {
-    let office = Office::open().await;
-    let me = office.producer().await;
+    let fixture = Fixture::open().await;
+    let me = fixture.producer().await;
     let unknown = ErrorCode::UnknownTopicOrPartition.code();
     let left = ErrorCode::OperationNotAttempted.code();
-    assert_eq!(office.add(me, &[0, 9], 3).await, [left, unknown]);
-    assert_eq!(office.state().await, "Empty");
+    assert_eq!(fixture.add(me, &[0, 9], 3).await, [left, unknown]);
+    assert_eq!(fixture.state().await, "Empty");
 }
 
 #[tokio::test]
 async fn leaders_add_partitions_and_ask_for_them_and_clients_may_not() {
-    let office = Office::open().await;
-    let me = office.producer().await;
+    let fixture = Fixture::open().await;
+    let me = fixture.producer().await;
     let partitions = || [("orders".to_owned(), [0].into())].into();
     let place = ("orders".to_owned(), 0);
     for (wish, verdict) in [
@@ -211,7 +211,7 @@ async fn leaders_add_partitions_and_ask_for_them_and_clients_may_not() {
         (Wish::Add, Ok(())),
         (Wish::Verify, Ok(())),
     ] {
-        let verifier = &office.broker.services.verifier;
+        let verifier = &fixture.broker.services.verifier;
         let verdicts = verifier.ask(ID, me, partitions(), wish).await;
         assert_eq!(verdicts, [(place.clone(), verdict)].into(), "{wish:?}");
     }
@@ -225,10 +225,10 @@ async fn leaders_add_partitions_and_ask_for_them_and_clients_may_not() {
         }],
         ..AddPartitionsToTxnRequest::default()
     };
-    let broker = add_partitions_to_txn(&office.broker.internal(), request.clone(), 5).await;
+    let broker = add_partitions_to_txn(&fixture.broker.internal(), request.clone(), 5).await;
     let of_topic = &broker.results_by_transaction[0].topic_results[0];
     assert_eq!(of_topic.results_by_partition[0].partition_error_code, 0);
-    let client = add_partitions_to_txn(&office.broker.client(), request, 5).await;
+    let client = add_partitions_to_txn(&fixture.broker.client(), request, 5).await;
     let refused = ErrorCode::ClusterAuthorizationFailed.code();
     assert_eq!(
         (client.error_code, client.results_by_transaction),
@@ -238,9 +238,9 @@ async fn leaders_add_partitions_and_ask_for_them_and_clients_may_not() {
 
 #[tokio::test]
 async fn transactions_are_listed_by_state_producer_age_and_name() {
-    let office = Office::open().await;
-    let me = office.producer().await;
-    office.add(me, &[0], 3).await;
+    let fixture = Fixture::open().await;
+    let me = fixture.producer().await;
+    fixture.add(me, &[0], 3).await;
     let all = ListTransactionsRequest::default;
     for (request, is_found) in [
         (all(), true),
@@ -287,7 +287,7 @@ async fn transactions_are_listed_by_state_producer_age_and_name() {
             false,
         ),
     ] {
-        let answer = office.ask(&request, 2).await;
+        let answer = fixture.ask(&request, 2).await;
         let found: Vec<_> = answer.transaction_states.iter().collect();
         assert_eq!(answer.error_code, 0);
         assert_eq!(found.len(), usize::from(is_found), "{request:?}");
@@ -296,21 +296,21 @@ async fn transactions_are_listed_by_state_producer_age_and_name() {
         state_filters: vec!["Sleeping".to_owned()],
         ..all()
     };
-    let answer = office.ask(&request, 2).await;
+    let answer = fixture.ask(&request, 2).await;
     assert_eq!(answer.unknown_state_filters, ["Sleeping"]);
     assert_eq!(answer.transaction_states, []);
 }
 
 #[tokio::test]
 async fn an_end_is_answered_before_the_partitions_know_and_the_next_transaction_waits() {
-    let office = Office::open().await;
-    let me = office.producer().await;
-    office.add(me, &[0], 3).await;
-    assert_eq!(office.end(me, true, 5).await, (0, me.epoch.0 + 1));
-    assert_eq!(office.state().await, "PrepareCommit");
+    let fixture = Fixture::open().await;
+    let me = fixture.producer().await;
+    fixture.add(me, &[0], 3).await;
+    assert_eq!(fixture.end(me, true, 5).await, (0, me.epoch.0 + 1));
+    assert_eq!(fixture.state().await, "PrepareCommit");
     let busy = ErrorCode::ConcurrentTransactions.code();
-    assert_eq!(office.add(next(me), &[0], 3).await, [busy]);
-    office.broker.tell_partitions().await;
-    office.until("CompleteCommit").await;
-    assert_eq!(office.add(next(me), &[0], 3).await, [0]);
+    assert_eq!(fixture.add(next(me), &[0], 3).await, [busy]);
+    fixture.broker.start_marker_sender().await;
+    fixture.until("CompleteCommit").await;
+    assert_eq!(fixture.add(next(me), &[0], 3).await, [0]);
 }

@@ -122,7 +122,7 @@ impl Shell for EffectQueue {
         })
     }
 
-    fn take_back(hosted: Hosted) -> Partition<SimDir, Token> {
+    fn into_partition(hosted: Hosted) -> Partition<SimDir, Token> {
         let replica = hosted.replica.into_inner();
         replica.expect("nobody panicked at it").partition
     }

@@ -68,7 +68,7 @@ impl World {
             for aside in left.deleted.iter().filter(|_| removes) {
                 let _ = replicas.log_dirs().finish_deletion(aside);
             }
-            let made = left.made.iter();
+            let made = left.created.iter();
             made.map(|hosted| hosted.number).collect::<Vec<_>>()
         });
         let run = self.nodes[&broker].run;

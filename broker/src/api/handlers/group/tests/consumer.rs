@@ -35,7 +35,7 @@ fn stays(id: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
     }
 }
 
-impl Office {
+impl Fixture {
     /// Is heard of, as soon as the groups are loaded.
     async fn beat(&self, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
         loop {
@@ -71,7 +71,7 @@ impl Office {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_has_its_own_heartbeat_interval_within_the_limits() {
-    let office = Office::open().await;
+    let fixture = Fixture::open().await;
     for (group, value, expected) in [
         ("other", Some("7000"), 5000),
         (GROUP, Some("8000"), 8000),
@@ -83,16 +83,16 @@ async fn a_group_has_its_own_heartbeat_interval_within_the_limits() {
             name: "consumer.heartbeat.interval.ms".to_owned(),
             value: value.map(str::to_owned),
         };
-        office.broker.learn(vec![set]).await;
-        let joined = office.beat(joins("a")).await;
+        fixture.broker.learn(vec![set]).await;
+        let joined = fixture.beat(joins("a")).await;
         assert_eq!(joined.heartbeat_interval_ms, expected, "{group} {value:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_coordinator_assigns_and_everybody_can_see_it() {
-    let office = Office::open().await;
-    let joined = office.beat(joins("a")).await;
+    let fixture = Fixture::open().await;
+    let joined = fixture.beat(joins("a")).await;
     assert_eq!(joined.error_code, 0, "{:?}", joined.error_message);
     assert_eq!(joined.member_id.as_deref(), Some("a"));
     assert_eq!(joined.heartbeat_interval_ms, 5000);
@@ -103,15 +103,15 @@ async fn the_coordinator_assigns_and_everybody_can_see_it() {
     let given = joined.assignment.expect("it joined");
     assert_eq!(given.topic_partitions, all);
     let epoch = joined.member_epoch;
-    assert_eq!(office.beat(stays("a", epoch)).await.assignment, None);
-    assert_eq!(office.commit("a", epoch, "").await, 0);
-    assert_eq!(office.fetch_as("a", epoch).await, (0, Some(42)));
+    assert_eq!(fixture.beat(stays("a", epoch)).await.assignment, None);
+    assert_eq!(fixture.commit("a", epoch, "").await, 0);
+    assert_eq!(fixture.fetch_as("a", epoch).await, (0, Some(42)));
 
     let request = ConsumerGroupDescribeRequest {
         group_ids: vec![GROUP.to_owned(), "nobody's".to_owned()],
         ..ConsumerGroupDescribeRequest::default()
     };
-    let described = consumer_group_describe(&office.client(), request, 1).await;
+    let described = consumer_group_describe(&fixture.client(), request, 1).await;
     let [group, unknown] = &described.groups[..] else {
         panic!("{described:?}");
     };
@@ -131,14 +131,14 @@ async fn the_coordinator_assigns_and_everybody_can_see_it() {
             types_filter: types.iter().map(|name| (*name).to_owned()).collect(),
             ..ListGroupsRequest::default()
         };
-        let answer = list_groups(&office.client(), request, 5).await;
+        let answer = list_groups(&fixture.client(), request, 5).await;
         assert_eq!(answer.groups.len(), listed, "{types:?}");
     }
     let request = DescribeGroupsRequest {
         groups: vec![GROUP.to_owned()],
         ..DescribeGroupsRequest::default()
     };
-    let described = describe_groups(&office.client(), request, 5).await;
+    let described = describe_groups(&fixture.client(), request, 5).await;
     assert_eq!(
         described.groups[0].members.len(),
         1,
@@ -149,16 +149,16 @@ async fn the_coordinator_assigns_and_everybody_can_see_it() {
 /// The fencing table: a group with `a`, and the static member `one` whose id is `s`.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_may_not_speak_is_told_why() {
-    let office = Office::open().await;
+    let fixture = Fixture::open().await;
     let named =
         |request: ConsumerGroupHeartbeatRequest, instance: &str| ConsumerGroupHeartbeatRequest {
             instance_id: Some(instance.to_owned()),
             ..request
         };
-    let a = office.beat(joins("a")).await;
-    let s = office.beat(named(joins("s"), "one")).await;
+    let a = fixture.beat(joins("a")).await;
+    let s = fixture.beat(named(joins("s"), "one")).await;
     assert_eq!((a.error_code, s.error_code), (0, 0));
-    let e = office.beat(stays("a", a.member_epoch)).await.member_epoch;
+    let e = fixture.beat(stays("a", a.member_epoch)).await.member_epoch;
     for (request, expected) in [
         (stays("a", e), ErrorCode::None),
         (stays("nobody", e), ErrorCode::UnknownMemberId),
@@ -199,7 +199,7 @@ async fn who_may_not_speak_is_told_why() {
             ErrorCode::InvalidRequest,
         ),
     ] {
-        let heard = office.beat(request.clone()).await;
+        let heard = fixture.beat(request.clone()).await;
         assert_eq!(ErrorCode::from(heard.error_code), expected, "{request:?}");
         assert_eq!(heard.error_message.is_some(), expected != ErrorCode::None);
     }
@@ -209,10 +209,10 @@ async fn who_may_not_speak_is_told_why() {
         ("nobody", e, ErrorCode::UnknownMemberId),
         ("", -1, ErrorCode::UnknownMemberId),
     ] {
-        let heard = ErrorCode::from(office.commit(id, epoch, "").await);
+        let heard = ErrorCode::from(fixture.commit(id, epoch, "").await);
         assert_eq!(heard, expected, "{id:?} commits in {epoch}");
         if !id.is_empty() {
-            let heard = ErrorCode::from(office.fetch_as(id, epoch).await.0);
+            let heard = ErrorCode::from(fixture.fetch_as(id, epoch).await.0);
             assert_eq!(heard, expected, "{id:?} fetches in {epoch}");
         }
     }
@@ -220,51 +220,51 @@ async fn who_may_not_speak_is_told_why() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn protocols_mix_once_the_feature_level_allows_it() {
-    let office = Office::open().await;
+    let fixture = Fixture::open().await;
     let level = |level| {
         let name = KUORUM_VERSION.to_owned();
         vec![MetadataRecord::FeatureLevel { name, level }]
     };
-    office.broker.learn(level(0)).await;
-    let epoch = office.beat(joins("a")).await.member_epoch;
+    fixture.broker.learn(level(0)).await;
+    let epoch = fixture.beat(joins("a")).await.member_epoch;
     let mut request = joining("");
     request.protocols[0].metadata = subscription::of_topics(["orders".to_owned()].iter()).unwrap();
-    let refused = join_group(&office.client(), request.clone(), 3).await;
+    let refused = join_group(&fixture.client(), request.clone(), 3).await;
     let inconsistent = ErrorCode::InconsistentGroupProtocol;
     assert_eq!(ErrorCode::from(refused.error_code), inconsistent);
-    assert_eq!(office.beat(stays("a", epoch)).await.error_code, 0);
-    assert_eq!(office.beat(stays("a", -1)).await.error_code, 0);
-    let classic = join_group(&office.client(), request, 3).await;
+    assert_eq!(fixture.beat(stays("a", epoch)).await.error_code, 0);
+    assert_eq!(fixture.beat(stays("a", -1)).await.error_code, 0);
+    let classic = join_group(&fixture.client(), request, 3).await;
     assert_eq!(classic.error_code, 0);
-    let refused = office.beat(joins("a")).await;
+    let refused = fixture.beat(joins("a")).await;
     assert_eq!(refused.error_code, ErrorCode::GroupIdNotFound.code());
     let message = refused.error_message.unwrap();
     assert!(message.contains("kuorum features upgrade"), "{message}");
 
-    office.broker.learn(level(1)).await;
-    assert_eq!(office.beat(joins("a")).await.error_code, 0);
+    fixture.broker.learn(level(1)).await;
+    assert_eq!(fixture.beat(joins("a")).await.error_code, 0);
     let request = ConsumerGroupDescribeRequest {
         group_ids: vec![GROUP.to_owned()],
         ..ConsumerGroupDescribeRequest::default()
     };
-    let described = consumer_group_describe(&office.client(), request, 1).await;
+    let described = consumer_group_describe(&fixture.client(), request, 1).await;
     let members = described.groups[0].members.iter();
     let types: BTreeMap<_, _> = members.map(|m| (&*m.member_id, m.member_type)).collect();
     assert_eq!(types, BTreeMap::from([("a", 1), (&*classic.member_id, 0)]));
     let listed = async || {
-        let mut answer = list_groups(&office.client(), ListGroupsRequest::default(), 5).await;
+        let mut answer = list_groups(&fixture.client(), ListGroupsRequest::default(), 5).await;
         answer.groups.remove(0).group_type
     };
     assert_eq!(listed().await, "consumer");
-    assert_eq!(office.beat(stays("a", -1)).await.error_code, 0);
+    assert_eq!(fixture.beat(stays("a", -1)).await.error_code, 0);
     assert_eq!(listed().await, "classic");
 }
 
 /// Since version 10 topics go by their ids.
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_are_committed_and_found_by_topic_id() {
-    let office = Office::open().await;
-    let epoch = office.beat(joins("a")).await.member_epoch;
+    let fixture = Fixture::open().await;
+    let epoch = fixture.beat(joins("a")).await.member_epoch;
     let known = topic_id("orders").0;
     let unknown = topic_id("nobody's").0;
     let topic = |topic_id| OffsetCommitRequestTopic {
@@ -282,7 +282,7 @@ async fn offsets_are_committed_and_found_by_topic_id() {
         topics: vec![topic(known), topic(unknown)],
         ..OffsetCommitRequest::default()
     };
-    let answer = offset_commit(&office.client(), request, 10).await;
+    let answer = offset_commit(&fixture.client(), request, 10).await;
     let heard = answer.topics.iter();
     let heard: Vec<_> = heard
         .map(|topic| (topic.topic_id, topic.partitions[0].error_code))
@@ -310,7 +310,7 @@ async fn offsets_are_committed_and_found_by_topic_id() {
             }],
             ..OffsetFetchRequest::default()
         };
-        let answer = offset_fetch(&office.client(), request, 10).await;
+        let answer = offset_fetch(&fixture.client(), request, 10).await;
         let found = answer.groups[0].topics.iter().map(|topic| {
             let only = &topic.partitions[0];
             (topic.topic_id, only.committed_offset, only.error_code)

@@ -27,7 +27,7 @@ fn commit(offset: i64) -> Commit {
     }
 }
 
-impl Office {
+impl Fixture {
     /// Commits in the transaction of this epoch, as soon as the groups are loaded.
     async fn stage(&self, epoch: i16, offset: i64) -> Result<(), ErrorCode> {
         let producer = Producer {
@@ -102,39 +102,39 @@ impl Office {
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_of_a_transaction_count_when_its_marker_is_committed() {
     const UNSTABLE: Result<i64, ErrorCode> = Err(ErrorCode::UnstableOffsetCommit);
-    let mut office = Office::open().await;
-    assert_eq!(office.stage(0, 5).await, Ok(()));
-    assert_eq!(office.seen().await, (-1, UNSTABLE));
-    office.miss(Vec::new()).await;
-    assert_eq!(office.seen().await, (-1, UNSTABLE), "loaded again");
-    assert_eq!(office.end(1, true, 3).await, Ok(()));
-    assert_eq!(office.seen().await, (5, Ok(5)));
+    let mut fixture = Fixture::open().await;
+    assert_eq!(fixture.stage(0, 5).await, Ok(()));
+    assert_eq!(fixture.seen().await, (-1, UNSTABLE));
+    fixture.miss(Vec::new()).await;
+    assert_eq!(fixture.seen().await, (-1, UNSTABLE), "loaded again");
+    assert_eq!(fixture.end(1, true, 3).await, Ok(()));
+    assert_eq!(fixture.seen().await, (5, Ok(5)));
 
-    assert_eq!(office.stage(1, 9).await, Ok(()));
-    assert_eq!(office.end(1, true, 3).await, Ok(()), "it came before");
-    assert_eq!(office.seen().await, (5, UNSTABLE));
+    assert_eq!(fixture.stage(1, 9).await, Ok(()));
+    assert_eq!(fixture.end(1, true, 3).await, Ok(()), "it came before");
+    assert_eq!(fixture.seen().await, (5, UNSTABLE));
     let fenced = Err(ErrorCode::TransactionCoordinatorFenced);
-    assert_eq!(office.end(2, true, 2).await, fenced);
-    assert_eq!(office.end(2, false, 3).await, Ok(()));
-    assert_eq!(office.seen().await, (5, Ok(5)));
-    let late = office.stage(1, 9).await;
+    assert_eq!(fixture.end(2, true, 2).await, fenced);
+    assert_eq!(fixture.end(2, false, 3).await, Ok(()));
+    assert_eq!(fixture.seen().await, (5, Ok(5)));
+    let late = fixture.stage(1, 9).await;
     assert_eq!(late, Err(ErrorCode::InvalidProducerEpoch));
-    office.miss(Vec::new()).await;
-    assert_eq!(office.seen().await, (5, Ok(5)), "loaded again");
+    fixture.miss(Vec::new()).await;
+    assert_eq!(fixture.seen().await, (5, Ok(5)), "loaded again");
 }
 
 /// Begins with a producer that its coordinator knows.
-async fn producer(office: &Office) -> InitProducerIdResponse {
-    let transactions = Arc::clone(&office.broker.services.transactions);
-    tokio::spawn(transactions.run(office.stop.clone()));
-    office.broker.services.producer_ids.stock(1000..2000).await;
+async fn producer(fixture: &Fixture) -> InitProducerIdResponse {
+    let transactions = Arc::clone(&fixture.broker.services.transactions);
+    tokio::spawn(transactions.run(fixture.stop.clone()));
+    fixture.broker.services.producer_ids.stock(1000..2000).await;
     let request = InitProducerIdRequest {
         transactional_id: Some(ID.to_owned()),
         transaction_timeout_ms: 60_000,
         ..InitProducerIdRequest::default()
     };
     loop {
-        let answer = init_producer_id(&office.client(), request.clone(), 4).await;
+        let answer = init_producer_id(&fixture.client(), request.clone(), 4).await;
         if answer.error_code != ErrorCode::CoordinatorLoadInProgress.code() {
             assert_eq!(answer.error_code, 0);
             return answer;
@@ -146,9 +146,9 @@ async fn producer(office: &Office) -> InitProducerIdResponse {
 /// What a client of each version hears whose transaction has the offsets, or has not.
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_are_committed_in_a_transaction_that_its_coordinator_knows_of() {
-    let office = Office::open().await;
-    let member = office.member().await;
-    let producer = producer(&office).await;
+    let fixture = Fixture::open().await;
+    let member = fixture.member().await;
+    let producer = producer(&fixture).await;
     let generation = member.generation_id;
     // The version, epoch and generation; and what is heard.
     for (version, epoch, generation, expected) in [
@@ -176,18 +176,18 @@ async fn offsets_are_committed_in_a_transaction_that_its_coordinator_knows_of() 
             }],
             ..TxnOffsetCommitRequest::default()
         };
-        let answer = txn_offset_commit(&office.client(), request, version).await;
+        let answer = txn_offset_commit(&fixture.client(), request, version).await;
         let heard = ErrorCode::from(answer.topics[0].partitions[0].error_code);
         assert_eq!(heard, expected, "{version} {epoch} {generation}");
     }
     let unstable = Err(ErrorCode::UnstableOffsetCommit);
-    assert_eq!(office.seen().await, (-1, unstable));
+    assert_eq!(fixture.seen().await, (-1, unstable));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_that_ends_while_it_is_asked_about_takes_no_offsets() {
-    let office = Office::open().await;
-    assert_eq!(office.stage(0, 5).await, Ok(()));
+    let fixture = Fixture::open().await;
+    assert_eq!(fixture.stage(0, 5).await, Ok(()));
     let in_epoch = |epoch| Producer {
         id: PRODUCER,
         epoch: ProducerEpoch(epoch),
@@ -195,20 +195,20 @@ async fn a_transaction_that_ends_while_it_is_asked_about_takes_no_offsets() {
     for (committed, epoch) in [(true, 1), (false, 2)] {
         // Its marker has the epoch that the next transaction begins with.
         let producer = in_epoch(epoch - 1);
-        let ends = async { office.end(epoch, committed, 0).await };
-        let late = office.stage_as(producer, &[commit(9)], ends).await;
+        let ends = async { fixture.end(epoch, committed, 0).await };
+        let late = fixture.stage_as(producer, &[commit(9)], ends).await;
         assert_eq!(late, Err(ErrorCode::TransactionAbortable));
-        assert_eq!(office.seen().await, (5, Ok(5)));
+        assert_eq!(fixture.seen().await, (5, Ok(5)));
     }
-    let ends = async { office.end(3, true, 0).await };
-    let next = office.stage_as(in_epoch(3), &[commit(9)], ends).await;
+    let ends = async { fixture.end(3, true, 0).await };
+    let next = fixture.stage_as(in_epoch(3), &[commit(9)], ends).await;
     assert_eq!(next, Ok(()), "the next one has only just begun");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_marker_for_a_partition_that_is_not_led_here_is_sent_elsewhere() {
-    let office = Office::open().await;
-    assert_eq!(office.stage(0, 5).await, Ok(()));
+    let fixture = Fixture::open().await;
+    assert_eq!(fixture.stage(0, 5).await, Ok(()));
     let end = TransactionEnd {
         producer_id: PRODUCER,
         producer_epoch: ProducerEpoch(1),
@@ -216,6 +216,6 @@ async fn a_marker_for_a_partition_that_is_not_led_here_is_sent_elsewhere() {
         coordinator_epoch: 0,
         transaction_version: 2,
     };
-    let asked = office.client().coordinators.end_transaction(1, &end).await;
+    let asked = fixture.client().coordinators.end_transaction(1, &end).await;
     assert_eq!(asked, Err(ErrorCode::NotLeaderOrFollower));
 }

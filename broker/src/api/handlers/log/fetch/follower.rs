@@ -4,7 +4,7 @@
 
 use super::turn::{Read, Reading};
 use crate::api::fetch_session::Wanted;
-use crate::api::follower_session::{FollowerSession, Question};
+use crate::api::follower_session::{FollowerSession, PendingFetch};
 
 /// Reads the changed partitions until there is enough data, a result is urgent, or the wait
 /// expires. Returns nothing if a newer fetch superseded this one.
@@ -12,9 +12,9 @@ pub(super) async fn read_until(
     reading: &Reading<'_>,
     session: &FollowerSession,
 ) -> Vec<(Wanted, Read)> {
-    let read_again = |questions: &[Question]| {
-        for question in questions {
-            session.parked.wake(question.place);
+    let read_again = |questions: &[PendingFetch]| {
+        for pending in questions {
+            session.parked.wake(pending.place);
         }
     };
     loop {
@@ -25,25 +25,25 @@ pub(super) async fn read_until(
             return Vec::new();
         };
         let mut answers = Vec::new();
-        for (question, read) in questions.into_iter().zip(turn.reads) {
-            let wanted = &question.wanted;
+        for (pending, read) in questions.into_iter().zip(turn.reads) {
+            let wanted = &pending.wanted;
             let is_idle = read.is_nothing(wanted) && !reading.is_urgent(&read, wanted);
             match read {
                 Read::Found(outcome) if is_idle => {
                     // A replica outside the ISR must be read again, since only a fetch lets it
                     // rejoin.
                     if !outcome.is_in_sync || outcome.high_watermark.0 > wanted.high_watermark {
-                        session.note(question, outcome);
+                        session.note(pending, outcome);
                     }
                 }
-                read => answers.push((question, read)),
+                read => answers.push((pending, read)),
             }
         }
         let Some(until) = turn.wait_until else {
             return session.close(answers);
         };
         // A parked fetch holds no records.
-        let unsettled: Vec<_> = answers.into_iter().map(|(question, _)| question).collect();
+        let unsettled: Vec<_> = answers.into_iter().map(|(pending, _)| pending).collect();
         let goes_on = reading.wait(until).await;
         read_again(&unsettled);
         if goes_on.is_none() {

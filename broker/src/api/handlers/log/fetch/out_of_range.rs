@@ -8,20 +8,21 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
-use super::turn::{Read, Trouble, find};
+use super::turn::{FetchError, Read, find};
 use crate::api::context::Context;
 use crate::api::fetch_session::Wanted;
 use kuorum_partition::{LeaderHint, ReadError};
 
 /// Timeout of the confirmation. It is short because the fetch's other partitions wait too.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Confirms leadership with the controllers for out-of-range reads. Unconfirmed ones become
 /// NOT_LEADER_OR_FOLLOWER.
 pub(super) async fn confirm(cx: &Context, wanted: &[Wanted], reads: &mut [Read]) {
     let mut doubted = Vec::new();
     for (wanted, read) in wanted.iter().zip(reads) {
-        let Read::Failed(Trouble::Partition(ReadError::OffsetOutOfRange { log_start, .. })) = read
+        let Read::Failed(FetchError::Partition(ReadError::OffsetOutOfRange { log_start, .. })) =
+            read
         else {
             continue;
         };
@@ -29,7 +30,7 @@ pub(super) async fn confirm(cx: &Context, wanted: &[Wanted], reads: &mut [Read])
             continue;
         }
         let (now, (token, answer)) = (cx.clock.now(), oneshot::channel());
-        let deadline = now.monotonic + PATIENCE;
+        let deadline = now.monotonic + CONFIRM_TIMEOUT;
         match find(cx, &cx.metadata.image(), wanted) {
             Ok(hosted) => {
                 let hint = hosted.with(|partition, fx| {
@@ -38,7 +39,7 @@ pub(super) async fn confirm(cx: &Context, wanted: &[Wanted], reads: &mut [Read])
                 });
                 doubted.push((read, hint, timeout_at(cx.clock.instant(deadline), answer)));
             }
-            Err(trouble) => *read = Read::Failed(trouble),
+            Err(failure) => *read = Read::Failed(failure),
         }
     }
     for (read, hint, answer) in doubted {
@@ -47,7 +48,7 @@ pub(super) async fn confirm(cx: &Context, wanted: &[Wanted], reads: &mut [Read])
                 leader: None,
                 ..hint
             };
-            *read = Read::Failed(Trouble::Partition(ReadError::NotLeader(nobody)));
+            *read = Read::Failed(FetchError::Partition(ReadError::NotLeader(nobody)));
         }
     }
 }

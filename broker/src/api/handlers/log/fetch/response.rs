@@ -12,21 +12,21 @@ use kuorum_protocol::messages::fetch::{
 };
 use kuorum_storage::EndedTransaction;
 
-use super::Asker;
-use super::turn::{Read, Trouble};
+use super::Requester;
+use super::turn::{FetchError, Read};
 use crate::api::context::Context;
-use crate::api::fetch_memory::Share;
+use crate::api::fetch_memory::Reservation;
 use crate::api::fetch_session::{TopicKey, Wanted};
-use crate::api::handlers::log::leaders::{Elsewhere, Endpoints};
+use crate::api::handlers::log::leaders::{Endpoints, NotServed};
 use crate::api::reply::Reply;
 use kuorum_partition::{LeaderHint, ReadError, ReadOutcome, Reader};
 
-pub(super) fn answer(
+pub(super) fn build_response(
     cx: &Context,
     session_id: i32,
-    told: impl IntoIterator<Item = (Wanted, Read)>,
-    share: Option<Share>,
-    asker: &Asker,
+    sent: impl IntoIterator<Item = (Wanted, Read)>,
+    share: Option<Reservation>,
+    requester: &Requester,
 ) -> Reply<FetchResponse> {
     let mut ranges = Vec::new();
     let share = share.map(Arc::new);
@@ -34,24 +34,24 @@ pub(super) fn answer(
     let mut endpoints = Endpoints::default();
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
     let (mut bytes, mut failed) = (0, 0);
-    for (wanted, read) in told {
+    for (wanted, read) in sent {
         let (topic, index) = &wanted.key;
         let partition = match read {
             Read::Found(mut outcome) => {
                 bytes += outcome.size();
-                if !asker.is_replica() && outcome.size() > 0 {
+                if !requester.is_replica() && outcome.size() > 0 {
                     count_consumed(cx, &image, &wanted, &outcome);
                 }
                 if let Some(share) = &share {
                     outcome.records = share.hold(outcome.records);
                 }
                 ranges.push(outcome.range.take());
-                found(*index, outcome, asker)
+                found(*index, outcome, requester)
             }
-            Read::Failed(trouble) => {
+            Read::Failed(failure) => {
                 failed += 1;
                 ranges.push(None);
-                trouble.on_the_wire(*index, asker, &image, &cx.listener, &mut endpoints)
+                failure.to_response(*index, requester, &image, &cx.listener, &mut endpoints)
             }
         };
         match responses.last_mut() {
@@ -60,7 +60,7 @@ pub(super) fn answer(
             _ => responses.push(topic_response(topic, partition)),
         }
     }
-    let counter = match asker.reader {
+    let counter = match requester.reader {
         Reader::Replica { .. } => &cx.metrics.replication_bytes_out,
         Reader::Consumer { .. } => &cx.metrics.bytes_out,
     };
@@ -123,7 +123,7 @@ fn topic_response(topic: &TopicKey, partition: PartitionData) -> FetchableTopicR
     }
 }
 
-fn found(index: i32, outcome: ReadOutcome, asker: &Asker) -> PartitionData {
+fn found(index: i32, outcome: ReadOutcome, requester: &Requester) -> PartitionData {
     PartitionData {
         partition_index: index,
         error_code: ErrorCode::None.code(),
@@ -136,12 +136,12 @@ fn found(index: i32, outcome: ReadOutcome, asker: &Asker) -> PartitionData {
                 epoch: epoch.0,
                 end_offset: end.0,
             }),
-        aborted_transactions: asker.wants_aborted().then(|| {
-            let told = |aborted: &EndedTransaction| AbortedTransaction {
+        aborted_transactions: requester.wants_aborted().then(|| {
+            let sent = |aborted: &EndedTransaction| AbortedTransaction {
                 producer_id: aborted.producer_id.0,
                 first_offset: aborted.first.0,
             };
-            outcome.aborted.iter().map(told).collect()
+            outcome.aborted.iter().map(sent).collect()
         }),
         preferred_read_replica: outcome.read_replica.unwrap_or(BrokerId::NONE).0,
         records: Some(outcome.records),
@@ -149,11 +149,11 @@ fn found(index: i32, outcome: ReadOutcome, asker: &Asker) -> PartitionData {
     }
 }
 
-impl Trouble {
+impl FetchError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::Denied => ErrorCode::TopicAuthorizationFailed,
-            Self::Elsewhere(elsewhere) => (*elsewhere).into(),
+            Self::NotServed(elsewhere) => (*elsewhere).into(),
             Self::Partition(error) => error.into(),
         }
     }
@@ -161,7 +161,7 @@ impl Trouble {
     /// Returns the current leader for errors that redirect the client (KIP-951).
     fn hint(&self) -> Option<LeaderHint> {
         match self {
-            Self::Elsewhere(Elsewhere::NotHere(hint))
+            Self::NotServed(NotServed::NotHere(hint))
             | Self::Partition(ReadError::NotLeader(hint) | ReadError::FencedLeaderEpoch(hint)) => {
                 Some(*hint)
             }
@@ -169,10 +169,10 @@ impl Trouble {
         }
     }
 
-    fn on_the_wire(
+    fn to_response(
         &self,
         index: i32,
-        asker: &Asker,
+        requester: &Requester,
         image: &MetadataImage,
         listener: &str,
         endpoints: &mut Endpoints,
@@ -186,7 +186,7 @@ impl Trouble {
         // A follower that is behind the log start offset needs it to restart its log.
         let log_start_offset = match self {
             Self::Partition(ReadError::OffsetOutOfRange { log_start, .. })
-                if asker.is_replica() =>
+                if requester.is_replica() =>
             {
                 log_start.0
             }
@@ -195,7 +195,7 @@ impl Trouble {
         // Kafka sends an empty list, not null, where it has not looked for the replica.
         let is_unknown = matches!(
             self,
-            Self::Denied | Self::Elsewhere(Elsewhere::UnknownPartition | Elsewhere::UnknownTopicId)
+            Self::Denied | Self::NotServed(NotServed::UnknownPartition | NotServed::UnknownTopicId)
         );
         PartitionData {
             partition_index: index,

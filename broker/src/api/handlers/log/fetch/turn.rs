@@ -14,28 +14,28 @@ use kuorum_storage::{AnyDir, ReadPlan};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Asker, Limits};
+use super::{Limits, Requester};
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
-use crate::api::fetch_session::{Finding, Told, TopicKey, Wanted};
-use crate::api::handlers::log::leaders::{self, Elsewhere};
+use crate::api::fetch_session::{FetchSummary, SentOffsets, TopicKey, Wanted};
+use crate::api::handlers::log::leaders::{self, NotServed};
 use crate::replicas::hosted::Hosted;
 use crate::replicas::parked_fetch::ParkedFetch;
 use kuorum_partition::{Partition, PlannedRead, ReadError, ReadOutcome, ReadSpec, Reader};
 
 /// How long to retry before rejecting a follower that may have learned of a new partition or leader
 /// epoch before this broker.
-const HEARSAY: Duration = Duration::from_millis(100);
-const SECOND_LOOK: Duration = Duration::from_millis(10);
+const METADATA_LAG_WAIT: Duration = Duration::from_millis(100);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A generous bound on the time from a broker's session expiry until new leaders are known.
-const ELECTION: Duration = Duration::from_secs(2);
+const ELECTION_TIME: Duration = Duration::from_secs(2);
 
 /// Maximum read attempts per pass for a log that is being truncated concurrently.
-const PLANS_MOST: usize = 3;
+const MAX_READ_ATTEMPTS: usize = 3;
 
 /// How long results from memory wait for pending disk reads.
-const HOLD: Duration = Duration::from_millis(5);
+const DISK_READ_LINGER: Duration = Duration::from_millis(5);
 
 /// kafka-go rewinds to offset 1 if a response holds only an empty batch, unless it arrives after the
 /// client's own deadline. That is `max_wait_ms` before it was rounded down to milliseconds.
@@ -45,7 +45,7 @@ const EMPTY_BATCH_DELAY: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub(super) enum Read {
     Found(ReadOutcome),
-    Failed(Trouble),
+    Failed(FetchError),
 }
 
 /// Records that have to be read from a disk.
@@ -56,7 +56,7 @@ struct OnDisk {
 }
 
 /// The first attempt to read a partition in a pass.
-enum Looked {
+enum FirstRead {
     /// The outcome, and how long a throttled follower must wait for more.
     Now(ReadOutcome, Option<Duration>),
     /// The records must still be read from disk.
@@ -64,15 +64,15 @@ enum Looked {
 }
 
 #[derive(Debug)]
-pub(super) enum Trouble {
+pub(super) enum FetchError {
     Denied,
-    Elsewhere(Elsewhere),
+    NotServed(NotServed),
     Partition(ReadError),
 }
 
 /// The result of one pass.
 #[derive(Debug)]
-pub(super) struct Turn {
+pub(super) struct Pass {
     /// In the order in which they were due.
     pub(super) reads: Vec<Read>,
     pub(super) bytes: usize,
@@ -83,7 +83,7 @@ pub(super) struct Turn {
 /// The state of a fetch across its passes.
 pub(super) struct Reading<'a> {
     pub(super) cx: &'a Context,
-    pub(super) asker: &'a Asker,
+    pub(super) requester: &'a Requester,
     pub(super) limits: Limits,
     pub(super) parked: Arc<ParkedFetch>,
     began: Instant,
@@ -94,17 +94,17 @@ pub(super) struct Reading<'a> {
 impl<'a> Reading<'a> {
     pub(super) fn begin(
         cx: &'a Context,
-        asker: &'a Asker,
+        requester: &'a Requester,
         limits: Limits,
         parked: Arc<ParkedFetch>,
     ) -> Self {
-        let newer_fetch = match asker.reader {
+        let newer_fetch = match requester.reader {
             Reader::Replica { broker, .. } => Some(cx.replicas.fetch_begins(broker)),
             Reader::Consumer { .. } => None,
         };
         Self {
             cx,
-            asker,
+            requester,
             limits,
             parked,
             began: Instant::now(),
@@ -114,8 +114,8 @@ impl<'a> Reading<'a> {
 
     /// Reads up to `room` bytes from these partitions in order, registering a wake-up for each.
     /// Returns `None` if a newer fetch has superseded this one.
-    pub(super) async fn turn(&self, due: &[(usize, &Wanted)], room: usize) -> Option<Turn> {
-        let Self { cx, asker, .. } = self;
+    pub(super) async fn turn(&self, due: &[(usize, &Wanted)], room: usize) -> Option<Pass> {
+        let Self { cx, requester, .. } = self;
         let now = Instant::now();
         let image = cx.metadata.image();
         let (mut bytes, mut expected) = (0, 0);
@@ -126,48 +126,49 @@ impl<'a> Reading<'a> {
             let room = room.saturating_sub(bytes + expected);
             let is_first = bytes + expected == 0;
             let interest = (&self.parked, *place);
-            let read = match read_one(cx, &image, wanted, asker, room, is_first, interest) {
-                Ok(Looked::Now(outcome, wait)) => {
-                    bytes += asker.counted_bytes(&outcome);
+            let read = match read_one(cx, &image, wanted, requester, room, is_first, interest) {
+                Ok(FirstRead::Now(outcome, wait)) => {
+                    bytes += requester.counted_bytes(&outcome);
                     withheld = withheld.max(wait);
                     Read::Found(outcome)
                 }
-                Ok(Looked::Later(later)) => {
+                Ok(FirstRead::Later(later)) => {
                     let outcome = later.planned.outcome.clone();
                     expected += later.planned.plan.as_ref().map_or(0, ReadPlan::size_bound);
                     on_disk.push((at, later));
                     Read::Found(outcome)
                 }
-                Err(trouble) => Read::Failed(trouble),
+                Err(failure) => Read::Failed(failure),
             };
             reads.push(read);
         }
         if !on_disk.is_empty() {
             let says_something = bytes > 0 || reads.iter().any(Read::is_urgent);
             tokio::select! {
-                came = read_from_disk(cx, on_disk, &mut reads, asker, says_something) => bytes += came,
+                came = read_from_disk(cx, on_disk, &mut reads, requester, says_something) => bytes += came,
                 () = self.parked.woken(), if !says_something => {}
                 () = self.superseded() => return None,
             }
         }
         let all = || reads.iter().zip(due.iter().map(|(_, wanted)| *wanted));
-        let is_early =
-            |read: &Read| asker.is_replica() && now < self.began + HEARSAY && read.is_early();
+        let is_early = |read: &Read| {
+            requester.is_replica() && now < self.began + METADATA_LAG_WAIT && read.is_early()
+        };
         let is_urgent = all().any(|(read, wanted)| self.is_urgent(read, wanted) && !is_early(read));
         // Waiting would not add to a read that was cut short.
         let is_cut_short = || all().any(|(read, wanted)| read.is_cut_short(wanted));
         let is_enough =
             bytes >= self.limits.min_bytes || (bytes > 0 && withheld.is_none() && is_cut_short());
         let mut deadline = self.began + self.limits.max_wait;
-        if (reads.iter()).any(|read| matches!(read, Read::Found(it) if asker.stalls_on(it))) {
+        if (reads.iter()).any(|read| matches!(read, Read::Found(it) if requester.stalls_on(it))) {
             deadline += EMPTY_BATCH_DELAY;
         }
         let wait_until = (now < deadline && !is_enough && !is_urgent).then(|| {
-            let second_look = reads.iter().any(is_early).then_some(SECOND_LOOK);
+            let second_look = reads.iter().any(is_early).then_some(RECHECK_INTERVAL);
             let soonest = withheld.into_iter().chain(second_look).min();
             soonest.map_or(deadline, |wait| deadline.min(now + wait))
         });
-        Some(Turn {
+        Some(Pass {
             reads,
             bytes,
             wait_until,
@@ -180,7 +181,7 @@ impl<'a> Reading<'a> {
         let is_awaited = self.cx.config.follower_reads
             && matches!(read, Read::Found(it) if it.high_watermark.0 > wanted.high_watermark);
         read.is_urgent()
-            || (self.asker.is_replica() && (is_awaited || read.has_deleted_more(wanted)))
+            || (self.requester.is_replica() && (is_awaited || read.has_deleted_more(wanted)))
     }
 
     /// Waits for a change, or until that time. `None` if a newer fetch has superseded this one.
@@ -207,7 +208,7 @@ async fn read_from_disk(
     cx: &Context,
     on_disk: Vec<(usize, OnDisk)>,
     found: &mut [Read],
-    asker: &Asker,
+    requester: &Requester,
     mut says_something: bool,
 ) -> usize {
     let began = Instant::now();
@@ -226,7 +227,7 @@ async fn read_from_disk(
     let mut bytes = 0;
     loop {
         let next = match says_something {
-            true => timeout_at(began + HOLD, reads.next()).await,
+            true => timeout_at(began + DISK_READ_LINGER, reads.next()).await,
             false => Ok(reads.next().await),
         };
         let Ok(Some((at, hosted, planned, read))) = next else {
@@ -239,14 +240,14 @@ async fn read_from_disk(
             |partition: &mut Partition<_>, fx: &mut _| partition.finish_read(&planned, read, fx);
         match cx.replicas.with(&hosted, finish) {
             Ok(Some(outcome)) => {
-                bytes += asker.counted_bytes(&outcome);
-                charge(cx, &hosted, asker, &outcome);
+                bytes += requester.counted_bytes(&outcome);
+                charge(cx, &hosted, requester, &outcome);
                 found[at] = Read::Found(outcome);
             }
             // The log was truncated meanwhile. The offsets still hold, and the partition is read
             // again.
             Ok(None) => {}
-            Err(error) => found[at] = Read::Failed(Trouble::Partition(error)),
+            Err(error) => found[at] = Read::Failed(FetchError::Partition(error)),
         }
         says_something |= bytes > 0;
     }
@@ -258,28 +259,28 @@ fn read_one(
     cx: &Context,
     image: &MetadataImage,
     wanted: &Wanted,
-    asker: &Asker,
+    requester: &Requester,
     room: usize,
     is_first: bool,
     (fetch, place): (&Arc<ParkedFetch>, usize),
-) -> Result<Looked, Trouble> {
+) -> Result<FirstRead, FetchError> {
     let hosted = find(cx, image, wanted)?;
     hosted.wake_on_change(fetch, place);
     let now = cx.clock.now();
-    let limit = match asker.reader {
+    let limit = match requester.reader {
         Reader::Replica { broker, .. } => hosted.serving_limit(broker),
         Reader::Consumer { .. } => None,
     };
     let wait = limit.and_then(|limit| limit.admit(now.monotonic).err());
     let room = if wait.is_some() { 0 } else { room };
-    let is_near = asker.nearby.contains(&cx.membership.id);
+    let is_near = requester.nearby.contains(&cx.membership.id);
     // A follower without contact to its leader would stall its consumers forever. But if the leader
     // is frozen, they are better off here until it is replaced.
-    let patience = cx.config.session_timeout + cx.config.replica_fetch_wait_max + ELECTION;
+    let timeout = cx.config.session_timeout + cx.config.replica_fetch_wait_max + ELECTION_TIME;
     let hears_leader = || {
         let partition = image.partition(hosted.topic_id, hosted.index);
         let leader = partition.and_then(|partition| partition.leader);
-        leader.is_some_and(|leader| cx.replicas.hears_from(leader, patience))
+        leader.is_some_and(|leader| cx.replicas.responded_within(leader, timeout))
     };
     let spec = ReadSpec {
         from_follower: is_near && hears_leader(),
@@ -289,7 +290,7 @@ fn read_one(
         current_leader_epoch: known_epoch(wanted.current_leader_epoch),
         last_fetched_epoch: known_epoch(wanted.last_fetched_epoch),
         log_start: (wanted.log_start_offset >= 0).then_some(Offset(wanted.log_start_offset)),
-        reader: asker.reader,
+        reader: requester.reader,
     };
     let mut tries = 0;
     loop {
@@ -299,40 +300,40 @@ fn read_one(
                 && !is_near
                 && planned.outcome.diverging.is_none()
                 && let Some(leader) = partition.leader()
-                && let Some(nearer) = leader.read_replica(&asker.nearby, spec.from)
+                && let Some(nearer) = leader.read_replica(&requester.nearby, spec.from)
             {
                 planned.outcome.read_replica = Some(nearer);
                 planned.plan = None;
             }
             Ok(planned)
         });
-        let planned = planned.map_err(Trouble::Partition)?;
+        let planned = planned.map_err(FetchError::Partition)?;
         let Some(plan) = &planned.plan else {
-            return Ok(Looked::Now(planned.outcome, wait));
+            return Ok(FirstRead::Now(planned.outcome, wait));
         };
         let Some(read) = plan.read_at_once() else {
-            return Ok(Looked::Later(OnDisk { hosted, planned }));
+            return Ok(FirstRead::Later(OnDisk { hosted, planned }));
         };
         let finished = cx
             .replicas
             .with(&hosted, |partition, fx| {
                 partition.finish_read(&planned, read, fx)
             })
-            .map_err(Trouble::Partition)?;
+            .map_err(FetchError::Partition)?;
         if let Some(outcome) = finished {
-            charge(cx, &hosted, asker, &outcome);
-            return Ok(Looked::Now(outcome, wait));
+            charge(cx, &hosted, requester, &outcome);
+            return Ok(FirstRead::Now(outcome, wait));
         }
         tries += 1;
-        if tries == PLANS_MOST {
-            return Ok(Looked::Now(planned.outcome, wait));
+        if tries == MAX_READ_ATTEMPTS {
+            return Ok(FirstRead::Now(planned.outcome, wait));
         }
     }
 }
 
 /// Charges the bytes read to a throttled follower's quota.
-fn charge(cx: &Context, hosted: &Arc<Hosted>, asker: &Asker, outcome: &ReadOutcome) {
-    if let Reader::Replica { broker, .. } = asker.reader
+fn charge(cx: &Context, hosted: &Arc<Hosted>, requester: &Requester, outcome: &ReadOutcome) {
+    if let Reader::Replica { broker, .. } = requester.reader
         && let Some(limit) = hosted.serving_limit(broker)
     {
         limit.charge(outcome.size(), cx.clock.now().monotonic);
@@ -343,21 +344,21 @@ pub(super) fn find(
     cx: &Context,
     image: &MetadataImage,
     wanted: &Wanted,
-) -> Result<Arc<Hosted>, Trouble> {
+) -> Result<Arc<Hosted>, FetchError> {
     let (topic, index) = &wanted.key;
     let topic = match topic {
         TopicKey::Name(name) => leaders::topic(image, name, TopicId::ZERO, false),
         TopicKey::Id(id) => leaders::topic(image, "", *id, true),
     }
-    .map_err(Trouble::Elsewhere)?;
+    .map_err(FetchError::NotServed)?;
     if !cx.may(Operation::Read, Resource::Topic(&topic.name)) {
-        return Err(Trouble::Denied);
+        return Err(FetchError::Denied);
     }
-    leaders::replica(cx, topic, *index).map_err(Trouble::Elsewhere)
+    leaders::replica(cx, topic, *index).map_err(FetchError::NotServed)
 }
 
-fn known_epoch(on_the_wire: i32) -> Option<LeaderEpoch> {
-    (on_the_wire >= 0).then_some(LeaderEpoch(on_the_wire))
+fn known_epoch(to_response: i32) -> Option<LeaderEpoch> {
+    (to_response >= 0).then_some(LeaderEpoch(to_response))
 }
 
 impl From<ReadOutcome> for Read {
@@ -404,28 +405,30 @@ impl Read {
     fn is_early(&self) -> bool {
         matches!(
             self,
-            Self::Failed(Trouble::Elsewhere(_) | Trouble::Partition(ReadError::UnknownLeaderEpoch))
+            Self::Failed(
+                FetchError::NotServed(_) | FetchError::Partition(ReadError::UnknownLeaderEpoch)
+            )
         )
     }
 
-    pub(super) fn finding(&self) -> Finding {
+    pub(super) fn finding(&self) -> FetchSummary {
         match self {
-            Self::Found(outcome) => Finding {
-                told: Told {
+            Self::Found(outcome) => FetchSummary {
+                sent: SentOffsets {
                     high_watermark: outcome.high_watermark.0,
                     log_start_offset: outcome.log_start.0,
                     last_stable_offset: outcome.last_stable_offset.0,
                 },
-                must_tell: outcome.size() > 0 || self.is_urgent(),
+                must_include: outcome.size() > 0 || self.is_urgent(),
                 has_records: outcome.size() > 0,
             },
-            Self::Failed(_) => Finding {
-                told: Told {
+            Self::Failed(_) => FetchSummary {
+                sent: SentOffsets {
                     high_watermark: -1,
                     log_start_offset: -1,
                     last_stable_offset: -1,
                 },
-                must_tell: true,
+                must_include: true,
                 has_records: false,
             },
         }

@@ -10,10 +10,12 @@ use kuorum_coordinator::transaction::{Partitions, Producer};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::BatchView;
 
-use super::{ADDS_PARTITIONS, AppendOptions, KNOWS_ABORTABLE, PartitionError, Progress, State};
+use super::{
+    ABORTABLE_ERROR_SINCE, AppendOptions, IMPLICIT_ADD_SINCE, PartitionError, Progress, State,
+};
 use crate::api::context::Context;
 use crate::api::handlers::transaction::is_verified;
-use crate::coordinators::transactions::verifier::Wish;
+use crate::coordinators::transactions::verifier::VerifyMode;
 use crate::replicas::hosted::Hosted;
 use kuorum_partition::VerificationGuard;
 
@@ -36,7 +38,7 @@ pub(super) fn to_verify(
     if !batch.is_transactional() || !batch.crc_is_valid() {
         return None;
     }
-    let (has_own_epoch, now) = (options.version >= ADDS_PARTITIONS, cx.clock.now());
+    let (has_own_epoch, now) = (options.version >= IMPLICIT_ADD_SINCE, cx.clock.now());
     let guard = cx.replicas.with(hosted, |partition, _| {
         let guard = partition.to_verify(&batch, has_own_epoch, now);
         guard.or_else(|| partition.to_verify_before_refusal(&batch))
@@ -49,17 +51,17 @@ pub(super) fn to_verify(
 }
 
 /// Maps a coordinator's error to the one for this Produce version.
-pub(super) fn told(error: ErrorCode, options: AppendOptions) -> ErrorCode {
+pub(super) fn error_for_version(error: ErrorCode, options: AppendOptions) -> ErrorCode {
     match error {
         // Producers know how to handle INVALID_PRODUCER_EPOCH.
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         ErrorCode::InvalidTxnState | ErrorCode::TransactionAbortable => {
-            match options.version >= KNOWS_ABORTABLE {
+            match options.version >= ABORTABLE_ERROR_SINCE {
                 true => ErrorCode::TransactionAbortable,
                 false => ErrorCode::InvalidTxnState,
             }
         }
-        ErrorCode::ConcurrentTransactions if options.version >= ADDS_PARTITIONS => error,
+        ErrorCode::ConcurrentTransactions if options.version >= IMPLICIT_ADD_SINCE => error,
         // All clients retry NOT_ENOUGH_REPLICAS without looking for another leader.
         ErrorCode::ConcurrentTransactions
         | ErrorCode::CoordinatorLoadInProgress
@@ -111,13 +113,13 @@ impl Progress {
         let Some(producer) = producer else {
             return;
         };
-        let wish = match options.version >= ADDS_PARTITIONS {
-            true => Wish::Add,
-            false => Wish::Verify,
+        let mode = match options.version >= IMPLICIT_ADD_SINCE {
+            true => VerifyMode::Add,
+            false => VerifyMode::Verify,
         };
-        let verdicts = match wish == Wish::Verify && !is_verified(cx) {
+        let verdicts = match mode == VerifyMode::Verify && !is_verified(cx) {
             true => None,
-            false => Some(cx.verifier.ask(id, producer, partitions, wish).await),
+            false => Some(cx.verifier.ask(id, producer, partitions, mode).await),
         };
         for (index, state) in self
             .topics
@@ -139,7 +141,9 @@ impl Progress {
             let records = std::mem::take(&mut batch.records);
             *state = match verdict {
                 Ok(()) => State::ToDo(records, Some(batch.guard)),
-                Err(error) => State::Done(Err(PartitionError::Unverified(told(error, options)))),
+                Err(error) => State::Done(Err(PartitionError::Unverified(error_for_version(
+                    error, options,
+                )))),
             };
         }
     }

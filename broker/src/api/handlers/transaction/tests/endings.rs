@@ -17,15 +17,15 @@ async fn an_outcome_is_told_until_every_partition_that_is_left_has_it() {
         ..topic("short")
     };
     let state = topic("__transaction_state");
-    let office = Office::with(vec![Topic::default(), short, topic("doomed"), state]).await;
-    let me = office.producer().await;
-    let written = office.write(Some(ID), office.batch(me, 0), 12).await;
+    let fixture = Fixture::with(vec![Topic::default(), short, topic("doomed"), state]).await;
+    let me = fixture.producer().await;
+    let written = fixture.write(Some(ID), fixture.batch(me, 0), 12).await;
     assert_eq!(written, ErrorCode::None);
     let others = ["short", "doomed"].map(|name| AddPartitionsToTxnTopic {
         name: name.to_owned(),
         partitions: vec![0],
     });
-    assert_eq!(office.add_to(ID, me, others.to_vec(), 3).await, [0, 0]);
+    assert_eq!(fixture.add_to(ID, me, others.to_vec(), 3).await, [0, 0]);
 
     let shrunk = PartitionChange {
         isr: Some(vec![BrokerId(1)]),
@@ -36,30 +36,34 @@ async fn an_outcome_is_told_until_every_partition_that_is_left_has_it() {
     };
     let lost = leader_change("orders", None, 1);
     let harm = vec![MetadataRecord::PartitionChange(shrunk), deleted, lost];
-    office.broker.learn(harm).await;
-    assert_eq!(office.end(me, true, 5).await.0, 0, "the outcome is decided");
-    office.broker.tell_partitions().await;
+    fixture.broker.learn(harm).await;
+    assert_eq!(
+        fixture.end(me, true, 5).await.0,
+        0,
+        "the outcome is decided"
+    );
+    fixture.broker.start_marker_sender().await;
 
     let led = leader_change("orders", Some(1), 2);
-    office.broker.learn(vec![led]).await;
+    fixture.broker.learn(vec![led]).await;
     let stable = async {
-        while office.ends() != (2, 2) {
+        while fixture.ends() != (2, 2) {
             tokio::task::yield_now().await;
         }
     };
     let stable = tokio::time::timeout(Duration::from_secs(30), stable).await;
     stable.expect("the new leader hears of it");
-    assert_eq!(office.state().await, "PrepareCommit");
+    assert_eq!(fixture.state().await, "PrepareCommit");
 
     let enough = MetadataRecord::Config {
         resource: ConfigResource::Topic("short".to_owned()),
         name: "min.insync.replicas".to_owned(),
         value: Some("1".to_owned()),
     };
-    office.broker.learn(vec![enough]).await;
-    office.until("CompleteCommit").await;
+    fixture.broker.learn(vec![enough]).await;
+    fixture.until("CompleteCommit").await;
     assert_eq!(
-        office.add(next(me), &[0], 3).await,
+        fixture.add(next(me), &[0], 3).await,
         [0],
         "and the next begins"
     );
@@ -72,20 +76,20 @@ async fn a_leader_does_not_wait_for_a_coordinator_that_is_lost() {
         replicas: &[2],
         ..topic("__transaction_state")
     };
-    let office = Office::with(vec![Topic::default(), elsewhere]).await;
+    let fixture = Fixture::with(vec![Topic::default(), elsewhere]).await;
     let who = Producer {
         id: ProducerId(7),
         epoch: ProducerEpoch(0),
     };
     let partitions = [("orders".to_owned(), [0].into())].into();
-    let asked = office
+    let asked = fixture
         .broker
         .services
         .verifier
         .ask(ID, who, partitions, Wish::Add);
     let lost = async {
         let moved = leader_change("__transaction_state", Some(3), 1);
-        office.broker.learn(vec![moved]).await;
+        fixture.broker.learn(vec![moved]).await;
     };
     let began = Instant::now();
     let (told, ()) = tokio::join!(asked, lost);

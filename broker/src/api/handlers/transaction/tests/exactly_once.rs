@@ -19,7 +19,7 @@ pub(super) struct Read {
     pub aborted: Vec<(i64, i64)>,
 }
 
-impl Office {
+impl Fixture {
     pub(super) async fn read(&self, from: i64, committed: bool) -> Read {
         let request = FetchRequest {
             isolation_level: committed.into(),
@@ -63,20 +63,20 @@ fn nothing(at: i64) -> Read {
 #[tokio::test]
 async fn a_record_that_is_sent_again_is_there_once_if_it_has_a_number() {
     for (is_numbered, offsets) in [(true, [0, 1, 1]), (false, [0, 1, 2])] {
-        let office = Office::open().await;
-        let producer = office.init(asks(None, 0), 4).await;
+        let fixture = Fixture::open().await;
+        let producer = fixture.init(asks(None, 0), 4).await;
         for (sequence, offset) in [5, 6, 6].into_iter().zip(offsets) {
             let mut record = BatchBuilder::new(Codec::None);
             if is_numbered {
                 let id = ProducerId(producer.producer_id);
                 record = record.producer(id, ProducerEpoch(0), Sequence(sequence));
             }
-            let now = office.broker.services.clock.now().wall;
+            let now = fixture.broker.services.clock.now().wall;
             let record = record.push(now, None, Some(b"Rp50,000"), &[]).build();
-            let told = office.write_at(None, record, -1, 12).await;
+            let told = fixture.write_at(None, record, -1, 12).await;
             assert_eq!(told, (ErrorCode::None, offset), "{is_numbered}");
         }
-        let there = office.read(0, true).await.offsets.len();
+        let there = fixture.read(0, true).await.offsets.len();
         assert_eq!(there, if is_numbered { 2 } else { 3 });
     }
 }
@@ -88,31 +88,31 @@ async fn a_transaction_is_read_when_its_marker_is_below_the_high_watermark() {
         replicas: &[1, 2],
         ..Topic::default()
     };
-    let office = Office::with(vec![orders, topic("__transaction_state")]).await;
+    let fixture = Fixture::with(vec![orders, topic("__transaction_state")]).await;
     let before = batch(&["x"; 200]);
-    assert_eq!(office.write_at(None, before, 1, 12).await.1, 0);
-    let me = office.producer().await;
+    assert_eq!(fixture.write_at(None, before, 1, 12).await.1, 0);
+    let me = fixture.producer().await;
     for (sequence, offset) in [(0, 200), (1, 201)] {
-        let record = office.batch(me, sequence);
-        let told = office.write_at(Some(ID), record, 1, 12).await;
+        let record = fixture.batch(me, sequence);
+        let told = fixture.write_at(Some(ID), record, 1, 12).await;
         assert_eq!(told, (ErrorCode::None, offset));
     }
-    while office.follow(202).await.1 < 202 {}
-    assert_eq!(office.read(200, true).await, nothing(200));
-    assert_eq!(office.read(200, false).await.offsets, [200, 201]);
+    while fixture.follow(202).await.1 < 202 {}
+    assert_eq!(fixture.read(200, true).await, nothing(200));
+    assert_eq!(fixture.read(200, false).await.offsets, [200, 201]);
 
-    assert_eq!(office.end(me, true, 5).await.0, 0);
+    assert_eq!(fixture.end(me, true, 5).await.0, 0);
     let replicated = async {
-        while !office.follow(202).await.0 {}
-        assert_eq!(office.read(200, true).await, nothing(200), "one has it");
-        while office.follow(203).await.1 < 203 {}
+        while !fixture.follow(202).await.0 {}
+        assert_eq!(fixture.read(200, true).await, nothing(200), "one has it");
+        while fixture.follow(203).await.1 < 203 {}
     };
-    let (marked, ()) = tokio::join!(office.mark(next(me), 2), replicated);
+    let (marked, ()) = tokio::join!(fixture.mark(next(me), 2), replicated);
     assert_eq!(marked, ErrorCode::None);
     let read = Read {
         offsets: vec![200, 201, 202],
         next: 203,
         aborted: vec![],
     };
-    assert_eq!(office.read(200, true).await, read);
+    assert_eq!(fixture.read(200, true).await, read);
 }

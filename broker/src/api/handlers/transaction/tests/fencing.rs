@@ -15,7 +15,7 @@ enum Asks {
     Write(i16),
 }
 
-impl Office {
+impl Fixture {
     async fn hears(&self, what: Asks, id: &str, who: Producer) -> ErrorCode {
         let code = match what {
             Asks::Begin(version) => {
@@ -52,9 +52,9 @@ async fn who_does_not_have_the_transactional_id_is_refused_in_the_words_of_its_v
         InvalidProducerEpoch as Late, InvalidProducerIdMapping as Stranger, None as Fine,
         ProducerFenced as Fenced,
     };
-    let office = Office::open().await;
-    office.producer().await;
-    let me = office.producer().await;
+    let fixture = Fixture::open().await;
+    fixture.producer().await;
+    let me = fixture.producer().await;
     let in_epoch = |epoch| Producer {
         epoch: ProducerEpoch(epoch),
         ..me
@@ -79,15 +79,15 @@ async fn who_does_not_have_the_transactional_id_is_refused_in_the_words_of_its_v
     ] {
         let unknown = format!("nobody's, {what:?}");
         let found = [
-            office.hears(what, &unknown, me).await,
-            office.hears(what, ID, other).await,
-            office.hears(what, ID, in_epoch(me.epoch.0 - 1)).await,
-            office.hears(what, ID, in_epoch(me.epoch.0 + 1)).await,
+            fixture.hears(what, &unknown, me).await,
+            fixture.hears(what, ID, other).await,
+            fixture.hears(what, ID, in_epoch(me.epoch.0 - 1)).await,
+            fixture.hears(what, ID, in_epoch(me.epoch.0 + 1)).await,
         ];
         assert_eq!(found, expected, "{what:?}");
     }
-    assert_eq!(office.state().await, "Empty");
-    assert_eq!(office.ends(), (0, 0));
+    assert_eq!(fixture.state().await, "Empty");
+    assert_eq!(fixture.ends(), (0, 0));
 }
 
 #[tokio::test]
@@ -98,7 +98,7 @@ async fn what_makes_no_sense_is_refused_by_a_broker_that_does_not_coordinate_it_
             replicas: &[coordinator],
             ..topic("__transaction_state")
         };
-        let office = Office::with(vec![state]).await;
+        let fixture = Fixture::with(vec![state]).await;
         for (request, expected) in [
             (asks(Some(ID), 900_000), sensible),
             (asks(Some(""), 1000), ErrorCode::InvalidRequest),
@@ -113,7 +113,7 @@ async fn what_makes_no_sense_is_refused_by_a_broker_that_does_not_coordinate_it_
                 ErrorCode::InvalidRequest,
             ),
         ] {
-            let answer = office.init(request.clone(), 4).await;
+            let answer = fixture.init(request.clone(), 4).await;
             let found = ErrorCode::from(answer.error_code);
             assert_eq!(found, expected, "{request:?}, by broker {coordinator}");
         }
@@ -122,49 +122,49 @@ async fn what_makes_no_sense_is_refused_by_a_broker_that_does_not_coordinate_it_
 
 #[tokio::test]
 async fn a_second_producer_aborts_what_the_first_began_and_fences_it() {
-    let office = Office::open().await;
-    office.broker.tell_partitions().await;
-    let first = office.producer().await;
-    let written = office.write(Some(ID), office.batch(first, 0), 12).await;
+    let fixture = Fixture::open().await;
+    fixture.broker.start_marker_sender().await;
+    let first = fixture.producer().await;
+    let written = fixture.write(Some(ID), fixture.batch(first, 0), 12).await;
     assert_eq!(written, ErrorCode::None);
-    let second = office.producer().await;
+    let second = fixture.producer().await;
     assert_eq!((second.id, second.epoch.0), (first.id, first.epoch.0 + 2));
-    assert_eq!(office.ends(), (2, 2), "a record and its marker");
+    assert_eq!(fixture.ends(), (2, 2), "a record and its marker");
     for (what, expected) in [
         (Asks::Write(12), ErrorCode::InvalidProducerEpoch),
         (Asks::Add(3), ErrorCode::ProducerFenced),
         (Asks::End(5), ErrorCode::ProducerFenced),
         (Asks::Begin(5), ErrorCode::ProducerFenced),
     ] {
-        assert_eq!(office.hears(what, ID, first).await, expected, "{what:?}");
+        assert_eq!(fixture.hears(what, ID, first).await, expected, "{what:?}");
     }
-    let written = office.write(Some(ID), office.batch(second, 0), 12).await;
+    let written = fixture.write(Some(ID), fixture.batch(second, 0), 12).await;
     assert_eq!(written, ErrorCode::None);
-    assert_eq!(office.end(second, true, 5).await.0, 0);
-    office.until("CompleteCommit").await;
-    let read = office.read(0, true).await;
+    assert_eq!(fixture.end(second, true, 5).await.0, 0);
+    fixture.until("CompleteCommit").await;
+    let read = fixture.read(0, true).await;
     assert_eq!(read.offsets, [0, 1, 2, 3]);
     assert_eq!(read.aborted, [(first.id.0, 0)], "only the first one's");
 }
 
 #[tokio::test]
 async fn who_has_a_transaction_open_writes_nothing_beside_it() {
-    let office = Office::open().await;
-    let me = office.producer().await;
-    let begun = office.write(Some(ID), office.batch(me, 0), 12).await;
+    let fixture = Fixture::open().await;
+    let me = fixture.producer().await;
+    let begun = fixture.write(Some(ID), fixture.batch(me, 0), 12).await;
     assert_eq!(begun, ErrorCode::None);
     let plain = BatchBuilder::new(Codec::None)
         .producer(me.id, me.epoch, Sequence(1))
         .push(
-            office.broker.services.clock.now().wall,
+            fixture.broker.services.clock.now().wall,
             None,
             Some(b"v"),
             &[],
         )
         .build();
     for version in [10, 11, 12] {
-        let told = office.write(Some(ID), plain.clone(), version).await;
+        let told = fixture.write(Some(ID), plain.clone(), version).await;
         assert_eq!(told, ErrorCode::InvalidTxnState, "{version}");
     }
-    assert_eq!(office.ends(), (1, 0));
+    assert_eq!(fixture.ends(), (1, 0));
 }

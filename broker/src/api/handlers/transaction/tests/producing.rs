@@ -15,7 +15,7 @@ use crate::api::handlers::log::write_txn_markers::write_txn_markers;
 use crate::api::reply::Reply;
 use crate::testing::{ME, topic_id};
 
-impl Office {
+impl Fixture {
     pub(super) fn batch(&self, who: Producer, sequence: i32) -> Bytes {
         BatchBuilder::new(Codec::None)
             .producer(who.id, who.epoch, Sequence(sequence))
@@ -133,26 +133,26 @@ async fn a_leader_asks_the_coordinator_before_a_transaction_begins() {
         ),
     ];
     for (name, version, is_added, id, (other, older), expected) in rows {
-        let office = Office::open().await;
-        office.producer().await;
-        let me = office.producer().await;
+        let fixture = Fixture::open().await;
+        fixture.producer().await;
+        let me = fixture.producer().await;
         if is_added {
-            assert_eq!(office.add(me, &[0], 3).await, [0]);
+            assert_eq!(fixture.add(me, &[0], 3).await, [0]);
         }
         let who = Producer {
             id: ProducerId(me.id.0 + other),
             epoch: ProducerEpoch(me.epoch.0 + older),
         };
-        let found = office.write(id, office.batch(who, 0), version).await;
+        let found = fixture.write(id, fixture.batch(who, 0), version).await;
         assert_eq!(found, expected, "{name}, version {version}");
         let is_written = expected == Fine;
-        assert_eq!(office.ends(), (is_written.into(), 0), "{name}");
+        assert_eq!(fixture.ends(), (is_written.into(), 0), "{name}");
         let state = ["Empty", "Ongoing"][usize::from(is_written)];
-        assert_eq!(office.state().await, state, "{name}");
+        assert_eq!(fixture.state().await, state, "{name}");
         // What is open needs no question, which would be answered with an error.
         if is_written {
-            let next = office.batch(who, 1);
-            assert_eq!(office.write(Some("nobody"), next, version).await, Fine);
+            let next = fixture.batch(who, 1);
+            assert_eq!(fixture.write(Some("nobody"), next, version).await, Fine);
         }
     }
 }
@@ -161,35 +161,35 @@ async fn a_leader_asks_the_coordinator_before_a_transaction_begins() {
 /// that comes again ends none that came after it.
 #[tokio::test]
 async fn what_comes_late_changes_nothing() {
-    let office = Office::open().await;
-    let me = office.producer().await;
-    let first = office.batch(me, 0);
+    let fixture = Fixture::open().await;
+    let me = fixture.producer().await;
+    let first = fixture.batch(me, 0);
     let fine = ErrorCode::None;
-    assert_eq!(office.write(Some(ID), first.clone(), 12).await, fine);
-    assert_eq!(office.ends(), (1, 0));
-    let (error, epoch) = office.end(me, true, 5).await;
+    assert_eq!(fixture.write(Some(ID), first.clone(), 12).await, fine);
+    assert_eq!(fixture.ends(), (1, 0));
+    let (error, epoch) = fixture.end(me, true, 5).await;
     assert_eq!((error, epoch), (0, me.epoch.0 + 1));
     let next = next(me);
-    assert_eq!(office.mark(next, 2).await, fine);
-    assert_eq!(office.ends(), (2, 2));
-    let late = office.write(Some(ID), office.batch(me, 1), 12).await;
+    assert_eq!(fixture.mark(next, 2).await, fine);
+    assert_eq!(fixture.ends(), (2, 2));
+    let late = fixture.write(Some(ID), fixture.batch(me, 1), 12).await;
     assert_eq!(late, ErrorCode::InvalidProducerEpoch);
-    assert_eq!(office.mark(next, 2).await, fine);
-    assert_eq!(office.ends(), (2, 2));
+    assert_eq!(fixture.mark(next, 2).await, fine);
+    assert_eq!(fixture.ends(), (2, 2));
 }
 
 #[tokio::test]
 async fn older_clients_may_be_trusted() {
-    let office = Office::open().await;
-    let me = office.producer().await;
-    let batch = office.batch(me, 0);
-    let refused = office.write(Some(ID), batch.clone(), 9).await;
+    let fixture = Fixture::open().await;
+    let me = fixture.producer().await;
+    let batch = fixture.batch(me, 0);
+    let refused = fixture.write(Some(ID), batch.clone(), 9).await;
     assert_eq!(refused, ErrorCode::InvalidTxnState);
     let setting = MetadataRecord::Config {
         resource: ConfigResource::Broker(ME),
         name: "transaction.partition.verification.enable".to_owned(),
         value: Some("false".to_owned()),
     };
-    office.broker.learn(vec![setting]).await;
-    assert_eq!(office.write(Some(ID), batch, 9).await, ErrorCode::None);
+    fixture.broker.learn(vec![setting]).await;
+    assert_eq!(fixture.write(Some(ID), batch, 9).await, ErrorCode::None);
 }
