@@ -1,5 +1,5 @@
-//! A broker's rooms without a cluster around them: what handlers and doors are tested against.
-//! Law: tests only. The metadata is whatever the test says; the logs lie in a temporary directory.
+//! A broker without a cluster, for testing handlers and listeners. The test supplies the metadata,
+//! and the logs are in a temporary directory.
 
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
@@ -49,26 +49,26 @@ use crate::metrics::Metrics;
 use crate::replicas::ReplicaServices;
 use crate::replicas::replica_fetcher::Fetchers;
 
-/// The broker under test.
+/// The id of the broker under test.
 pub(crate) const ME: BrokerId = BrokerId(1);
 
 pub(crate) const CLUSTER: &str = "test-cluster";
 
-/// A broker's rooms.
+/// A broker's components, with none of their background tasks running.
 pub(crate) struct TestBroker {
     pub(crate) services: Arc<BrokerServices>,
-    /// Of the partitions that others lead.
+    /// The fetchers of the partitions that other brokers lead.
     pub(crate) fetchers: Arc<Fetchers>,
     image: Mutex<MetadataImage>,
     stop: CancellationToken,
     dir: Arc<TempDir>,
     network: Arc<TestNetwork>,
-    /// How transactions ended, until partitions hear of it.
+    /// Transaction outcomes, queued until the marker sender starts.
     decided: Mutex<Option<mpsc::UnboundedReceiver<Decided>>>,
     markers: Arc<MarkerSender>,
 }
 
-/// What the broker reaches of the others: itself, once it listens, and nobody who answers.
+/// A network on which the broker reaches only itself, once it listens. Other connections time out.
 #[derive(Debug, Default)]
 struct TestNetwork {
     me: OnceLock<String>,
@@ -100,7 +100,7 @@ impl Drop for TestBroker {
     }
 }
 
-/// A topic as a test wants it: its partitions are led by the first replica, in epoch 0.
+/// A topic to create. Its partitions are led by the first replica, in epoch 0.
 pub(crate) struct Topic<'a> {
     pub(crate) name: &'a str,
     pub(crate) partitions: i32,
@@ -120,18 +120,19 @@ impl Default for Topic<'_> {
 }
 
 impl TestBroker {
-    /// Three brokers, of which this is the first, and these topics.
+    /// Creates broker 1 of a cluster of three, with these topics.
     pub(crate) async fn with(topics: &[Topic<'_>]) -> Self {
         let broker = Self::new();
-        broker.learn((1..=3).map(registration).collect()).await;
+        broker
+            .apply_metadata((1..=3).map(registration).collect())
+            .await;
         for topic in topics {
-            broker.learn(records_of(topic)).await;
+            broker.apply_metadata(records_of(topic)).await;
         }
         broker
     }
 
-    /// The process is killed and starts again, and no controller answers it. Before that `harm`
-    /// comes over the log directory.
+    /// Simulates a crash, applies `harm` to the log directory, and restarts without metadata.
     pub(crate) fn killed(self, harm: impl FnOnce(&Path)) -> Self {
         let dir = Arc::clone(&self.dir);
         drop(self);
@@ -149,7 +150,7 @@ impl TestBroker {
         let gone = RealDir::new(dir.path().join("gone"));
         let mut dirs = vec![AnyDir::new(data.clone())];
         if gone.as_path().exists() {
-            // One that a test has made, so that it cannot be read.
+            // A test has created this directory in order to make it unreadable.
             dirs.push(AnyDir::new(gone.clone()));
         }
         let log_dirs = LogDirs::open(dirs, CLUSTER, ME.0).expect("opened");
@@ -209,7 +210,7 @@ impl TestBroker {
         }
     }
 
-    /// Serves a listener from now on; returns where.
+    /// Starts a listener and returns its address.
     pub(crate) async fn listen(&self, listener: &str) -> String {
         let socket = tcp::listen("127.0.0.1:0").await.expect("a free port");
         let dispatch = Dispatch::new(Arc::clone(&self.services));
@@ -234,7 +235,7 @@ impl TestBroker {
         address
     }
 
-    /// Partitions hear from now on how transactions ended.
+    /// Starts sending transaction markers to partitions.
     pub(crate) async fn start_marker_sender(&self) {
         let me = self.listen(INTERNAL).await;
         self.network.me.set(me).expect("it is asked for once");
@@ -242,8 +243,8 @@ impl TestBroker {
         tokio::spawn(Arc::clone(&self.markers).run(decided, self.stop.clone()));
     }
 
-    /// The cluster agrees on these records, and the broker acts on them.
-    pub(crate) async fn learn(&self, records: Vec<MetadataRecord>) {
+    /// Applies these metadata records as if the controllers had committed them.
+    pub(crate) async fn apply_metadata(&self, records: Vec<MetadataRecord>) {
         let (image, delta) = {
             let mut image = self.image.lock();
             let offset = image.offset() + 1;
@@ -255,8 +256,8 @@ impl TestBroker {
         self.services.metadata.publish(image, offset);
     }
 
-    /// Has the page cache forget the log of a partition, as far as it can.
-    pub(crate) fn forget(&self, topic: &str, partition: i32) {
+    /// Evicts a partition's log from the page cache, as far as the kernel allows.
+    pub(crate) fn evict_from_page_cache(&self, topic: &str, partition: i32) {
         let log = self
             .dir
             .path()
@@ -269,12 +270,12 @@ impl TestBroker {
         }
     }
 
-    /// A request from a client.
+    /// Returns the context of a request from a client.
     pub(crate) fn client(&self) -> Context {
         self.context(CLIENT)
     }
 
-    /// A request from another broker.
+    /// Returns the context of a request from another broker.
     pub(crate) fn internal(&self) -> Context {
         let mut cx = self.context(INTERNAL);
         cx.is_node = true;
@@ -357,12 +358,12 @@ pub(crate) fn batch_at(timestamp: i64, values: &[&str]) -> Bytes {
     batch.build()
 }
 
-/// The same, written today.
+/// Like `batch_at`, with the current time.
 pub(crate) fn batch(values: &[&str]) -> Bytes {
     batch_at(Clock::system().now().wall.0, values)
 }
 
-/// A consumer asks for all from there on.
+/// Builds a consumer's fetch from `fetch_offset`.
 pub(crate) fn fetch_request(topic: &str, partition: i32, fetch_offset: i64) -> FetchRequest {
     FetchRequest {
         max_wait_ms: 0,
@@ -382,7 +383,7 @@ pub(crate) fn fetch_request(topic: &str, partition: i32, fetch_offset: i64) -> F
     }
 }
 
-/// The second broker asks for `orders`, as a follower.
+/// Builds a follower fetch of `orders` from broker 2.
 pub(crate) fn follower_fetch(fetch_offset: i64) -> FetchRequest {
     let mut request = fetch_request("orders", 0, fetch_offset);
     request.replica_state = ReplicaState {
@@ -415,7 +416,7 @@ pub(crate) fn change(topic: &str) -> PartitionChange {
     }
 }
 
-/// Somebody else leads partition 0, or nobody.
+/// Builds a record that changes the leader of partition 0.
 pub(crate) fn leader_change(topic: &str, leader: Option<i32>, epoch: i32) -> MetadataRecord {
     MetadataRecord::PartitionChange(PartitionChange {
         partition_epoch: PartitionEpoch(epoch),
@@ -425,7 +426,7 @@ pub(crate) fn leader_change(topic: &str, leader: Option<i32>, epoch: i32) -> Met
     })
 }
 
-/// The response to a fetch, with its file ranges as a socket would bring them.
+/// Handles a fetch and reads its file ranges into the response, as a client would receive it.
 pub(crate) async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> FetchResponse {
     let (mut response, ranges) = match log::fetch::fetch(cx, request, version).await {
         Reply::Now(response) => return response,

@@ -1,5 +1,5 @@
-//! `docs/protocol.md` is the API table, and nothing that is not in it.
-//! `KUORUM_UPDATE=1 cargo test -p kuorum-broker --test protocol_page` writes it anew.
+//! Checks that `docs/protocol.md` matches the API table. `KUORUM_UPDATE=1 cargo test -p
+//! kuorum-broker --test protocol_page` regenerates it.
 
 use std::fmt::Write as _;
 use std::fs;

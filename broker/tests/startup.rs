@@ -1,4 +1,4 @@
-//! What the program says when it cannot start, or not go on: one line, and what to do.
+//! When the broker cannot start or continue, it prints one line that says what to do.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -25,7 +25,7 @@ impl Home {
         self.dir.path().join("data")
     }
 
-    /// Writes a valid file, then `changes` over it; returns where it is.
+    /// Writes a valid config file with `changes` applied, and returns its path.
     fn file(&self, changes: &[(&str, &str)]) -> PathBuf {
         let data = self.data();
         let mut values = vec![
@@ -64,7 +64,7 @@ fn format(config: &Path, cluster: &str) -> Output {
     broker(&["format", "--cluster-id", cluster], config)
 }
 
-/// The one line the program said before it gave up.
+/// Returns the one line that the program printed before it exited.
 fn complaint(output: &Output) -> String {
     assert!(!output.status.success(), "{output:?}");
     let said = String::from_utf8(output.stderr.clone()).expect("text");
@@ -184,7 +184,7 @@ fn ports() {
     );
 }
 
-/// A controller of another cluster: it refuses whatever it is asked. Returns its address.
+/// Starts a controller of another cluster, which rejects every request. Returns its address.
 fn stranger() -> String {
     let socket = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = socket.local_addr().expect("bound").to_string();
@@ -224,8 +224,8 @@ fn another_cluster() {
     );
 }
 
-/// Nothing goes on without them. Programs with assertions, as this one is, can be told to let one
-/// panic.
+/// The broker exits if any of these tasks ends. In a build with assertions, `KUORUM_PANIC` makes
+/// one panic.
 #[test]
 fn essential_tasks() {
     let rows = [
@@ -252,8 +252,7 @@ fn essential_tasks() {
             .arg("--config")
             .arg(&config)
             .env("KUORUM_PANIC", what)
-            // Several threads that panic at once would write their traces into the line that
-            // counts.
+            // Backtraces of threads that panic at the same time would garble the error line.
             .env_remove("RUST_BACKTRACE")
             .output()
             .expect("the program runs");

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_less_is_left_the_less_is_given() {
+    fn reservations_shrink_as_memory_runs_out() {
         let memory = FetchMemory::new(1_000);
         let first = memory.take(10_000);
         assert_eq!((first.bytes(), memory.used()), (250, 250));
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_has_no_room_is_counted_and_leaves_nothing_to_others() {
+    fn an_oversized_batch_is_counted_and_leaves_no_memory_for_others() {
         let memory = FetchMemory::new(1_000);
         let mut large = memory.take(10_000);
         large.settle(5_000);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_lasts_as_long_as_any_of_its_records() {
+    fn a_reservation_lasts_as_long_as_any_of_its_records() {
         let memory = FetchMemory::new(1_000);
         let mut reservation = memory.take(100);
         reservation.settle(6);

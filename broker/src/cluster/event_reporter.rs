@@ -272,13 +272,13 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_stays_until_it_is_settled() {
+    fn events_stay_queued_until_their_request_completes() {
         let reports = EventReports::new(Counter::default());
         assert!(numbers(&reports).is_empty());
         push(&reports, 3);
         assert_eq!(numbers(&reports), [1, 2, 3]);
         let told = next(&reports);
-        // More comes while the request is under way.
+        // More events arrive while the request is in flight.
         push(&reports, 1);
         reports.settle(&told);
         assert_eq!(numbers(&reports), [4]);

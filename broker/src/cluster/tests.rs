@@ -1,4 +1,4 @@
-//! Stories of a broker and its controllers, told with controllers that are made up.
+//! Tests of a broker against scripted controllers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use super::metadata_cache::MetadataCache;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What a made-up controller was told.
+/// A request that a scripted controller received.
 #[derive(Debug, PartialEq)]
 enum Heard {
     Register(RegisterRequest),
@@ -46,7 +46,8 @@ struct Made {
     heard: mpsc::UnboundedSender<Heard>,
 }
 
-/// A controller that gives these answers, the last of each for ever, and what it hears.
+/// Starts a controller that sends these responses, repeating the last of each kind, and records its
+/// requests.
 async fn controller(
     id: u64,
     registrations: Vec<Reply<RegisterReply>>,
@@ -295,7 +296,7 @@ impl Story {
             .expect("a controller")
     }
 
-    /// The next that satisfies `wanted`; what comes before is passed over.
+    /// Returns the next request that satisfies `wanted`, skipping earlier ones.
     async fn hear_of(&mut self, wanted: impl Fn(&Heard) -> bool) -> Heard {
         loop {
             let heard = self.hear().await;
@@ -311,7 +312,7 @@ impl Story {
 }
 
 #[tokio::test]
-async fn a_life_from_registration_to_goodbye() {
+async fn lifecycle_from_registration_to_shutdown() {
     let beats = vec![
         beat(true, false),
         beat(false, false),
@@ -320,7 +321,7 @@ async fn a_life_from_registration_to_goodbye() {
     ];
     let mut story = Story::begin(vec![epoch(7)], beats).await;
     assert!(matches!(story.hear().await, Heard::Register(_)));
-    // Nothing is said before the own registration is in the image.
+    // No heartbeat is sent until the image includes the broker's registration.
     story.publish(6);
     assert!(story.hears.try_recv().is_err());
     story.publish(7);
@@ -347,7 +348,7 @@ async fn a_life_from_registration_to_goodbye() {
 }
 
 #[tokio::test]
-async fn a_broker_that_was_forgotten_registers_anew() {
+async fn an_unknown_broker_registers_again() {
     let beats = vec![
         refused(ErrorCode::BrokerIdNotRegistered, None),
         beat(false, false),
@@ -371,7 +372,7 @@ async fn a_broker_that_was_forgotten_registers_anew() {
 }
 
 #[tokio::test]
-async fn a_failed_directory_is_told_at_once() {
+async fn a_failed_directory_is_reported_at_once() {
     let mut story = Story::begin(vec![epoch(7)], vec![beat(false, false)]).await;
     story.publish(7);
     let directory = kuorum_protocol::DirectoryId(Uuid::from_u128(3));

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nothing_is_told_while_more_come_and_something_always_is_in_the_end() {
+    async fn reports_linger_while_placements_arrive_but_not_forever() {
         let placements = Placements::default();
         for (every, taken_after) in [(10_000, LINGER), (400, MAX_LINGER)] {
             let began = Instant::now();

@@ -1,4 +1,4 @@
-//! Stories of replicas, told through their public face, on simulated disks.
+//! Tests of replicas through their public API, on simulated disks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,14 +21,14 @@ fn now(seconds: u64) -> Now {
     Now::default() + Duration::from_secs(seconds)
 }
 
-/// One replica, and a clock that only its stories move.
+/// One replica, with a clock that only the test advances.
 pub(super) struct Replica {
     disk: SimDir,
     pub(super) it: Partition<SimDir, &'static str>,
     seconds: u64,
     pub(super) completed: Vec<(&'static str, Option<ErrorCode>)>,
     proposals: Vec<IsrProposal>,
-    /// What the last step asked for, less what is collected above.
+    /// The effects of the last step, except those collected above.
     pub(super) last: Effects<&'static str>,
 }
 
@@ -94,7 +94,7 @@ impl Replica {
         self.append_as(values, None)
     }
 
-    /// As producer 9999 in its epoch 0, from this sequence on.
+    /// Appends as producer 9999 in epoch 0, starting at this sequence.
     pub(super) fn append_in_transaction(
         &mut self,
         values: usize,
@@ -220,7 +220,7 @@ pub(super) fn terms(min_isr: usize) -> ReplicationSettings {
     }
 }
 
-/// Lets `follower` ask `leader` once, whatever it wants to know.
+/// Sends the next request of `follower` to `leader` and applies the response.
 pub(super) fn exchange(leader: &mut Replica, follower: &mut Replica) {
     let at = now(follower.seconds);
     let me = follower.it.identity().me;
@@ -440,7 +440,7 @@ fn page_cache_durability_does_not_wait_for_the_disk() {
 }
 
 #[test]
-fn what_was_safe_in_the_page_cache_is_flushed_when_that_is_not_enough_any_more() {
+fn unflushed_records_are_flushed_when_durability_is_raised() {
     let page_cache = ReplicationSettings {
         durability: Durability::PageCache,
         ..terms(2)
@@ -510,8 +510,9 @@ fn a_duplicate_gets_its_first_offsets_and_still_waits() {
     assert_eq!(ErrorCode::from(&gap), ErrorCode::OutOfOrderSequenceNumber);
 }
 
-/// A leader that was replaced lacks what its successor has acknowledged: that a sequence does not
-/// fit is said when the controllers have said that it leads, later than it was asked.
+/// A deposed leader lacks records that its successor acknowledged. It therefore reports a sequence
+/// gap only after the controllers confirm its leadership, in a request sent after the produce
+/// arrived.
 #[test]
 fn a_gap_is_refused_when_the_leader_is_confirmed() {
     let accepted = |partition_epoch| IsrReply::Accepted {
@@ -531,7 +532,8 @@ fn a_gap_is_refused_when_the_leader_is_confirmed() {
         2,
         "for what it has already"
     );
-    // Asked after that question was sent: its answer is no answer to this one.
+    // This produce arrived after that confirmation was requested, so the confirmation does not
+    // cover it.
     leader.park_refusal(60, "two");
     assert_eq!(leader.proposals.len(), 1, "one is on its way");
     let first = leader.proposals[0].number;
@@ -557,10 +559,10 @@ fn a_gap_is_refused_when_the_leader_is_confirmed() {
     assert_eq!(leader.completed[3..], [moved]);
 }
 
-/// A replica that was added and fetched all there is knows what idempotent producers wrote
-/// (AutoMQ#437): a retry after the move is no second record.
+/// An added replica that has caught up knows the idempotent producers (AutoMQ#437), so a retry
+/// after the reassignment is not appended twice.
 #[test]
-fn an_added_replica_that_leads_recognises_what_was_written_before_it_came() {
+fn an_added_replica_detects_duplicates_of_earlier_writes() {
     let mut leader = Replica::new(1, terms(1));
     leader.lead(5, 1, &[1]);
     let first = leader.append_as(2, Some(0)).unwrap();
@@ -587,10 +589,9 @@ fn an_added_replica_that_leads_recognises_what_was_written_before_it_came() {
     assert!(!next.duplicate && next.base_offset == second.until);
 }
 
-/// A leader dies with a record that nobody else has. Its producer sends that to the next one, and
-/// to the one after it.
+/// A leader dies with an unreplicated record. The producer retries it on the next two leaders.
 #[test]
-fn what_a_dead_leader_had_alone_is_written_once_by_the_next() {
+fn a_dead_leaders_unreplicated_record_is_written_once_by_the_next() {
     let mut old = Replica::new(1, terms(1));
     let mut new = Replica::new(2, terms(1));
     old.lead(5, 1, &[1, 2]);
@@ -690,7 +691,7 @@ fn read_rows() {
 }
 
 #[test]
-fn a_new_leader_does_not_tell_the_end_before_it_knows() {
+fn a_new_leader_reports_no_end_offset_until_its_high_watermark_is_known() {
     let mut leader = Replica::new(1, terms(1));
     leader.lead(5, 1, &[1, 2]);
     leader.append(4).unwrap();
@@ -712,9 +713,9 @@ fn a_new_leader_does_not_tell_the_end_before_it_knows() {
     );
 }
 
-/// Others lead by then, and a client that never asks them would wait here for ever.
+/// Another broker leads by then, and a client that never refreshes its metadata would wait forever.
 #[test]
-fn a_leader_that_hears_of_nobody_sends_away_who_has_read_all() {
+fn an_isolated_leader_redirects_consumers_that_have_caught_up() {
     let mut leader = Replica::new(1, terms(1));
     leader.lead(5, 1, &[1, 2]);
     leader.append(4).unwrap();
@@ -741,7 +742,7 @@ fn a_leader_that_hears_of_nobody_sends_away_who_has_read_all() {
 }
 
 #[test]
-fn a_follower_cuts_what_the_new_leader_never_had() {
+fn a_follower_truncates_records_that_the_new_leader_lacks() {
     let mut old = Replica::new(1, terms(1));
     let mut new = Replica::new(2, terms(1));
     old.lead(1, 1, &[1, 2]);
@@ -771,7 +772,7 @@ fn a_follower_cuts_what_the_new_leader_never_had() {
 
 /// KAFKA-13141: a divergence is no progress.
 #[test]
-fn a_diverging_fetch_tells_the_boundary_and_counts_for_nothing() {
+fn a_diverging_fetch_returns_the_epoch_end_and_is_not_progress() {
     let mut leader = Replica::new(1, terms(1));
     leader.lead(1, 1, &[1, 2]);
     leader.append(5).unwrap();
@@ -818,8 +819,8 @@ fn a_follower_far_behind_starts_where_the_leader_does() {
     );
 }
 
-/// What lies above the high watermark may still be cut, so neither a request nor retention deletes
-/// it.
+/// Records above the high watermark may still be truncated, so neither DeleteRecords nor retention
+/// deletes them.
 #[test]
 fn nothing_above_the_high_watermark_is_deleted() {
     let mut leader = Replica::new(1, terms(1));
@@ -845,7 +846,8 @@ fn nothing_above_the_high_watermark_is_deleted() {
     assert_eq!(location(&leader), (5, 10));
 }
 
-/// What is deleted is gone once no replica in service would serve it as the next leader (KIP-107).
+/// A deletion is complete once no unfenced replica would serve the records as the next leader
+/// (KIP-107).
 #[test]
 fn a_deletion_waits_for_every_replica_in_service() {
     let mut leader = Replica::new(1, terms(1));
@@ -912,10 +914,10 @@ fn a_follower_may_begin_in_the_middle_of_a_batch() {
     assert_eq!(follower.it.high_watermark(), Offset(10));
 }
 
-/// What a leader sent and this log cannot take is no part of it, and nothing else that came with it
-/// counts; histories are compared again, and then it goes on.
+/// A batch that cannot be appended is discarded with the rest of its response. The follower
+/// compares leader epochs again and then resumes.
 #[test]
-fn a_batch_that_does_not_fit_sends_its_own_partition_back_to_comparing_histories() {
+fn a_mismatched_batch_makes_its_partition_compare_epochs_again() {
     type Harm = fn(&mut Vec<u8>);
     let rows: [(&str, Harm); 6] = [
         ("a flipped bit", |bytes| {
@@ -1031,10 +1033,10 @@ fn a_restarted_leader_never_resumes_its_epoch() {
     assert_eq!(leader.it.high_watermark(), Offset(1));
 }
 
-/// A flipped bit in the epoch of the last batch, learnt at a restart: a replica that believed it
-/// could never lead, and no leader would know the epoch that it asks about.
+/// A bit flips in the leader epoch of the last batch, and the broker restarts. A replica that
+/// trusted that epoch could never lead, and no leader would recognize it.
 #[test]
-fn an_epoch_that_no_leader_had_keeps_nobody_out() {
+fn a_corrupt_leader_epoch_does_not_block_the_replica() {
     let mut replica = Replica::new(1, terms(1));
     replica.lead(4 + 1024, 1, &[1]);
     replica.append(1).unwrap();
@@ -1055,8 +1057,8 @@ fn a_stale_assignment_is_ignored() {
     assert_eq!(leader.proposals, vec![]);
 }
 
-/// A replica that sets aside what an unclean election makes it cut off, with 5 records of epoch 5
-/// that the leader has and 4 that it does not.
+/// A replica with salvage enabled and nine records of epoch 5, of which the leader has the first
+/// five.
 fn deposed(last_unclean_epoch: Option<i32>, salvages: bool) -> Replica {
     let mut replica = Replica::new(1, terms(1));
     let salvager = Salvager {
@@ -1085,7 +1087,7 @@ fn deposed(last_unclean_epoch: Option<i32>, salvages: bool) -> Replica {
 }
 
 #[test]
-fn only_what_an_unclean_election_takes_is_set_aside() {
+fn only_records_lost_to_an_unclean_election_are_salvaged() {
     let rows = [
         ("never unclean", None, true, false),
         ("unclean now", Some(7), true, true),
@@ -1124,10 +1126,10 @@ fn only_what_an_unclean_election_takes_is_set_aside() {
     }
 }
 
-/// By a damaged epoch on its disk a leader seems to lack what is committed (found by flipping one
-/// bit): nothing is lost for it.
+/// A corrupt epoch on the leader's disk makes it appear to lack committed records. They must not be
+/// lost.
 #[test]
-fn committed_records_are_set_aside_although_no_election_was_unclean() {
+fn committed_records_are_salvaged_even_without_an_unclean_election() {
     let mut replica = deposed(None, true);
     replica.lead(8, 4, &[1]);
     assert_eq!(replica.it.high_watermark(), Offset(9));
@@ -1141,7 +1143,7 @@ fn committed_records_are_set_aside_although_no_election_was_unclean() {
         replica.step(|it, now, fx| it.on_epoch_end(&ticket, answer, now, fx));
         assert_eq!(replica.it.log().end_offset(), Offset(end));
         if end == 9 {
-            // The leader's next answer is another one.
+            // The leader's next response differs.
             replica.follow(2, 10, 6);
         }
     }
@@ -1150,13 +1152,13 @@ fn committed_records_are_set_aside_although_no_election_was_unclean() {
         panic!("{:?}", replica.last.set_aside);
     };
     assert_eq!((item.first_offset, item.end_offset), (Offset(5), Offset(9)));
-    // What is left is committed, too, if the leader seems to share nothing at all.
+    // The remaining records are committed too, even if the leader appears to share none of them.
     replica.step(|it, now, fx| it.cut(TruncationAction::Restart(Offset::ZERO), now, fx));
     assert!(replica.last.truncated.unwrap().unexplained);
 }
 
 #[test]
-fn a_follower_that_begins_anew_sets_all_of_it_aside() {
+fn a_follower_that_restarts_its_log_salvages_all_of_it() {
     let mut replica = deposed(Some(7), true);
     let FollowerStep::EpochEnd { ticket, epoch, .. } = replica.it.next_step(now(2)) else {
         panic!("a new follower compares histories");
@@ -1178,10 +1180,9 @@ fn a_follower_that_begins_anew_sets_all_of_it_aside() {
     assert_eq!((item.first_offset, item.end_offset), (Offset(0), Offset(9)));
 }
 
-/// The leader's end lies below where this log begins, so nothing is shared: the whole log goes, and
-/// is set aside.
+/// The leader's log ends before this one starts, so the whole log is salvaged and removed.
 #[test]
-fn a_follower_that_begins_anew_below_its_start_sets_all_of_it_aside() {
+fn a_follower_that_restarts_below_its_start_offset_salvages_all_of_it() {
     let mut replica = deposed(Some(7), true);
     let FollowerStep::EpochEnd { ticket, epoch, .. } = replica.it.next_step(now(2)) else {
         panic!("a new follower compares histories");
@@ -1215,10 +1216,10 @@ fn a_follower_that_begins_anew_below_its_start_sets_all_of_it_aside() {
     assert_eq!((item.first_offset, item.end_offset), (Offset(7), Offset(9)));
 }
 
-/// Told only that everything up to its own end is deleted, it cannot tell what it shared; later
-/// deletions are of shared records.
+/// The leader has deleted everything up to this log's end, so the follower cannot tell which
+/// records they shared. Later deletions affect only shared records.
 #[test]
-fn a_follower_whose_log_the_leader_has_deleted_sets_it_aside_unless_it_was_compared() {
+fn a_follower_salvages_a_log_that_the_leader_deleted_unless_epochs_were_compared() {
     for is_compared in [false, true] {
         let mut replica = deposed(Some(7), true);
         if is_compared {
@@ -1254,7 +1255,7 @@ fn a_follower_whose_log_the_leader_has_deleted_sets_it_aside_unless_it_was_compa
 }
 
 #[test]
-fn a_replica_that_leaves_sets_aside_what_it_alone_may_have() {
+fn a_removed_replica_salvages_records_that_only_it_may_have() {
     let rows = [
         ("never unclean", None, false, false),
         ("unclean after what it has", Some(7), false, true),
@@ -1313,9 +1314,9 @@ fn compare(replica: &mut Replica) {
     replica.step(|it, now, fx| it.on_fetched(&ticket, &nothing, now, fx));
 }
 
-/// Nobody else may have it, so it is not deleted either.
+/// This may be the only copy, so the log is not deleted either.
 #[test]
-fn what_cannot_be_set_aside_may_not_be_deleted() {
+fn a_log_that_cannot_be_salvaged_is_not_deleted() {
     let mut replica = deposed(Some(7), true);
     replica.disk.fail_next_write();
     let mut may_be_deleted = true;
@@ -1329,9 +1330,9 @@ fn what_cannot_be_set_aside_may_not_be_deleted() {
     assert!(!may_be_deleted);
 }
 
-/// The store is out of order: the replica follows its leader all the same.
+/// The salvage store fails, and the replica still follows its leader.
 #[test]
-fn a_cut_does_not_need_the_salvage() {
+fn truncation_proceeds_when_salvage_fails() {
     let mut replica = deposed(Some(7), true);
     replica.disk.fail_next_write();
     let FollowerStep::EpochEnd { ticket, epoch, .. } = replica.it.next_step(now(2)) else {

@@ -1,4 +1,4 @@
-//! The door as a stranger finds it: what is answered, and what closes the connection.
+//! Tests over a socket: which requests get a response, and which close the connection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +53,7 @@ async fn knock(server: &TestListener) -> TcpStream {
     tcp::connect(&server.address).await.expect("connected")
 }
 
-/// What comes back until the connection ends or, if it does not, until one answer has come.
+/// Reads one response, or returns `None` if the connection closes.
 async fn read_response(stream: &mut TcpStream) -> Option<Bytes> {
     let read = async {
         let size = stream.read_u32().await.ok()?;
@@ -90,7 +90,7 @@ fn encoded<Q: RequestMessage>(version: i16, request: &Q) -> Bytes {
 }
 
 #[tokio::test]
-async fn what_cannot_be_understood_closes_the_connection() {
+async fn an_undecodable_request_closes_the_connection() {
     let server = server().await;
     let metadata = encoded(4, &no_topics());
     let cut = |bytes: &Bytes, by: usize| {
@@ -143,7 +143,7 @@ async fn what_cannot_be_understood_closes_the_connection() {
         stream.write_all(&wire).await.expect("sent");
         assert_eq!(read_response(&mut stream).await, None, "{what}");
     }
-    // And the door is still open to others.
+    // The listener still serves other connections.
     let connection = Connection::connect(&server.address, Some("test"), soon())
         .await
         .expect("connected");
@@ -155,7 +155,7 @@ async fn what_cannot_be_understood_closes_the_connection() {
 }
 
 #[tokio::test]
-async fn a_client_is_not_silent_for_long_between_adding_offsets_and_ending_its_transaction() {
+async fn the_idle_timeout_is_short_between_add_offsets_to_txn_and_end_txn() {
     let broker = TestBroker::with(&[Topic::default()]).await;
     let dispatch = Dispatch::new(Arc::clone(&broker.services));
     let mut session = dispatch.connected(&Peer {
@@ -166,7 +166,7 @@ async fn a_client_is_not_silent_for_long_between_adding_offsets_and_ending_its_t
         encrypted: false,
     });
     let partitions = encoded(3, &AddPartitionsToTxnRequest::default());
-    // What is asked, one after the other, and how long silence is borne after it.
+    // Each request in turn, and the idle timeout after it.
     let rows = [
         (partitions.clone(), None),
         (
@@ -189,7 +189,7 @@ async fn an_idle_librdkafka_admin_client_is_disconnected_when_a_broker_leaves() 
     let image = broker.services.metadata.image();
     let registered = image.broker(BrokerId(2)).expect("registered");
     let fence = |fenced| {
-        broker.learn(vec![MetadataRecord::BrokerRegistrationChange {
+        broker.apply_metadata(vec![MetadataRecord::BrokerRegistrationChange {
             broker_id: registered.id,
             broker_epoch: registered.epoch,
             fenced: Some(fenced),
@@ -245,12 +245,12 @@ async fn an_idle_librdkafka_admin_client_is_disconnected_when_a_broker_leaves() 
 
 /// As librdkafka sends it with `client.id=Büro` from a terminal in Latin-1.
 #[tokio::test]
-async fn a_client_that_is_not_called_in_utf_8_is_answered() {
+async fn a_client_id_that_is_not_utf_8_is_accepted() {
     let server = server().await;
     let mut stream = knock(&server).await;
     let all_topics = [&[0, 4], b"B\xfcro".as_slice(), &[0xff; 4]].concat();
     let mut wire = raw(ApiKey::Metadata.key(), 1, &all_topics);
-    // Its name stands where `raw` has none.
+    // Insert the client id, which `raw` leaves null.
     wire.drain(12..14);
     let size = (wire.len() - 4) as u32;
     wire[..4].copy_from_slice(&size.to_be_bytes());
@@ -263,7 +263,7 @@ async fn a_client_that_is_not_called_in_utf_8_is_answered() {
 }
 
 #[tokio::test]
-async fn a_client_from_the_future_learns_what_is_spoken_here() {
+async fn a_newer_api_versions_request_gets_the_supported_versions() {
     let server = server().await;
     let mut stream = knock(&server).await;
     stream
@@ -314,7 +314,7 @@ async fn produces_overlap_and_are_answered_in_order() {
         }],
         ..ProduceRequest::default()
     };
-    // The third has no answer at all.
+    // The third gets no response.
     for acks in [-1, 1, 0, -1, 1] {
         stream
             .write_all(&encoded(9, &produce(acks)))
@@ -330,7 +330,7 @@ async fn produces_overlap_and_are_answered_in_order() {
         offsets.push(response.responses[0].partition_responses[0].base_offset);
     }
     assert_eq!(offsets, [0, 1, 3, 4]);
-    // Of another topic, which is not there.
+    // A request for a topic that does not exist.
     let mut elsewhere = produce(1);
     elsewhere.topic_data[0].name = "nowhere".to_owned();
     stream

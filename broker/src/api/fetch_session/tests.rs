@@ -1,4 +1,4 @@
-//! Tables and stories of fetch sessions.
+//! Tests of fetch sessions.
 
 use super::*;
 
@@ -66,7 +66,7 @@ fn opened(sessions: &FetchSessions, count: i32) -> i32 {
 }
 
 #[test]
-fn a_session_is_named_once_and_told_what_changed() {
+fn a_session_lists_partitions_once_and_returns_only_changes() {
     let sessions = FetchSessions::new(10);
     let id = opened(&sessions, 3);
     assert_ne!(id, 0);
@@ -79,7 +79,7 @@ fn a_session_is_named_once_and_told_what_changed() {
     let found = [finding(0, false), finding(9, true), finding(4, false)];
     assert_eq!(sessions.finish(&plan, &found), [false, true, true]);
 
-    // Partition 1 had its turn; partition 2 told its watermark and has nothing new.
+    // Partition 1 has been served. Partition 2 has reported its high watermark and has nothing new.
     let plan = sessions
         .begin(ask(id, 2), vec![], &[], at(2), 0)
         .expect("resumed");
@@ -88,16 +88,16 @@ fn a_session_is_named_once_and_told_what_changed() {
     assert_eq!(sessions.finish(&plan, &found), [false, false, false]);
 }
 
-/// KAFKA-9338: a partition that is named again is asked for as it is named now, in every request
-/// that follows.
+/// KAFKA-9338: when a request lists a partition again, its new parameters apply to all later
+/// requests.
 #[test]
-fn what_is_wanted_of_a_partition_may_change_the_leader_epoch_too() {
+fn a_partitions_parameters_and_leader_epoch_can_change() {
     let in_epoch = |epoch, offset, last_fetched_epoch| Wanted {
         current_leader_epoch: epoch,
         last_fetched_epoch,
         ..wanted(1, offset)
     };
-    // (named in this request) ⇒ what is asked of partition 1
+    // (partitions listed in this request) ⇒ the fetch parameters of partition 1
     let rows = [
         (vec![], in_epoch(3, 0, -1)),
         (vec![in_epoch(4, 0, -1)], in_epoch(4, 0, -1)),
@@ -181,7 +181,7 @@ fn the_epoch_wraps_to_one() {
 }
 
 #[test]
-fn no_session_is_kept_for_those_who_want_none_or_end_theirs() {
+fn sessionless_and_closing_requests_keep_no_session() {
     let sessions = FetchSessions::new(10);
     let plan = sessions
         .begin(ask(0, -1), vec![wanted(0, 0)], &[], at(0), 1)
@@ -204,12 +204,12 @@ fn no_session_is_kept_for_those_who_want_none_or_end_theirs() {
 }
 
 #[test]
-fn who_may_take_whose_slot() {
+fn session_eviction_rules() {
     let follower = |epoch| SessionRequest {
         privileged: true,
         ..ask(0, epoch)
     };
-    // (who holds the one slot, who comes, when) ⇒ gets a session
+    // (owner of the only slot, new client, time) ⇒ whether it gets a session
     let rows = [
         (ask(0, 0), ask(0, 0), 60, false),
         (ask(0, 0), ask(0, 0), 121, true),
@@ -236,7 +236,7 @@ fn who_may_take_whose_slot() {
 }
 
 #[test]
-fn a_session_evicted_under_a_parked_fetch_tells_everything() {
+fn a_session_evicted_during_a_parked_fetch_returns_every_partition() {
     let sessions = FetchSessions::new(1);
     let id = opened(&sessions, 2);
     let plan = sessions

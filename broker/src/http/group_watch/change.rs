@@ -323,7 +323,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_goes_on_at_a_record_that_is_there() {
+    fn a_reset_stays_within_the_log() {
         let rows = [
             // (to, committed, new, expected remark); the log has records 10 to 99
             ((To::Earliest, 0), Some(50), Some(10), None),

@@ -1,5 +1,5 @@
-//! The watch over real partitions: some that this broker leads, and one whose leader does not
-//! answer.
+//! Tests of group monitoring with real partitions: some led by this broker, and one whose leader
+//! does not respond.
 
 use std::sync::Mutex;
 
@@ -18,7 +18,7 @@ use crate::testing::{ME, TestBroker, Topic, batch_at, topic_id};
 
 const GROUP: &str = "billing";
 
-/// Nobody answers; who was asked is remembered.
+/// A transport that fails every request and records its URI.
 #[derive(Clone, Debug, Default)]
 struct Silence {
     asked: Arc<Mutex<Vec<String>>>,
@@ -172,7 +172,7 @@ async fn a_silent_leader_is_named_and_its_partition_is_unknown() {
     let group = &survey.groups[GROUP];
     assert_eq!((group.lag, group.unknown_partitions), (Some(1), 1));
     assert!(group.lag_ms.is_some_and(|age| age >= 59_000), "{group:?}");
-    // Who looks again soon asks nobody.
+    // A second survey soon after sends no requests.
     let again = office.watch.survey().await.expect("in time");
     assert!(Arc::ptr_eq(&survey, &again));
     assert_eq!(office.silence.asked.lock().unwrap().len(), 1);
@@ -188,7 +188,7 @@ async fn a_silent_leader_is_named_and_its_partition_is_unknown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_goes_on_elsewhere_unless_somebody_is_in_it() {
+async fn a_group_is_reset_only_if_it_has_no_members() {
     let office = Office::open().await;
     office.commit("orders", 1).await;
     let watch = &office.watch;

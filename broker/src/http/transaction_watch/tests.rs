@@ -1,4 +1,4 @@
-//! A broker that coordinates one transaction, asked over HTTP as controllers do.
+//! Tests of the transaction routes, against a broker that coordinates one transaction.
 
 use std::sync::Arc;
 use std::time::Duration;

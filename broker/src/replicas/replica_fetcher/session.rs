@@ -137,7 +137,7 @@ mod tests {
         }
     }
 
-    /// Both partitions have asked, in session 1 and leader epoch 5.
+    /// Both partitions have a pending fetch, in session 1 and leader epoch 5.
     fn asked() -> FetcherSession<char> {
         let mut fetches = FetcherSession::default();
         for (key, name) in [(A, 'a'), (B, 'b')] {
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_next_and_in_which_session() {
+    fn which_partitions_fetch_next_and_in_which_session() {
         type Row = (
             &'static str,
             fn(&mut FetcherSession<char>),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_answer_belongs_to_the_question_of_its_own_session() {
+    fn a_late_response_matches_the_fetch_of_its_own_session() {
         let mut fetches = asked();
         fetches.follow(A, 'a', LeaderEpoch(6));
         fetches.open(A, ticket(6));

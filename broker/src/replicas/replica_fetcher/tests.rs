@@ -1,5 +1,5 @@
-//! What a leader's answer does to each of the partitions it is about. Nobody is connected to: the
-//! tests say what is answered.
+//! How a leader's response affects each of its partitions. The tests supply the responses, without
+//! a connection.
 
 use kuorum_protocol::messages::fetch::FetchableTopicResponse;
 use kuorum_protocol::record::batch::BatchMut;
@@ -18,7 +18,7 @@ const LIMITS: FetchLimits = FetchLimits {
     several_disks: false,
 };
 
-/// The hands of the partitions of `orders`, which broker 2 leads.
+/// Creates a fetcher for the partitions of `orders`, which broker 2 leads.
 fn fetcher(broker: &TestBroker, partitions: i32) -> LeaderFetcher {
     let fetchers = Fetchers::new(
         broker.services.clock.clone(),
@@ -33,7 +33,7 @@ fn fetcher(broker: &TestBroker, partitions: i32) -> LeaderFetcher {
     for index in 0..partitions {
         let hosted = broker.services.replicas.get(topic_id("orders"), index);
         let hosted = hosted.expect("it is hosted");
-        // The broker's own fetcher would ask as well.
+        // Otherwise the broker's own fetcher would fetch them too.
         broker.fetchers.leave(&hosted);
         hosted.set_fetcher(Some(Arc::clone(&wake)));
         fetches.follow(hosted.key(), hosted, LeaderEpoch(0));
@@ -48,12 +48,12 @@ fn fetcher(broker: &TestBroker, partitions: i32) -> LeaderFetcher {
     LeaderFetcher::new(&fetchers, Arc::new(shared))
 }
 
-fn wishes_at(fetcher: &mut LeaderFetcher, now: Now) -> DueRequests {
+fn due_requests_at(fetcher: &mut LeaderFetcher, now: Now) -> DueRequests {
     let shared = Arc::clone(&fetcher.shared);
     fetcher.due_requests(&shared.fetches.lock(), now)
 }
 
-/// These ask, and that is the leader's response.
+/// Sends a fetch for these partitions and applies this response.
 fn exchange(fetcher: &mut LeaderFetcher, asked: &[RequestedPartition], response: FetchResponse) {
     fetcher.lanes[0].busy = Some(open(&mut fetcher.shared.fetches.lock(), asked));
     fetcher.take(Completion {
@@ -64,12 +64,12 @@ fn exchange(fetcher: &mut LeaderFetcher, asked: &[RequestedPartition], response:
     });
 }
 
-/// What everybody wants once nothing is being flushed and every rest is over.
+/// Returns the due requests once all flushes and backoffs have ended.
 async fn due_requests(fetcher: &mut LeaderFetcher) -> DueRequests {
     let wake = Arc::clone(&fetcher.shared.wake);
     loop {
         let later = fetcher.clock.now() + Duration::from_secs(1);
-        let due_requests = wishes_at(fetcher, later);
+        let due_requests = due_requests_at(fetcher, later);
         if !due_requests.flushing {
             return due_requests;
         }
@@ -94,7 +94,7 @@ fn record_at(offset: i64) -> Vec<u8> {
     bytes
 }
 
-/// The leader answers with these records of partitions 0, 1, …; everything is visible at once.
+/// The leader responds with these records for partitions 0, 1, …, all below its high watermark.
 fn responded(fetcher: &mut LeaderFetcher, asked: &[RequestedPartition], records: Vec<Vec<u8>>) {
     told(fetcher, asked, 0, records);
 }
@@ -138,10 +138,9 @@ fn places(broker: &TestBroker) -> Vec<(i64, i64)> {
         .collect()
 }
 
-/// What one partition cannot take holds up none of those that came in the same answer, before it or
-/// after it.
+/// A partition that cannot append its records does not delay the others in the same response.
 #[tokio::test]
-async fn one_bad_partition_of_an_answer_holds_up_no_other() {
+async fn one_bad_partition_in_a_response_delays_no_other() {
     for bad in 0..3 {
         let broker = TestBroker::with(&[Topic {
             partitions: 3,
@@ -169,7 +168,7 @@ async fn one_bad_partition_of_an_answer_holds_up_no_other() {
         let expected = with_bad((1, 1), (2, 2));
         assert_eq!(places(&broker), expected, "partition {bad} is bad");
 
-        // The others go on fetching while it compares histories.
+        // The others keep fetching while it compares leader epochs.
         let next = due_requests(&mut fetcher).await;
         let bad_index = i32::try_from(bad).expect("a few");
         let others: Vec<i32> = (0..3).filter(|index| *index != bad_index).collect();
@@ -181,9 +180,9 @@ async fn one_bad_partition_of_an_answer_holds_up_no_other() {
     }
 }
 
-/// Somebody may be waiting for the replica to say that it has deleted, too.
+/// A DeleteRecords request may be waiting for this replica's new start offset.
 #[tokio::test]
-async fn who_has_heard_of_a_deletion_says_so_at_once() {
+async fn a_follower_reports_a_deletion_at_once() {
     let broker = TestBroker::with(&[Topic {
         replicas: &[2, 1],
         ..Topic::default()
@@ -195,7 +194,7 @@ async fn who_has_heard_of_a_deletion_says_so_at_once() {
     let asked = due_requests(&mut fetcher).await.fetches;
     told(&mut fetcher, &asked, 1, vec![Vec::new()]);
     let now = fetcher.clock.now();
-    let step = wishes_at(&mut fetcher, now)
+    let step = due_requests_at(&mut fetcher, now)
         .fetches
         .first()
         .map(|one| one.step);
@@ -205,9 +204,9 @@ async fn who_has_heard_of_a_deletion_says_so_at_once() {
     );
 }
 
-/// A leader that keeps questions names the session. An older one has forgotten them.
+/// A leader that keeps pending fetches returns the session id. An older leader has dropped them.
 #[tokio::test]
-async fn who_got_no_answer_asks_again_unless_the_leader_keeps_questions() {
+async fn unanswered_partitions_fetch_again_unless_the_leader_keeps_fetches() {
     let broker = TestBroker::with(&[Topic {
         partitions: 3,
         replicas: &[2, 1],
@@ -223,13 +222,16 @@ async fn who_got_no_answer_asks_again_unless_the_leader_keeps_questions() {
         };
         exchange(&mut fetcher, &asked, response);
         let now = fetcher.clock.now();
-        assert_eq!(indexes(&wishes_at(&mut fetcher, now).fetches), asks_again);
+        assert_eq!(
+            indexes(&due_requests_at(&mut fetcher, now).fetches),
+            asks_again
+        );
     }
 }
 
-/// Between two fetches, too: whoever is asked then who leads must not name it.
+/// This applies between fetches too, so that Metadata responses stop naming that leader.
 #[tokio::test(start_paused = true)]
-async fn a_leader_is_lost_from_sight_when_its_connection_breaks() {
+async fn a_leader_is_unreachable_when_its_connection_breaks() {
     let connected = || {
         let (near, far) = tokio::io::duplex(64);
         let (from, to) = tokio::io::split(near);
@@ -270,7 +272,7 @@ async fn a_leader_is_lost_from_sight_when_its_connection_breaks() {
     );
 }
 
-/// Without its fetcher a replica would follow nobody, and nobody would be told.
+/// Without its fetcher, a replica would silently stop following.
 #[tokio::test]
 async fn a_fetcher_that_panics_is_reported() {
     let broker = TestBroker::with(&[Topic {
@@ -295,11 +297,11 @@ async fn a_fetcher_that_panics_is_reported() {
 }
 
 #[test]
-fn portions_fit_the_link() {
+fn the_fetch_size_adapts_to_the_link() {
     let (most, parked) = (10 << 20, Duration::from_millis(500));
     let mut fetch_size = FetchSize::new(most);
-    // Each row is some answers in a row: how many, what share of the portion came, after how many
-    // milliseconds, and the portion then.
+    // Each row is a run of responses: their count, the share of the fetch size received, the
+    // milliseconds taken, and the resulting fetch size.
     for (times, share, millis, then) in [
         (1, 1, 40_000, most / 2),
         (20, 1, 2_000, MIN_FETCH_BYTES),

@@ -1,4 +1,4 @@
-//! Stories of a broker's replicas, and what it tells of them.
+//! Tests of a broker's replicas, and of what it reports about them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,13 +50,13 @@ async fn the_checkpoints_forget_a_topic_before_its_name_is_free() {
     assert_eq!(log_starts(), "0\n1\norders 0 0\n");
     let topic_id = topic_id("orders");
     broker
-        .learn(vec![MetadataRecord::RemoveTopic { topic_id }])
+        .apply_metadata(vec![MetadataRecord::RemoveTopic { topic_id }])
         .await;
     assert_eq!(log_starts(), "0\n0\n");
 }
 
 #[tokio::test]
-async fn what_a_start_found_is_found_again_until_the_controllers_know() {
+async fn data_loss_found_at_startup_persists_until_the_controllers_know() {
     let mut broker = TestBroker::with(&[Topic::default()]).await;
     let hosted = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
     for value in ["a", "b"] {
@@ -87,7 +87,7 @@ async fn what_a_start_found_is_found_again_until_the_controllers_know() {
     }
 }
 
-/// The machine has booted since, and its disk has so many bytes of the log.
+/// The machine has rebooted, and this many bytes of the log survived.
 #[tokio::test]
 async fn what_a_power_cut_left_of_a_log() {
     let rows = [
@@ -140,7 +140,7 @@ async fn what_a_power_cut_left_of_a_log() {
 }
 
 #[tokio::test]
-async fn nothing_is_too_old_before_its_topic_has_said_so() {
+async fn nothing_expires_before_the_topics_config_is_known() {
     let for_ever = [("retention.ms", "-1")];
     let broker = TestBroker::with(&[Topic {
         configs: &for_ever,
@@ -164,10 +164,10 @@ async fn nothing_is_too_old_before_its_topic_has_said_so() {
     }
 }
 
-/// What lies in a directory that cannot be read may be whole. Made anew elsewhere it would lead,
-/// one day, with nothing.
+/// A log in an unreadable directory may be intact. If it were recreated empty elsewhere, it could
+/// later become leader and lose the records.
 #[tokio::test]
-async fn only_what_is_known_to_be_gone_is_made_anew() {
+async fn a_log_is_recreated_only_if_it_is_known_to_be_gone() {
     let elsewhere = PartitionRecord {
         directories: vec![directory(99)],
         ..PartitionRecord::of(topic_id("orders"), 0, vec![BrokerId(1)])
@@ -202,7 +202,7 @@ async fn only_what_is_known_to_be_gone_is_made_anew() {
     }
 }
 
-/// What the cluster says of the one partition of `orders`.
+/// The metadata of the one partition of `orders`.
 fn replicas(brokers: &[i32], leader: i32, epoch: i32) -> MetadataRecord {
     let brokers: Vec<BrokerId> = brokers.iter().copied().map(BrokerId).collect();
     let mut change = kuorum_metadata::record::PartitionChange::of(
@@ -220,7 +220,7 @@ fn replicas(brokers: &[i32], leader: i32, epoch: i32) -> MetadataRecord {
 }
 
 #[tokio::test]
-async fn a_replica_that_left_has_no_log_and_one_that_comes_back_begins_anew() {
+async fn a_removed_replica_has_no_log_and_starts_empty_when_it_returns() {
     let broker = TestBroker::with(&[Topic::default()]).await;
     let manager = &broker.services.replicas;
     let data = std::path::PathBuf::from(&broker.services.config.log_dirs[0]);
@@ -240,16 +240,23 @@ async fn a_replica_that_left_has_no_log_and_one_that_comes_back_begins_anew() {
         assert_eq!(appended.expect("it leads").until.0, 2, "round {round}");
         drop(hosted);
         assert!(found() && end() == 2);
-        // On the way it is still one of them; then it is not, and at once it is again.
+        // The replica stays assigned during the reassignment, is then removed, and is at once added
+        // again.
         let epoch = 3 * round + 1;
-        broker.learn(vec![replicas(&[2, 1], 2, epoch)]).await;
+        broker
+            .apply_metadata(vec![replicas(&[2, 1], 2, epoch)])
+            .await;
         assert!(found(), "round {round}: it is still a replica");
-        broker.learn(vec![replicas(&[2], 2, epoch + 1)]).await;
+        broker
+            .apply_metadata(vec![replicas(&[2], 2, epoch + 1)])
+            .await;
         assert!(
             manager.is_empty() && !found(),
             "round {round}: its files are gone"
         );
-        broker.learn(vec![replicas(&[1, 2], 1, epoch + 2)]).await;
+        broker
+            .apply_metadata(vec![replicas(&[1, 2], 1, epoch + 2)])
+            .await;
         assert!(found() && end() == 0, "round {round}: a new log");
     }
 }
@@ -257,10 +264,10 @@ async fn a_replica_that_left_has_no_log_and_one_that_comes_back_begins_anew() {
 #[tokio::test]
 async fn metadata_older_than_the_log_removes_nothing() {
     let broker = TestBroker::with(&[Topic::default()]).await;
-    broker.learn(vec![replicas(&[1], 1, 7)]).await;
-    broker.learn(vec![replicas(&[2], 2, 6)]).await;
+    broker.apply_metadata(vec![replicas(&[1], 1, 7)]).await;
+    broker.apply_metadata(vec![replicas(&[2], 2, 6)]).await;
     assert!(!broker.services.replicas.is_empty());
-    broker.learn(vec![replicas(&[2], 2, 8)]).await;
+    broker.apply_metadata(vec![replicas(&[2], 2, 8)]).await;
     assert!(broker.services.replicas.is_empty());
 }
 
@@ -286,7 +293,7 @@ async fn a_log_that_the_metadata_does_not_mention_is_kept() {
 }
 
 #[tokio::test]
-async fn a_cut_is_reported() {
+async fn a_truncation_is_reported() {
     let broker = TestBroker::with(&[Topic::default()]).await;
     let hosted = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
     let reports = &broker.services.replicas.hosts.dependencies.reports;
@@ -318,7 +325,7 @@ async fn a_cut_is_reported() {
 }
 
 #[test]
-fn what_is_remembered_of_a_cut() {
+fn the_event_of_a_truncation() {
     let cut = |from, to| Truncation {
         from: Offset(from),
         to: Offset(to),
@@ -393,7 +400,7 @@ fn results_come_in_the_order_of_the_items() {
 }
 
 #[tokio::test]
-async fn a_replica_is_made_where_it_is_wanted_and_stays_where_it_is() {
+async fn a_replica_is_created_in_the_requested_directory_and_never_moved() {
     use kuorum_protocol::error_code::ErrorCode::{
         InvalidRequest, LogDirNotFound, ReplicaNotAvailable,
     };
@@ -433,17 +440,17 @@ async fn a_replica_is_made_where_it_is_wanted_and_stays_where_it_is() {
             adding_replicas,
             ..PartitionRecord::of(topic_id(topic), 0, replicas)
         });
-        broker.learn(vec![name, partition]).await;
+        broker.apply_metadata(vec![name, partition]).await;
     };
     assert_eq!(place("new", "/nowhere").await, Err(LogDirNotFound));
-    // Wanted before there is any: it waits, in memory, for its replica.
+    // A directory requested before the replica exists is kept in memory until it does.
     for (topic, path) in [("new", &second), ("newer", &second), ("newest", &first)] {
         assert_eq!(place(topic, path).await, Err(ReplicaNotAvailable));
         make(topic, &[1], &[]).await;
         assert_eq!(&lies_in(topic), path);
         assert_eq!(place(topic, path).await, Ok(()), "it lies there");
     }
-    // It leads, or follows and is in sync: others count on it.
+    // The replica leads or is in sync, so it must not be recreated.
     assert_eq!(place("new", &first).await, Err(InvalidRequest));
     make("follows", &[2, 1], &[]).await;
     let [here, there] = match lies_in("follows") == first {
@@ -452,7 +459,7 @@ async fn a_replica_is_made_where_it_is_wanted_and_stays_where_it_is() {
     };
     assert_eq!(place("follows", there).await, Err(InvalidRequest));
     assert_eq!(&lies_in("follows"), here);
-    // It has not begun to fetch: there is nothing in it that anybody counts on.
+    // The replica has not fetched yet, so recreating it loses nothing.
     make("comes", &[2, 1], &[1]).await;
     let [here, there] = match lies_in("comes") == first {
         true => [&first, &second],
@@ -462,7 +469,7 @@ async fn a_replica_is_made_where_it_is_wanted_and_stays_where_it_is() {
     assert_eq!(&lies_in("comes"), there);
     assert!(!std::path::Path::new(here).join("comes-0").exists());
     assert_eq!(place("comes", here).await, Err(InvalidRequest));
-    // It does not fetch before somebody has had the time to say where it is wanted.
+    // The replica delays its first fetch to leave time for AlterReplicaLogDirs.
     let waits = |topic: &str| {
         let hosted = broker.services.replicas.get(topic_id(topic), 0).unwrap();
         hosted

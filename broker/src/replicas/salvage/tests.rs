@@ -1,4 +1,4 @@
-//! Stories of a broker whose replica cut off what an unclean election took from it.
+//! Tests of a broker whose replica truncated records after an unclean election.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -16,8 +16,8 @@ use kuorum_partition::Effects;
 
 const TOPIC: &str = "telemetry-logs";
 
-/// A broker that led in epoch 0, and wrote records of which the unclean leader of epoch 1 knows
-/// `known`.
+/// Creates a broker that led in epoch 0. The unclean leader of epoch 1 has only `known` of its
+/// records.
 async fn after_an_unclean_election(records: usize, known: i64) -> TestBroker {
     let broker = TestBroker::with(&[Topic {
         name: TOPIC,
@@ -44,7 +44,7 @@ async fn lose(broker: &TestBroker, records: usize, known: i64, epoch: i32) {
     change.leader_epoch = Some(LeaderEpoch(epoch));
     change.last_unclean_epoch = Some(LeaderEpoch(epoch));
     broker
-        .learn(vec![MetadataRecord::PartitionChange(change)])
+        .apply_metadata(vec![MetadataRecord::PartitionChange(change)])
         .await;
     hosted.with(|partition, effects: &mut Effects| {
         let FollowerStep::EpochEnd { ticket, epoch, .. } = partition.next_step(now) else {
@@ -66,7 +66,7 @@ fn data(broker: &TestBroker) -> PathBuf {
 }
 
 #[tokio::test]
-async fn what_was_cut_is_one_item_and_comes_back_as_a_producers_batches() {
+async fn truncated_records_form_one_item_and_are_read_as_a_producers_batches() {
     let broker = after_an_unclean_election(50, 20).await;
     broker.services.salvage.scan(None);
     let entry = only_item(&broker);
@@ -96,7 +96,7 @@ async fn what_was_cut_is_one_item_and_comes_back_as_a_producers_batches() {
 }
 
 #[tokio::test]
-async fn an_ordinary_cut_keeps_nothing_and_so_does_a_topic_that_does_not_want_it() {
+async fn nothing_is_salvaged_by_an_ordinary_truncation_or_when_disabled() {
     let broker = TestBroker::with(&[Topic {
         name: TOPIC,
         replicas: &[1, 2],
@@ -110,8 +110,7 @@ async fn an_ordinary_cut_keeps_nothing_and_so_does_a_topic_that_does_not_want_it
     assert!(!data(&broker).join("salvage").exists());
 }
 
-/// sled lets one in at a time, and threads of its own may be in for a moment longer than who opened
-/// it.
+/// sled allows one opener at a time, and its threads may hold the lock briefly after it is dropped.
 fn await_release(path: &Path) {
     if let Ok(db) = File::open(path.join("db")) {
         db.lock().unwrap();
@@ -119,7 +118,7 @@ fn await_release(path: &Path) {
 }
 
 #[tokio::test]
-async fn the_catalogue_is_made_again_from_the_files() {
+async fn the_catalogue_is_rebuilt_from_the_files() {
     let broker = after_an_unclean_election(50, 20).await;
     broker.services.salvage.scan(None);
     let counted = only_item(&broker).summary;
@@ -171,7 +170,7 @@ async fn the_catalogue_is_made_again_from_the_files() {
 }
 
 #[tokio::test]
-async fn what_could_not_be_set_aside_is_told() {
+async fn a_failed_salvage_is_reported() {
     let broker = TestBroker::with(&[]).await;
     let reports = Arc::new(EventReports::default());
     let salvage = Salvage::open(
@@ -216,7 +215,7 @@ async fn the_oldest_goes_first() {
         value: Some(value),
     };
     let keeps = async |records: Vec<MetadataRecord>| {
-        broker.learn(records).await;
+        broker.apply_metadata(records).await;
         salvage.scan(Some(&broker.services.metadata.image()));
         salvage.list("", 10).len()
     };
@@ -228,7 +227,7 @@ async fn the_oldest_goes_first() {
         keeps(vec![set("salvage.retention.ms", "-1".to_owned())]).await,
         1
     );
-    // A smaller limit: it alone is too much.
+    // With a smaller limit, this item alone exceeds it.
     let less = (bytes - 1).to_string();
     assert_eq!(keeps(vec![set("salvage.retention.bytes", less)]).await, 0);
     assert!(!salvage.delete(&item.item().id()).unwrap());
@@ -276,7 +275,7 @@ async fn the_oldest_goes_first() {
 }
 
 #[tokio::test]
-async fn controllers_are_told_and_may_delete() {
+async fn controllers_can_list_read_and_delete_items() {
     let broker = after_an_unclean_election(50, 20).await;
     broker.services.salvage.scan(None);
     let id = only_item(&broker).item().id().to_string();

@@ -1,4 +1,4 @@
-//! What a follower does to its disk when its leader's log begins higher.
+//! A follower's disk writes when its leader's log start offset rises.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,8 +29,7 @@ fn open(disk: &SimDir, known: CheckpointedState) -> Log<SimDir> {
     Log::open(dir, config(), known, now(0)).unwrap().0
 }
 
-/// A follower of broker 1 that has so many records, each in a batch of its own, all of them
-/// flushed.
+/// Creates a follower of broker 1 with this many flushed records, one per batch.
 fn follower(disk: &SimDir, records: i64) -> Partition<SimDir, ()> {
     let mut log = open(disk, CheckpointedState::default());
     for at in 0..records {
@@ -98,10 +97,10 @@ fn hears_of_start(follower: &mut Partition<SimDir, ()>, start: i64) {
     assert_eq!(follower.log().start_offset(), Offset(start));
 }
 
-/// One task fetches for all partitions of a leader: it must not wait for the disk once for each
-/// whose retention has moved.
+/// One task fetches all partitions of a leader, so it must not wait for the disk for each partition
+/// whose start offset has moved.
 #[test]
-fn a_start_that_rises_with_the_leaders_waits_for_no_disk() {
+fn following_the_leaders_start_offset_does_not_wait_for_the_disk() {
     let disk = SimDir::new(7);
     let mut follower = follower(&disk, 60);
     let syncs = disk.sync_count();
@@ -127,7 +126,7 @@ fn a_start_that_rises_with_the_leaders_waits_for_no_disk() {
     );
 }
 
-/// What was heard is heard again after a restart; what was deleted stays deleted.
+/// The leader sends its start offset again after a restart, but deleted records must stay deleted.
 #[test]
 fn a_start_that_rose_outlasts_a_power_cut_once_something_is_deleted() {
     for seed in 0..20 {
@@ -155,10 +154,10 @@ fn a_start_that_rose_outlasts_a_power_cut_once_something_is_deleted() {
     }
 }
 
-/// A log that was begun anew at its leader's start holds nothing that says so to the next, who was
-/// elected uncleanly and may have records before it.
+/// A log that was restarted at its leader's start offset has no epoch to compare with an uncleanly
+/// elected leader, which may have earlier records.
 #[test]
-fn where_an_empty_log_begins_is_not_kept_over_an_unclean_election() {
+fn an_empty_log_drops_its_start_offset_after_an_unclean_election() {
     let disk = SimDir::new(7);
     let mut follower = follower(&disk, 10);
     let FollowerStep::Fetch { ticket, .. } = follower.next_step(now(3)) else {
@@ -187,10 +186,10 @@ fn where_an_empty_log_begins_is_not_kept_over_an_unclean_election() {
     }
 }
 
-/// A leader answers DeleteRecords with what lasts, also where it had only heard of it while it
-/// followed.
+/// A leader responds to DeleteRecords only with a durable start offset, even one that it learned as
+/// a follower.
 #[test]
-fn delete_records_makes_a_start_last_that_was_only_heard_of() {
+fn delete_records_persists_a_start_offset_learned_as_a_follower() {
     for seed in 0..20 {
         let disk = SimDir::new(seed);
         let mut replica = follower(&disk, 60);

@@ -1,4 +1,4 @@
-//! Transactions between a leader, its followers and those who read.
+//! Transactions between a leader, its followers and consumers.
 
 use kuorum_protocol::record::{BatchView, EndMarker, batches};
 use kuorum_protocol::{ProducerEpoch, ProducerId};
@@ -39,8 +39,7 @@ impl Replica {
     }
 }
 
-/// The last stable offset moves with the high watermark, and whoever waits for news is woken by
-/// that.
+/// The last stable offset advances with the high watermark, which wakes waiting fetches.
 #[test]
 fn a_marker_counts_when_the_followers_have_it() {
     for committed in [true, false] {
@@ -77,7 +76,7 @@ fn a_marker_counts_when_the_followers_have_it() {
         assert_eq!(EndMarker::of(&last).map(|it| it.committed), Some(committed));
         let aborted: Vec<_> = told.aborted.iter().map(|it| it.first).collect();
         assert_eq!(aborted, if committed { vec![] } else { vec![Offset(1)] });
-        // The follower knows the same when it leads.
+        // The follower has the same state when it becomes leader.
         exchange(&mut leader, &mut follower);
         follower.lead(6, 2, &[2]);
         assert_eq!(follower.it.last_stable_offset(), Offset(4));

@@ -6,11 +6,11 @@ use crate::partition::tests::{Replica, terms};
 
 const ID: ProducerId = ProducerId(7);
 
-/// What happens at the leader, one after the other. Questions are numbered as they come up.
+/// One step at the leader. Verifications are numbered in the order in which they start.
 enum Step {
-    /// Epoch and sequence of a batch, and the question that it makes necessary, if any.
+    /// A batch's epoch and sequence, and the verification that it needs, if any.
     Ask(i16, i32, Option<usize>),
-    /// Epoch and sequence of a batch, the question whose answer it has, and what comes of it.
+    /// A batch's epoch and sequence, its completed verification, and the expected result.
     Write(i16, i32, Option<usize>, Option<ErrorCode>),
     /// A marker of that epoch.
     End(i16),
@@ -29,7 +29,7 @@ fn batch(epoch: i16, sequence: i32) -> Vec<u8> {
 }
 
 #[test]
-fn nobody_begins_a_transaction_that_its_coordinator_does_not_know_of() {
+fn a_transaction_cannot_begin_unless_its_coordinator_knows_it() {
     use ErrorCode::{InvalidProducerEpoch, InvalidTxnState, OutOfOrderSequenceNumber};
     use Step::{Ask, End, EndAndRaise, Lead, Write};
     let stories: [(&str, Vec<Step>); 9] = [

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_a_client_may_call_itself() {
+    fn valid_client_software_names() {
         let rows = [
             ("librdkafka", true),
             ("apache-kafka-java", true),

@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_configured_is_called_by_its_name() {
+    fn unsupported_resource_types_are_named_in_the_error() {
         for (kind, expected) in [
             (
                 resource_type::CLIENT_METRICS,

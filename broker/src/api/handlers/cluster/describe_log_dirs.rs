@@ -106,7 +106,7 @@ mod tests {
     use crate::testing::{TestBroker, Topic};
 
     #[tokio::test]
-    async fn a_directory_that_did_not_open_is_told_of_as_offline() {
+    async fn a_directory_that_did_not_open_is_reported_offline() {
         let broker = TestBroker::with(&[Topic::default()]).await;
         let request = DescribeLogDirsRequest { topics: None };
         let response = describe_log_dirs(&broker.client(), request, 4).await;

@@ -1,4 +1,4 @@
-//! Rows: one image, several questions.
+//! Table tests of several requests against one metadata image.
 
 use std::collections::BTreeMap;
 
@@ -196,7 +196,7 @@ mod of_metadata {
     }
 
     #[test]
-    fn a_leader_that_was_just_lost_from_sight_is_not_named_and_still_told_of() {
+    fn a_leader_that_just_became_unreachable_is_listed_but_not_as_leader() {
         let answer = ask_without(&[BrokerId(1)], Some(vec![name("a")]), 12);
         let ids: Vec<i32> = answer.brokers.iter().map(|broker| broker.node_id).collect();
         assert_eq!(ids, [1, 2]);
@@ -209,7 +209,7 @@ mod of_metadata {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_question_about_a_leader_lost_from_sight_waits_for_the_controllers_word() {
+    async fn a_request_for_an_unreachable_leader_waits_for_an_election() {
         let metadata = Arc::new(MetadataCache::new());
         metadata.publish(Arc::new(image()), 5);
         let asks_for = |names: &[&str]| {
@@ -242,7 +242,7 @@ mod of_metadata {
         let (waited_for_word, ()) = tokio::join!(waited(&query), elected);
         assert_eq!(waited_for_word, 90);
 
-        // It is found again.
+        // The leader becomes reachable again.
         metadata.publish(Arc::new(image()), 7);
         let is_found = async {
             tokio::time::advance(Duration::from_millis(40)).await;
@@ -251,7 +251,7 @@ mod of_metadata {
         let (waited_for_it, ()) = tokio::join!(waited(&query), is_found);
         assert!((40..=50).contains(&waited_for_it), "{waited_for_it}");
 
-        // Nothing is decided: it is not waited for longer than for a death to be noticed, and once.
+        // No election happens. The request waits once, and no longer than failure detection takes.
         found.set(false);
         assert!((260..300).contains(&waited(&query).await));
         assert_eq!(waited(&query).await, 0);
@@ -396,7 +396,7 @@ mod of_topic_partitions {
     }
 
     #[test]
-    fn unknown_topics_are_named_and_eligible_replicas_told() {
+    fn unknown_topics_and_eligible_replicas_are_reported() {
         let request = DescribeTopicPartitionsRequest {
             topics: ["nobody", "b"]
                 .iter()
@@ -430,7 +430,7 @@ mod of_brokers {
     use super::image;
 
     #[test]
-    fn fenced_brokers_are_told_of_when_asked_for() {
+    fn fenced_brokers_are_listed_on_request() {
         for (include_fenced_brokers, ids) in [(false, vec![1, 2]), (true, vec![1, 2, 3])] {
             let request = DescribeClusterRequest {
                 include_fenced_brokers,
@@ -459,12 +459,13 @@ mod of_brokers {
         );
     }
 
-    /// Who answers, whom it lost from sight, who is about to go; whom it names, for two draws.
+    /// The responding broker, the unreachable brokers and those shutting down; then the expected
+    /// controller id for two random draws.
     type Row = (Option<i32>, &'static [i32], &'static [i32], [i32; 2]);
 
-    /// Clients stay with whom they are told, so it must be somebody who lives.
+    /// Clients keep using the controller that they are given, so it must be a live broker.
     #[test]
-    fn a_broker_in_service_names_itself_as_the_controller_and_any_other_one_that_is() {
+    fn an_unfenced_broker_names_itself_as_controller_and_others_name_an_unfenced_one() {
         let leaves = |id: i32| MetadataRecord::BrokerRegistrationChange {
             broker_id: BrokerId(id),
             broker_epoch: BrokerEpoch(5),

@@ -1,5 +1,4 @@
-//! Groups over their requests, against a real partition of `__consumer_offsets` that one broker
-//! leads.
+//! Tests of the group APIs, against a real partition of `__consumer_offsets` that one broker leads.
 
 mod consumer;
 mod transactions;
@@ -85,11 +84,11 @@ impl Fixture {
         (stop.clone(), tokio::spawn(coordinators.run(stop)))
     }
 
-    /// The cluster agrees on these records while nobody looks after its groups.
+    /// Applies these metadata records while the coordinator is not running.
     async fn miss(&mut self, records: Vec<MetadataRecord>) {
         self.stop.cancel();
         (&mut self.coordinates).await.expect("it ended");
-        self.broker.learn(records).await;
+        self.broker.apply_metadata(records).await;
         (self.stop, self.coordinates) = Self::coordinate(&self.broker);
     }
 
@@ -209,7 +208,7 @@ async fn a_member_commits_and_a_new_leader_epoch_knows_it() {
     };
     fixture
         .broker
-        .learn(vec![MetadataRecord::PartitionChange(change)])
+        .apply_metadata(vec![MetadataRecord::PartitionChange(change)])
         .await;
     let beat = || HeartbeatRequest {
         group_id: GROUP.to_owned(),
@@ -228,7 +227,7 @@ async fn a_member_commits_and_a_new_leader_epoch_knows_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_that_was_made_again_is_read_from_its_beginning() {
+async fn a_recreated_topic_is_read_from_its_beginning() {
     let mut fixture = Fixture::open().await;
     let member = fixture.member().await;
     let (id, generation) = (member.member_id.as_str(), member.generation_id);
@@ -256,9 +255,9 @@ async fn a_topic_that_was_made_again_is_read_from_its_beginning() {
     assert_eq!(fixture.committed().await, (0, Some(42)));
 }
 
-/// Who commits what, and what it hears.
+/// The committer, its offsets and the expected error.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_may_not_commit_is_told_why() {
+async fn rejected_commits_get_the_right_error() {
     let fixture = Fixture::open().await;
     let member = fixture.member().await;
     let (id, generation) = (member.member_id.as_str(), member.generation_id);
@@ -282,7 +281,7 @@ async fn who_may_not_commit_is_told_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_are_in_groups_with_names() {
+async fn members_need_a_group_id() {
     let fixture = Fixture::open().await;
     let _loaded = fixture.member().await;
     let cx = fixture.client();
@@ -351,9 +350,9 @@ async fn an_offset_of_a_partition_that_is_not_there_cannot_be_deleted() {
     assert_eq!(fixture.committed().await, (0, Some(-1)));
 }
 
-/// What a member says that it speaks, and what it hears.
+/// The protocol that the member names, and the expected error.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_says_what_it_speaks_where_the_version_asks_for_it() {
+async fn the_protocol_is_required_in_versions_that_have_it() {
     let fixture = Fixture::open().await;
     let member = fixture.member().await;
     let both = (Some("consumer"), Some("range"));

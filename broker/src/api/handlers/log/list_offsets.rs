@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_timestamp_asks_for() {
+    fn special_timestamps_select_the_query() {
         let at = |ms| Ok(Some(OffsetQuery::At(Timestamp(ms))));
         let unsupported = Err(ErrorCode::UnsupportedVersion);
         let rows = [

@@ -1,4 +1,4 @@
-//! Produce, Fetch and the requests about offsets, against real partitions of one broker.
+//! Tests of Produce, Fetch and the offset APIs, against real partitions of one broker.
 
 mod follower_sessions;
 mod gaps;
@@ -49,7 +49,7 @@ use crate::testing::{
     leader_change, topic_id,
 };
 
-/// The versions these tests speak unless a row says otherwise.
+/// The request versions that these tests use unless a row says otherwise.
 const PRODUCE: i16 = 12;
 const FETCH: i16 = 12;
 
@@ -85,7 +85,7 @@ fn only(response: ProduceResponse) -> PartitionProduceResponse {
     topics.remove(0).partition_responses.remove(0)
 }
 
-/// Produces with acks=all and returns what became of the one partition.
+/// Produces with acks=all and returns the response for the one partition.
 async fn produced(cx: &Context, topic: &str, records: Bytes) -> PartitionProduceResponse {
     let answer = produce(cx, produce_request(topic, 0, -1, records), PRODUCE).await;
     only(settle(answer).await)
@@ -119,7 +119,7 @@ async fn what_is_produced_is_fetched() {
     assert_eq!(base_offsets(the_partition(&response)), [3]);
 }
 
-/// What the page cache has forgotten is read from the disk, by a thread that may wait for it.
+/// Records that are not in the page cache are read on a disk thread.
 #[tokio::test]
 async fn what_is_no_longer_in_memory_is_fetched_too() {
     let topic = |name| Topic {
@@ -133,7 +133,7 @@ async fn what_is_no_longer_in_memory_is_fetched_too() {
         for _ in 0..100 {
             produced(&cx, name, batch(&[&record])).await;
         }
-        broker.forget(name, 0);
+        broker.evict_from_page_cache(name, 0);
     }
     for (name, from) in [("orders", 0), ("bills", 50), ("orders", 99)] {
         let mut request = fetch_request(name, 0, from);
@@ -220,7 +220,7 @@ async fn refused_batches() {
         Timestamp(0),
     );
     let long = "x".repeat(200);
-    // Sound by its header and checksum, and no consumer could read it.
+    // The header and checksum are valid, but no consumer could read the records.
     let packed = |change: fn(&mut [u8])| {
         let mut bytes = BatchBuilder::new(Codec::Gzip)
             .push(broker.services.clock.now().wall, None, Some(b"v"), &[])
@@ -356,7 +356,7 @@ async fn refused_batches() {
     assert_eq!(end, Offset(0), "nothing of it was appended");
 }
 
-/// What the header says of the future would keep the segment from ever expiring.
+/// A future timestamp in the header would keep the segment from ever expiring.
 #[tokio::test]
 async fn the_highest_timestamp_is_that_of_the_records() {
     let broker = TestBroker::with(&[Topic::default()]).await;
@@ -406,8 +406,7 @@ async fn a_topic_keeps_batches_compressed_as_its_compression_type_says() {
         let cx = broker.client();
         let now = broker.services.clock.now().wall;
         let mut next = 0;
-        // A small batch is compressed where it is, a large one beside the threads that serve
-        // everybody.
+        // A small batch is compressed on the request thread, and a large one on a blocking thread.
         let sizes = [10, 50_000];
         let codecs = [Codec::None, Codec::Gzip, Codec::Lz4, Codec::Zstd];
         for (codec, size) in codecs
@@ -447,7 +446,7 @@ async fn a_topic_keeps_batches_compressed_as_its_compression_type_says() {
 }
 
 #[tokio::test]
-async fn what_is_compressed_is_judged_by_its_size_and_not_by_what_comes_out() {
+async fn the_size_limit_applies_to_the_compressed_batch() {
     let uncompressed = Topic {
         name: "uncompressed",
         configs: &[("compression.type", "uncompressed")],
@@ -470,7 +469,7 @@ async fn what_is_compressed_is_judged_by_its_size_and_not_by_what_comes_out() {
         (0, 0),
         "{answer:?}"
     );
-    // As in Kafka, what the topic keeps has to fit too.
+    // As in Kafka, the recompressed batch must fit too.
     let answer = produced(&cx, "uncompressed", line).await;
     let code = ErrorCode::from(answer.error_code);
     assert_eq!(code, ErrorCode::MessageTooLarge);
@@ -517,7 +516,7 @@ async fn record_errors_name_the_records() {
 }
 
 #[tokio::test]
-async fn whoever_asks_the_wrong_broker_is_told_the_right_one() {
+async fn a_request_to_the_wrong_broker_gets_the_current_leader() {
     let broker = TestBroker::with(&[Topic {
         replicas: &[2, 1],
         ..Topic::default()
@@ -586,7 +585,7 @@ async fn a_duplicate_gets_its_first_offset_and_a_gap_waits_for_the_controllers()
     let again = produced(&cx, "orders", first).await;
     assert_eq!((again.error_code, again.base_offset), (0, 0));
 
-    // What is missing here may be elsewhere, unless the controllers say that this one leads.
+    // The missing records may be on another broker, unless the controllers confirm this leader.
     let hosted = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
     for (reply, code) in [
         (Some(ErrorCode::None), ErrorCode::OutOfOrderSequenceNumber),
@@ -663,8 +662,8 @@ async fn a_followers_fetch_completes_a_parked_produce() {
         "a follower sees the tail"
     );
     assert_eq!(the_partition(&read).high_watermark, 0);
-    // The leader counts itself only once it has flushed, the follower once it asks for what comes
-    // next.
+    // The leader counts itself only once it has flushed, and the follower once it fetches the next
+    // offset.
     loop {
         let read = fetch(&broker.internal(), follower_fetch(2), 15).await;
         if the_partition(&read).high_watermark == 2 {
@@ -685,7 +684,7 @@ async fn a_parked_produce_dies_with_its_epoch() {
     let request = produce_request("orders", 0, -1, batch(&["x"]));
     let answer = produce(&cx, request, PRODUCE).await;
     broker
-        .learn(vec![leader_change("orders", Some(2), 1)])
+        .apply_metadata(vec![leader_change("orders", Some(2), 1)])
         .await;
     let response = settle(answer).await;
     assert_eq!(
@@ -699,7 +698,7 @@ async fn a_parked_produce_dies_with_its_epoch() {
 }
 
 #[tokio::test]
-async fn too_few_in_sync_is_said_before_the_append() {
+async fn too_few_in_sync_replicas_fail_before_the_append() {
     let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         configs: &[("min.insync.replicas", "2")],
@@ -709,7 +708,7 @@ async fn too_few_in_sync_is_said_before_the_append() {
     let mut shrunk = change("orders");
     shrunk.isr = Some(vec![BrokerId(1)]);
     broker
-        .learn(vec![MetadataRecord::PartitionChange(shrunk)])
+        .apply_metadata(vec![MetadataRecord::PartitionChange(shrunk)])
         .await;
     let cx = broker.client();
     let answer = produced(&cx, "orders", batch(&["x"])).await;
@@ -778,10 +777,10 @@ async fn beyond_the_end_is_out_of_range_once_the_leader_is_confirmed() {
 }
 
 #[tokio::test]
-async fn epochs_of_those_who_ask_are_checked() {
+async fn the_leader_epoch_of_a_request_is_checked() {
     let broker = TestBroker::with(&[Topic::default()]).await;
     broker
-        .learn(vec![leader_change("orders", Some(1), 5)])
+        .apply_metadata(vec![leader_change("orders", Some(1), 5)])
         .await;
     let cx = broker.client();
     let rows = [
@@ -806,12 +805,12 @@ async fn epochs_of_those_who_ask_are_checked() {
 }
 
 #[tokio::test]
-async fn a_history_that_parted_is_told_where() {
+async fn a_diverged_fetch_gets_the_diverging_epoch() {
     let broker = TestBroker::with(&[Topic::default()]).await;
     let cx = broker.client();
     produced(&cx, "orders", batch(&["a", "b"])).await;
     broker
-        .learn(vec![leader_change("orders", Some(1), 3)])
+        .apply_metadata(vec![leader_change("orders", Some(1), 3)])
         .await;
     produced(&cx, "orders", batch(&["c"])).await;
     let mut request = fetch_request("orders", 0, 3);
@@ -829,7 +828,7 @@ async fn a_history_that_parted_is_told_where() {
 }
 
 #[tokio::test]
-async fn a_fetch_waits_for_what_comes() {
+async fn a_fetch_waits_for_new_records() {
     let broker = TestBroker::with(&[Topic::default()]).await;
     let cx = broker.client();
     let mut request = fetch_request("orders", 0, 0);
@@ -847,8 +846,8 @@ async fn a_fetch_waits_for_what_comes() {
     assert_eq!(base_offsets(the_partition(&response)), [0]);
 }
 
-/// Records that were not enough are read again when there are more; who had none is asked only
-/// after a change.
+/// A partition with too few records is read again when more arrive. An empty one is read again only
+/// after it changes.
 #[tokio::test]
 async fn a_fetch_waits_until_all_its_partitions_have_enough() {
     let broker = TestBroker::with(&[Topic {
@@ -889,10 +888,10 @@ async fn a_fetch_waits_until_all_its_partitions_have_enough() {
     assert_eq!(found, [vec![0], vec![], vec![0, 1]]);
 }
 
-/// A follower asks for everyone again when it has something new to say; what it had parked ends
-/// without an answer for anybody.
+/// A follower sends a new fetch for all partitions when it has progress to report. Its parked fetch
+/// then returns empty.
 #[tokio::test]
-async fn a_followers_newer_fetch_lets_the_older_one_go() {
+async fn a_followers_newer_fetch_releases_the_older_one() {
     let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         ..Topic::default()
@@ -918,10 +917,10 @@ async fn a_followers_newer_fetch_lets_the_older_one_go() {
     assert_eq!(base_offsets(the_partition(&response)), [0]);
 }
 
-/// Metadata reaches a follower before its leader as often as not. It is refused only if the leader
-/// does not hear of the epoch soon.
+/// Metadata often reaches a follower before its leader. The fetch fails only if the leader does not
+/// learn of the epoch soon.
 #[tokio::test(start_paused = true)]
-async fn a_follower_that_knows_more_is_not_refused_at_once() {
+async fn a_follower_with_newer_metadata_is_not_rejected_at_once() {
     let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         ..Topic::default()
@@ -941,7 +940,7 @@ async fn a_follower_that_knows_more_is_not_refused_at_once() {
     let early = parked();
     tokio::task::yield_now().await;
     broker
-        .learn(vec![leader_change("orders", Some(1), 1)])
+        .apply_metadata(vec![leader_change("orders", Some(1), 1)])
         .await;
     let request = produce_request("orders", 0, 1, batch(&["x"]));
     settle(produce(&broker.client(), request, PRODUCE).await).await;
@@ -949,9 +948,9 @@ async fn a_follower_that_knows_more_is_not_refused_at_once() {
     assert_eq!(base_offsets(the_partition(&response)), [0]);
 }
 
-/// Whoever is parked when the leader changes is told so, and not kept until its deadline.
+/// A parked fetch fails as soon as the leader changes, not at its deadline.
 #[tokio::test]
-async fn a_parked_fetch_looks_again_at_who_leads() {
+async fn a_parked_fetch_notices_a_leader_change() {
     let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         ..Topic::default()
@@ -963,7 +962,7 @@ async fn a_parked_fetch_looks_again_at_who_leads() {
     let parked = tokio::spawn(async move { fetch(&cx, request, FETCH).await });
     tokio::task::yield_now().await;
     broker
-        .learn(vec![leader_change("orders", Some(2), 1)])
+        .apply_metadata(vec![leader_change("orders", Some(2), 1)])
         .await;
     let response = tokio::time::timeout(Duration::from_secs(10), parked)
         .await
@@ -1011,7 +1010,7 @@ async fn one_batch_comes_however_small_the_limits_are() {
 }
 
 #[tokio::test]
-async fn consumers_that_take_nothing_leave_others_a_batch_at_a_time_and_followers_everything() {
+async fn stalled_consumers_limit_other_consumers_to_one_batch_but_not_followers() {
     let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         ..Topic::default()
@@ -1048,8 +1047,8 @@ async fn consumers_that_take_nothing_leave_others_a_batch_at_a_time_and_follower
     assert_eq!(cx.fetch_memory.used(), 0);
 }
 
-/// Where memory is short a fetch returns one batch; it is not always that of the partition that is
-/// asked for first.
+/// When memory is short, a fetch returns one batch, and not always from the first requested
+/// partition.
 #[tokio::test]
 async fn no_partition_keeps_another_from_its_turn() {
     let broker = TestBroker::with(&[Topic {
@@ -1079,7 +1078,7 @@ async fn no_partition_keeps_another_from_its_turn() {
     }
     assert_eq!(had_a_turn, [true, true]);
 
-    // Nobody is told at once that there is nothing.
+    // An empty response is not sent immediately.
     let mut end = fetch_request("orders", 0, 1);
     end.max_wait_ms = 60_000;
     let parked = tokio::spawn({
@@ -1095,7 +1094,7 @@ async fn no_partition_keeps_another_from_its_turn() {
     assert_eq!(base_offsets(the_partition(&parked.await.unwrap())), [1]);
 }
 
-/// What stands behind a limit or in the next segment does not come by waiting for `min_bytes`.
+/// Waiting for `min_bytes` cannot add records that lie beyond a size limit or in the next segment.
 #[tokio::test]
 async fn a_fetch_that_is_cut_short_does_not_wait_for_more() {
     let broker = TestBroker::with(&[Topic {
@@ -1127,7 +1126,7 @@ async fn a_fetch_that_is_cut_short_does_not_wait_for_more() {
 }
 
 #[tokio::test]
-async fn replicas_come_through_the_internal_door_only() {
+async fn replicas_fetch_only_through_the_internal_listener() {
     let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         ..Topic::default()
@@ -1149,9 +1148,9 @@ async fn replicas_come_through_the_internal_door_only() {
     assert_eq!(the_partition(&response).error_code, 0);
 }
 
-/// kafka-python 3.0.0 to 3.0.11 call themselves replica 0 when they ask for offsets.
+/// kafka-python 3.0.0 to 3.0.11 send replica id 0 in ListOffsets.
 #[tokio::test]
-async fn a_client_that_names_a_replica_is_told_offsets_as_a_consumer() {
+async fn a_client_with_a_replica_id_gets_a_consumers_offsets() {
     let broker = TestBroker::with(&[Topic {
         replicas: &[1, 2],
         ..Topic::default()
@@ -1181,7 +1180,7 @@ async fn a_client_that_names_a_replica_is_told_offsets_as_a_consumer() {
 }
 
 #[tokio::test]
-async fn a_session_tells_only_what_is_new() {
+async fn a_session_returns_only_changes() {
     let broker = TestBroker::with(&[Topic {
         partitions: 3,
         ..Topic::default()
@@ -1258,10 +1257,10 @@ async fn a_session_carries_the_leader_epoch() {
         ..in_epoch(-1, (id, epoch))
     };
     broker
-        .learn(vec![leader_change("orders", Some(1), 5)])
+        .apply_metadata(vec![leader_change("orders", Some(1), 5)])
         .await;
     produced(&cx, "orders", batch(&["a"])).await;
-    // request ⇒ error and records of partition 0; of partition 1 there is no news
+    // request ⇒ error and records of partition 0; partition 1 is unchanged
     let rows = [
         (unchanged(1), ErrorCode::FencedLeaderEpoch, 0),
         (in_epoch(5, (id, 2)), ErrorCode::None, 1),
@@ -1282,10 +1281,10 @@ async fn a_session_carries_the_leader_epoch() {
     }
 }
 
-// ----- Nobody leads -----
+// ----- No leader -----
 
-/// NOT_LEADER_OR_FOLLOWER, never LEADER_NOT_AVAILABLE, which is for Metadata: whether this broker
-/// has the log or not, and at once, however long the client would wait.
+/// The error is NOT_LEADER_OR_FOLLOWER, since LEADER_NOT_AVAILABLE is for Metadata. It is returned
+/// at once, whether or not this broker has the log.
 #[tokio::test]
 async fn a_partition_that_nobody_leads() {
     let broker = TestBroker::with(&[
@@ -1301,7 +1300,7 @@ async fn a_partition_that_nobody_leads() {
     ])
     .await;
     let offline = ["orders", "elsewhere"].map(|topic| leader_change(topic, None, 4));
-    broker.learn(offline.into()).await;
+    broker.apply_metadata(offline.into()).await;
     let cx = broker.client();
     // By name and by id.
     let versions = [12, 13];
@@ -1397,7 +1396,7 @@ async fn offsets_by_name_and_by_time() {
     let start = broker.services.clock.now().wall.0 - 10_000;
     produced(&cx, "orders", batch_at(start, &["a", "b"])).await;
     produced(&cx, "orders", batch_at(start + 1000, &["c"])).await;
-    // asked for ⇒ offset, timestamp
+    // requested timestamp ⇒ offset, timestamp
     let rows = [
         (-1, 3, -1),
         (-2, 0, -1),
@@ -1449,10 +1448,10 @@ async fn ends_of_epochs() {
     let cx = broker.client();
     produced(&cx, "orders", batch(&["a", "b"])).await;
     broker
-        .learn(vec![leader_change("orders", Some(1), 3)])
+        .apply_metadata(vec![leader_change("orders", Some(1), 3)])
         .await;
     produced(&cx, "orders", batch(&["c"])).await;
-    // epoch asked for ⇒ epoch, end offset
+    // requested epoch ⇒ epoch, end offset
     let rows = [(0, 0, 2), (1, 0, 2), (2, 0, 2), (3, 3, 3), (4, -1, -1)];
     for (asked, epoch, end) in rows {
         let response = offset_for_leader_epoch(&cx, epoch_request(asked, 3), 4).await;
@@ -1464,7 +1463,7 @@ async fn ends_of_epochs() {
             "epoch {asked}"
         );
     }
-    // What the asker takes for the current epoch ⇒ error.
+    // the request's current leader epoch ⇒ error
     let rows = [
         (2, ErrorCode::FencedLeaderEpoch),
         (4, ErrorCode::UnknownLeaderEpoch),
@@ -1517,8 +1516,8 @@ async fn the_beginning_can_be_deleted() {
     assert!(broker.services.replicas.get(unknown, 0).is_none());
 }
 
-/// What is the latest of its key is no more to be had, and what brokers keep for themselves is
-/// theirs.
+/// Deleting from a compacted topic would lose the latest value of a key, and internal topics belong
+/// to the brokers.
 #[tokio::test]
 async fn what_clients_may_not_write_or_delete() {
     let topic = |name, policy| Topic {
@@ -1544,7 +1543,7 @@ async fn what_clients_may_not_write_or_delete() {
             .build()
     };
     let (fine, internal) = (ErrorCode::None, ErrorCode::InvalidTopicException);
-    // Writing as anybody, as Kafka's own tools, and deleting as either.
+    // Produce as an ordinary client and as Kafka's admin tools, then delete as each.
     let rows = [
         ("deleted", fine, fine, fine),
         ("compacted", fine, fine, ErrorCode::PolicyViolation),
@@ -1573,8 +1572,8 @@ async fn what_clients_may_not_write_or_delete() {
     }
 }
 
-/// KIP-107. A follower that waits for records is told at once, and what it says next is what the
-/// answer waits for.
+/// KIP-107: a waiting follower learns the new start offset at once, and the response waits for its
+/// next fetch.
 #[tokio::test]
 async fn a_deletion_is_answered_when_every_replica_in_service_has_followed() {
     let broker = TestBroker::with(&[Topic {
@@ -1587,7 +1586,7 @@ async fn a_deletion_is_answered_when_every_replica_in_service_has_followed() {
         ..change("orders")
     };
     broker
-        .learn(vec![MetadataRecord::PartitionChange(alone)])
+        .apply_metadata(vec![MetadataRecord::PartitionChange(alone)])
         .await;
     produced(&broker.client(), "orders", batch(&["a", "b"])).await;
     let cx = broker.client();
@@ -1645,8 +1644,11 @@ async fn a_throttled_replica_that_is_behind_waits_and_nobody_else_does() {
         name: "leader.replication.throttled.rate".to_owned(),
         value: value.map(str::to_owned),
     };
-    broker.learn(vec![isr(&[1], 1), rate(Some("1"))]).await;
-    // Acknowledged by all, so the high watermark is where a follower at the beginning is not.
+    broker
+        .apply_metadata(vec![isr(&[1], 1), rate(Some("1"))])
+        .await;
+    // The records are acknowledged by all replicas, so a follower at offset 0 is behind the high
+    // watermark.
     produced(&broker.client(), "orders", batch(&["a", "b"])).await;
     let count = async |from: i64| {
         let response = fetch(&broker.internal(), follower_fetch(from), 15).await;
@@ -1656,10 +1658,10 @@ async fn a_throttled_replica_that_is_behind_waits_and_nobody_else_does() {
     assert_eq!(count(0).await, 0, "a debt is waited for");
     let consumer = fetch(&broker.client(), fetch_request("orders", 0, 0), 12).await;
     assert_eq!(the_partition(&consumer).error_code, 0);
-    broker.learn(vec![isr(&[1, 2], 2)]).await;
+    broker.apply_metadata(vec![isr(&[1, 2], 2)]).await;
     assert_eq!(count(0).await, 1, "who is in sync is not held up");
-    broker.learn(vec![isr(&[1], 3)]).await;
+    broker.apply_metadata(vec![isr(&[1], 3)]).await;
     assert_eq!(count(0).await, 0);
-    broker.learn(vec![rate(None)]).await;
+    broker.apply_metadata(vec![rate(None)]).await;
     assert_eq!(count(0).await, 1, "lifted");
 }

@@ -75,7 +75,7 @@ impl Fixture {
         answer.expect("an answer")
     }
 
-    /// Asks again as clients do.
+    /// Retries as clients do.
     async fn init(&self, request: InitProducerIdRequest, version: i16) -> InitProducerIdResponse {
         let later = [
             ErrorCode::CoordinatorLoadInProgress,
@@ -201,7 +201,7 @@ async fn if_one_partition_does_not_exist_none_is_added() {
 }
 
 #[tokio::test]
-async fn leaders_add_partitions_and_ask_for_them_and_clients_may_not() {
+async fn only_brokers_may_add_and_verify_partitions_in_batches() {
     let fixture = Fixture::open().await;
     let me = fixture.producer().await;
     let partitions = || [("orders".to_owned(), [0].into())].into();
@@ -302,7 +302,7 @@ async fn transactions_are_listed_by_state_producer_age_and_name() {
 }
 
 #[tokio::test]
-async fn an_end_is_answered_before_the_partitions_know_and_the_next_transaction_waits() {
+async fn end_txn_responds_before_the_markers_are_written_and_the_next_transaction_waits() {
     let fixture = Fixture::open().await;
     let me = fixture.producer().await;
     fixture.add(me, &[0], 3).await;

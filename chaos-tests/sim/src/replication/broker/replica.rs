@@ -222,8 +222,8 @@ impl World {
             self.cut_off.push((number, broker, truncation));
             self.note(|| format!("broker {broker}, partition {number}: {truncation:?}"));
         }
-        if let Some(misfit) = fx.misfit {
-            self.note(|| format!("broker {broker}, partition {number}: {misfit}"));
+        if let Some(mismatch) = fx.mismatch {
+            self.note(|| format!("broker {broker}, partition {number}: {mismatch}"));
         }
         if fx.log_dirty || fx.write_behind {
             self.begin_flush(broker, number, run);

@@ -1,4 +1,4 @@
-//! The same for groups whose partitions the coordinator assigns (KIP-848).
+//! Tests of groups whose partitions the coordinator assigns (KIP-848).
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ fn stays(id: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
 }
 
 impl Fixture {
-    /// Is heard of, as soon as the groups are loaded.
+    /// Sends a heartbeat, retrying until the groups are loaded.
     async fn beat(&self, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
         loop {
             let answer = consumer_group_heartbeat(&self.client(), request.clone(), 1).await;
@@ -83,7 +83,7 @@ async fn a_group_has_its_own_heartbeat_interval_within_the_limits() {
             name: "consumer.heartbeat.interval.ms".to_owned(),
             value: value.map(str::to_owned),
         };
-        fixture.broker.learn(vec![set]).await;
+        fixture.broker.apply_metadata(vec![set]).await;
         let joined = fixture.beat(joins("a")).await;
         assert_eq!(joined.heartbeat_interval_ms, expected, "{group} {value:?}");
     }
@@ -148,7 +148,7 @@ async fn the_coordinator_assigns_and_everybody_can_see_it() {
 
 /// The fencing table: a group with `a`, and the static member `one` whose id is `s`.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_may_not_speak_is_told_why() {
+async fn fenced_members_get_the_right_error() {
     let fixture = Fixture::open().await;
     let named =
         |request: ConsumerGroupHeartbeatRequest, instance: &str| ConsumerGroupHeartbeatRequest {
@@ -225,7 +225,7 @@ async fn protocols_mix_once_the_feature_level_allows_it() {
         let name = KUORUM_VERSION.to_owned();
         vec![MetadataRecord::FeatureLevel { name, level }]
     };
-    fixture.broker.learn(level(0)).await;
+    fixture.broker.apply_metadata(level(0)).await;
     let epoch = fixture.beat(joins("a")).await.member_epoch;
     let mut request = joining("");
     request.protocols[0].metadata = subscription::of_topics(["orders".to_owned()].iter()).unwrap();
@@ -241,7 +241,7 @@ async fn protocols_mix_once_the_feature_level_allows_it() {
     let message = refused.error_message.unwrap();
     assert!(message.contains("kuorum features upgrade"), "{message}");
 
-    fixture.broker.learn(level(1)).await;
+    fixture.broker.apply_metadata(level(1)).await;
     assert_eq!(fixture.beat(joins("a")).await.error_code, 0);
     let request = ConsumerGroupDescribeRequest {
         group_ids: vec![GROUP.to_owned()],

@@ -58,7 +58,7 @@ impl Fixture {
             .await
     }
 
-    /// The marker of the transaction of this epoch, by the coordinator of that one.
+    /// Writes the marker for this producer epoch, with this coordinator epoch.
     async fn end(&self, epoch: i16, committed: bool, coordinator: i32) -> Result<(), ErrorCode> {
         let end = TransactionEnd {
             producer_id: PRODUCER,
@@ -70,8 +70,7 @@ impl Fixture {
         self.client().coordinators.end_transaction(0, &end).await
     }
 
-    /// What is heard by those who take what is committed now, and by those who want what no open
-    /// transaction can change.
+    /// Returns the results of OffsetFetch without and with `require_stable`.
     async fn seen(&self) -> (i64, Result<i64, ErrorCode>) {
         let mut seen = Vec::new();
         for require_stable in [false, true] {
@@ -123,7 +122,7 @@ async fn offsets_of_a_transaction_count_when_its_marker_is_committed() {
     assert_eq!(fixture.seen().await, (5, Ok(5)), "loaded again");
 }
 
-/// Begins with a producer that its coordinator knows.
+/// Sets up a producer that its coordinator knows.
 async fn producer(fixture: &Fixture) -> InitProducerIdResponse {
     let transactions = Arc::clone(&fixture.broker.services.transactions);
     tokio::spawn(transactions.run(fixture.stop.clone()));
@@ -143,14 +142,14 @@ async fn producer(fixture: &Fixture) -> InitProducerIdResponse {
     }
 }
 
-/// What a client of each version hears whose transaction has the offsets, or has not.
+/// The error for each request version, with and without the offsets partition in the transaction.
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_are_committed_in_a_transaction_that_its_coordinator_knows_of() {
     let fixture = Fixture::open().await;
     let member = fixture.member().await;
     let producer = producer(&fixture).await;
     let generation = member.generation_id;
-    // The version, epoch and generation; and what is heard.
+    // The version, epoch and generation, and the expected error.
     for (version, epoch, generation, expected) in [
         (3, 0, generation, ErrorCode::InvalidTxnState),
         (4, 0, generation, ErrorCode::TransactionAbortable),
@@ -185,7 +184,7 @@ async fn offsets_are_committed_in_a_transaction_that_its_coordinator_knows_of() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_that_ends_while_it_is_asked_about_takes_no_offsets() {
+async fn a_transaction_that_ends_during_verification_commits_no_offsets() {
     let fixture = Fixture::open().await;
     assert_eq!(fixture.stage(0, 5).await, Ok(()));
     let in_epoch = |epoch| Producer {

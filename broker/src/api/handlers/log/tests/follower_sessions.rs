@@ -1,4 +1,4 @@
-//! A follower's questions stay open until there is something to say.
+//! A follower's pending fetches stay open until there is something to return.
 
 use std::pin::pin;
 
@@ -16,7 +16,7 @@ async fn broker() -> TestBroker {
     TestBroker::with(&[topic]).await
 }
 
-/// Broker 2 asks in a session: partition, offset, and the high watermark it knows.
+/// Broker 2 fetches in a session: partition, offset, and the high watermark it knows.
 fn request(session_id: i32, questions: &[(i32, i64, i64)]) -> FetchRequest {
     let question = |&(partition, fetch_offset, high_watermark)| FetchPartition {
         partition,
@@ -31,7 +31,7 @@ fn request(session_id: i32, questions: &[(i32, i64, i64)]) -> FetchRequest {
     request
 }
 
-/// Partition, batches and high watermark of each answer.
+/// The partition, batches and high watermark of each response.
 fn answers(response: &FetchResponse) -> Vec<(i32, usize, i64)> {
     let all = response.responses.iter().flat_map(|it| &it.partitions);
     all.map(|it| {
@@ -60,7 +60,7 @@ async fn write(broker: &TestBroker, partition: i32) {
 }
 
 #[tokio::test]
-async fn a_question_is_answered_once_when_there_is_news() {
+async fn a_pending_fetch_completes_once_when_its_partition_changes() {
     let broker = broker().await;
     assert_eq!(
         ask(&broker, 1, &[(0, 0, 0), (1, 0, 0), (2, 0, 0)]).await,
@@ -72,7 +72,7 @@ async fn a_question_is_answered_once_when_there_is_news() {
     assert_eq!(ask(&broker, 1, &[(1, 1, 0)]).await, [(1, 0, 1)]);
     assert_eq!(ask(&broker, 1, &[(1, 1, 1)]).await, []);
     broker
-        .learn(vec![leader_change("orders", Some(2), 1)])
+        .apply_metadata(vec![leader_change("orders", Some(2), 1)])
         .await;
     assert_eq!(ask(&broker, 1, &[]).await, [(0, 0, -1)]);
 }
@@ -92,7 +92,7 @@ async fn a_new_session_ends_the_one_before_for_good() {
 }
 
 #[tokio::test]
-async fn a_follower_that_leaves_the_isr_is_made_to_ask_again() {
+async fn a_follower_that_leaves_the_isr_must_fetch_again() {
     let broker = broker().await;
     ask(&broker, 1, &[(0, 0, 0), (1, 0, 0)]).await;
     let shrunk = PartitionChange {
@@ -100,7 +100,7 @@ async fn a_follower_that_leaves_the_isr_is_made_to_ask_again() {
         ..change("orders")
     };
     broker
-        .learn(vec![MetadataRecord::PartitionChange(shrunk)])
+        .apply_metadata(vec![MetadataRecord::PartitionChange(shrunk)])
         .await;
     assert_eq!(ask(&broker, 1, &[]).await, [(0, 0, 0)]);
 }

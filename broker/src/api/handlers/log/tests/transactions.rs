@@ -1,4 +1,4 @@
-//! What those who read hear of transactions.
+//! Transactions as consumers see them.
 
 use kuorum_protocol::messages::describe_producers::{
     DescribeProducersRequest, ProducerState, TopicRequest,
@@ -66,10 +66,10 @@ fn committed_fetch(fetch_offset: i64) -> FetchRequest {
     }
 }
 
-/// Who reads what was committed stops before the first open transaction, and is told which ones
-/// were given up.
+/// A `read_committed` consumer stops before the first open transaction, and gets the list of
+/// aborted ones.
 #[tokio::test]
-async fn consumers_are_told_what_was_committed() {
+async fn read_committed_consumers_get_the_aborted_transactions() {
     let broker = TestBroker::with(&[Topic::default()]).await;
     let cx = broker.client();
     produced(&cx, "orders", batch(&["a"])).await;
@@ -98,7 +98,7 @@ async fn consumers_are_told_what_was_committed() {
         assert_eq!(found.offset, latest, "{isolation_level}");
     }
 
-    // The end of the transaction wakes who waits for it.
+    // The end of the transaction wakes a waiting fetch.
     let mut request = committed_fetch(1);
     request.max_wait_ms = 60_000;
     let parked = tokio::spawn({
@@ -120,9 +120,9 @@ async fn consumers_are_told_what_was_committed() {
     assert_eq!(partition.aborted_transactions, Some(vec![aborted]));
 }
 
-/// What a coordinator hears of each partition, in one answer for all.
+/// One response carries the result of every partition.
 #[tokio::test]
-async fn markers_are_taken_by_whoever_leads() {
+async fn markers_are_appended_by_the_leader() {
     let elsewhere = Topic {
         name: "elsewhere",
         replicas: &[2],
@@ -151,7 +151,7 @@ async fn markers_are_taken_by_whoever_leads() {
         transaction_version: 0,
     };
     let request = WriteTxnMarkersRequest {
-        // The second is late, the third from a coordinator that is none any more.
+        // The second marker is late, and the third is from a deposed coordinator.
         markers: vec![marker(1, 3), marker(0, 3), marker(2, 2)],
     };
     let Reply::Later(answer) = write_txn_markers(&broker.internal(), request, 2).await else {

@@ -1,4 +1,4 @@
-//! A leader without followers shows what it has acknowledged, as Kafka does.
+//! As in Kafka, a record is visible as soon as a leader without followers acknowledges it.
 
 use super::*;
 

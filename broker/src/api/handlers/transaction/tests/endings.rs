@@ -1,4 +1,4 @@
-//! Partitions, leaders and coordinators that are not there when a transaction needs them.
+//! Transactions whose partitions, leaders or coordinators are unavailable.
 
 use kuorum_metadata::MetadataRecord;
 use kuorum_metadata::record::{ConfigResource, PartitionChange};
@@ -10,7 +10,7 @@ use crate::testing::{change, leader_change, topic_id};
 
 /// One partition has no leader for a while, one too few replicas, and one is deleted.
 #[tokio::test]
-async fn an_outcome_is_told_until_every_partition_that_is_left_has_it() {
+async fn markers_are_retried_until_every_remaining_partition_has_one() {
     let short = Topic {
         replicas: &[1, 2],
         configs: &[("min.insync.replicas", "2")],
@@ -36,7 +36,7 @@ async fn an_outcome_is_told_until_every_partition_that_is_left_has_it() {
     };
     let lost = leader_change("orders", None, 1);
     let harm = vec![MetadataRecord::PartitionChange(shrunk), deleted, lost];
-    fixture.broker.learn(harm).await;
+    fixture.broker.apply_metadata(harm).await;
     assert_eq!(
         fixture.end(me, true, 5).await.0,
         0,
@@ -45,7 +45,7 @@ async fn an_outcome_is_told_until_every_partition_that_is_left_has_it() {
     fixture.broker.start_marker_sender().await;
 
     let led = leader_change("orders", Some(1), 2);
-    fixture.broker.learn(vec![led]).await;
+    fixture.broker.apply_metadata(vec![led]).await;
     let stable = async {
         while fixture.ends() != (2, 2) {
             tokio::task::yield_now().await;
@@ -60,7 +60,7 @@ async fn an_outcome_is_told_until_every_partition_that_is_left_has_it() {
         name: "min.insync.replicas".to_owned(),
         value: Some("1".to_owned()),
     };
-    fixture.broker.learn(vec![enough]).await;
+    fixture.broker.apply_metadata(vec![enough]).await;
     fixture.until("CompleteCommit").await;
     assert_eq!(
         fixture.add(next(me), &[0], 3).await,
@@ -69,7 +69,7 @@ async fn an_outcome_is_told_until_every_partition_that_is_left_has_it() {
     );
 }
 
-/// Whoever writes has a connection that stands still meanwhile.
+/// The producer's connection is blocked while the leader waits.
 #[tokio::test]
 async fn a_leader_does_not_wait_for_a_coordinator_that_is_lost() {
     let elsewhere = Topic {
@@ -89,7 +89,7 @@ async fn a_leader_does_not_wait_for_a_coordinator_that_is_lost() {
         .ask(ID, who, partitions, Wish::Add);
     let lost = async {
         let moved = leader_change("__transaction_state", Some(3), 1);
-        fixture.broker.learn(vec![moved]).await;
+        fixture.broker.apply_metadata(vec![moved]).await;
     };
     let began = Instant::now();
     let (told, ()) = tokio::join!(asked, lost);

@@ -1,4 +1,4 @@
-//! What "exactly once" promises to those who write and to those who read, by example.
+//! Examples of what exactly-once guarantees to producers and consumers.
 
 use kuorum_protocol::Sequence;
 use kuorum_protocol::messages::fetch::FetchRequest;
@@ -8,14 +8,14 @@ use super::*;
 use crate::testing::fetch;
 use crate::testing::{batch, fetch_request, follower_fetch};
 
-/// What a consumer is given.
+/// The result of a consumer's fetch.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Read {
     /// Where each batch begins.
     pub offsets: Vec<i64>,
-    /// Where it reads on.
+    /// The next offset to fetch.
     pub next: i64,
-    /// The producers of transactions that were given up, and where those began.
+    /// The producer id and first offset of each aborted transaction.
     pub aborted: Vec<(i64, i64)>,
 }
 
@@ -41,8 +41,8 @@ impl Fixture {
         }
     }
 
-    /// The follower asks for what comes from there on. Returns whether there is something, and the
-    /// high watermark.
+    /// Fetches from this offset as the follower. Returns whether there are records, and the high
+    /// watermark.
     async fn follow(&self, from: i64) -> (bool, i64) {
         let answer = fetch(&self.broker.internal(), follower_fetch(from), 15).await;
         let partition = &answer.responses[0].partitions[0];
@@ -59,9 +59,9 @@ fn nothing(at: i64) -> Read {
     }
 }
 
-/// The answer to the last one was lost, so it comes again.
+/// The response to the last batch was lost, so the producer retries it.
 #[tokio::test]
-async fn a_record_that_is_sent_again_is_there_once_if_it_has_a_number() {
+async fn a_retried_record_with_a_sequence_is_stored_once() {
     for (is_numbered, offsets) in [(true, [0, 1, 1]), (false, [0, 1, 2])] {
         let fixture = Fixture::open().await;
         let producer = fixture.init(asks(None, 0), 4).await;

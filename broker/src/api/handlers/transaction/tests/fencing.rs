@@ -1,11 +1,11 @@
-//! Who is refused, and in which words.
+//! Which producers are rejected, and with which error.
 
 use kuorum_protocol::Sequence;
 use kuorum_protocol::record::{BatchBuilder, Codec};
 
 use super::*;
 
-/// What a producer asks for, in a version of that request.
+/// A producer's request, with its version.
 #[derive(Clone, Copy, Debug)]
 enum Asks {
     Begin(i16),
@@ -46,7 +46,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn who_does_not_have_the_transactional_id_is_refused_in_the_words_of_its_version() {
+async fn a_fenced_producer_gets_the_error_for_its_version() {
     use Asks::{Add, AddOffsets, Begin, End, Write};
     use ErrorCode::{
         InvalidProducerEpoch as Late, InvalidProducerIdMapping as Stranger, None as Fine,
@@ -63,7 +63,7 @@ async fn who_does_not_have_the_transactional_id_is_refused_in_the_words_of_its_v
         id: ProducerId(me.id.0 + 1),
         ..me
     };
-    // An id that nobody has; another producer; the same in an epoch of before, and in one to come.
+    // An unknown transactional id; another producer id; an older epoch; a newer epoch.
     for (what, expected) in [
         (Begin(3), [Fine, Late, Late, Late]),
         (Begin(4), [Fine, Fenced, Fenced, Fenced]),
@@ -91,7 +91,7 @@ async fn who_does_not_have_the_transactional_id_is_refused_in_the_words_of_its_v
 }
 
 #[tokio::test]
-async fn what_makes_no_sense_is_refused_by_a_broker_that_does_not_coordinate_it_too() {
+async fn an_invalid_request_is_rejected_even_by_a_broker_that_is_not_the_coordinator() {
     let timeout = ErrorCode::InvalidTransactionTimeout;
     for (coordinator, sensible) in [(1, ErrorCode::None), (2, ErrorCode::NotCoordinator)] {
         let state = Topic {
@@ -148,7 +148,7 @@ async fn a_second_producer_aborts_what_the_first_began_and_fences_it() {
 }
 
 #[tokio::test]
-async fn who_has_a_transaction_open_writes_nothing_beside_it() {
+async fn a_producer_with_an_open_transaction_cannot_write_outside_it() {
     let fixture = Fixture::open().await;
     let me = fixture.producer().await;
     let begun = fixture.write(Some(ID), fixture.batch(me, 0), 12).await;

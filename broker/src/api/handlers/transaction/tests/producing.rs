@@ -1,4 +1,4 @@
-//! What a transaction writes, at the leader that writes it.
+//! Transactional writes at the partition leader.
 
 use bytes::Bytes;
 use kuorum_metadata::MetadataRecord;
@@ -24,12 +24,12 @@ impl Fixture {
             .build()
     }
 
-    /// Writes a batch to `orders`, and returns what is said of it.
+    /// Writes a batch to `orders`, and returns the error code.
     pub(super) async fn write(&self, id: Option<&str>, batch: Bytes, version: i16) -> ErrorCode {
         self.write_at(id, batch, -1, version).await.0
     }
 
-    /// And the offset that it got.
+    /// Also returns the batch's offset.
     pub(super) async fn write_at(
         &self,
         id: Option<&str>,
@@ -55,7 +55,7 @@ impl Fixture {
         (partition.error_code.into(), partition.base_offset)
     }
 
-    /// As its coordinator does it.
+    /// Writes the marker as the coordinator would.
     pub(super) async fn mark(&self, who: Producer, transaction_version: i8) -> ErrorCode {
         let marker = WritableTxnMarker {
             producer_id: who.id.0,
@@ -87,8 +87,8 @@ impl Fixture {
     }
 }
 
-/// Who may begin to write in a transaction. By version of the request; whether the client has added
-/// the partition; in whose name.
+/// The first write of a transaction, by request version, whether the client has added the
+/// partition, and transactional id.
 #[tokio::test]
 async fn a_leader_asks_the_coordinator_before_a_transaction_begins() {
     use ErrorCode::{
@@ -149,7 +149,7 @@ async fn a_leader_asks_the_coordinator_before_a_transaction_begins() {
         assert_eq!(fixture.ends(), (is_written.into(), 0), "{name}");
         let state = ["Empty", "Ongoing"][usize::from(is_written)];
         assert_eq!(fixture.state().await, state, "{name}");
-        // What is open needs no question, which would be answered with an error.
+        // An open transaction needs no verification, which would fail here.
         if is_written {
             let next = fixture.batch(who, 1);
             assert_eq!(fixture.write(Some("nobody"), next, version).await, Fine);
@@ -157,10 +157,10 @@ async fn a_leader_asks_the_coordinator_before_a_transaction_begins() {
     }
 }
 
-/// KAFKA-14884, KAFKA-19999: a late batch opens no transaction that nobody will end, and an end
-/// that comes again ends none that came after it.
+/// KAFKA-14884, KAFKA-19999: a late batch must not open a hanging transaction, and a repeated
+/// marker must not end a later one.
 #[tokio::test]
-async fn what_comes_late_changes_nothing() {
+async fn late_batches_and_markers_change_nothing() {
     let fixture = Fixture::open().await;
     let me = fixture.producer().await;
     let first = fixture.batch(me, 0);
@@ -190,6 +190,6 @@ async fn older_clients_may_be_trusted() {
         name: "transaction.partition.verification.enable".to_owned(),
         value: Some("false".to_owned()),
     };
-    fixture.broker.learn(vec![setting]).await;
+    fixture.broker.apply_metadata(vec![setting]).await;
     assert_eq!(fixture.write(Some(ID), batch, 9).await, ErrorCode::None);
 }
