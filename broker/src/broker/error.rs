@@ -15,7 +15,8 @@ pub enum StartError {
     )]
     Unformatted { path: String },
     #[error(
-        "{path} belongs to another node or cluster ({reason}); point log.dirs or node.id elsewhere, or if it holds nothing \
+        "{path} belongs to another node or cluster ({reason}); point log.dirs or node.id elsewhere, or if it \
+         holds nothing \
          that is needed, empty it and format it anew"
     )]
     Foreign { path: String, reason: String },
@@ -25,7 +26,8 @@ pub enum StartError {
     )]
     Damaged { path: String, reason: String },
     #[error(
-        "{path} and {other} are logs of the same partition, and only one of them is current; move the stale one out of the log \
+        "{path} and {other} are logs of the same partition, and only one of them is current; move the stale \
+         one out of the log \
          directories (it was left behind when its directory was replaced; kuorum dump-log shows what each has)"
     )]
     Doubled { path: String, other: String },
@@ -44,7 +46,8 @@ pub enum StartError {
         cause: io::Error,
     },
     #[error(
-        "{0:?} is no cluster id: use letters, digits, - and _, at most 64 of them; it is the one that the controllers were \
+        "{0:?} is no cluster id: use letters, digits, - and _, at most 64 of them; it is the one that the \
+         controllers were \
          formatted with (cluster.id in their meta.properties)"
     )]
     ClusterId(String),

@@ -99,9 +99,11 @@ impl EventReports {
     /// dropped, and appear only in the broker's log output.
     pub fn push_deletions(&self, deletions: Vec<DeletedRecords>) {
         let mut queue = self.queue.lock();
-        let room = MAX_REPORTED_EVENTS - queue.deletions.len();
-        let too_many = deletions.len().saturating_sub(room);
-        queue.deletions.extend(deletions.into_iter().take(room));
+        let remaining = MAX_REPORTED_EVENTS - queue.deletions.len();
+        let too_many = deletions.len().saturating_sub(remaining);
+        queue
+            .deletions
+            .extend(deletions.into_iter().take(remaining));
         drop(queue);
         self.dropped.inc_by(too_many as u64);
         self.wake.notify_one();

@@ -283,7 +283,8 @@ impl Lifecycle {
                     error!(
                         broker = self.membership.id.0,
                         cause = %error,
-                        "another process is registered as broker {}, and its session is still alive. If two brokers are \
+                        "another process is registered as broker {}, and its session is still alive. If two \
+                         brokers are \
                          configured with the same node.id, or one runs on a copy of the other's directories, stop one. \
                          If this broker's host lost its power or its directories were replaced, it will be let in when \
                          the old session has timed out.",
@@ -346,12 +347,12 @@ impl Lifecycle {
                 interval_ms: u32::try_from(self.heartbeat_interval.as_millis()).ok(),
             };
             let sent = Instant::now();
-            let patience = leaving_until.map_or(self.heartbeat_interval, |until| {
+            let timeout = leaving_until.map_or(self.heartbeat_interval, |until| {
                 until
                     .saturating_duration_since(Instant::now())
                     .min(self.heartbeat_interval)
             });
-            match self.controllers.heartbeat(&request, patience).await {
+            match self.controllers.heartbeat(&request, timeout).await {
                 Ok(reply) => {
                     failing_since = None;
                     if reply.fenced == self.membership.is_unfenced() {

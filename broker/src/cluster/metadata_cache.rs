@@ -75,11 +75,11 @@ impl MetadataCache {
         drop(self.caught_up.subscribe().wait_for(|known| *known).await);
     }
 
-    /// Waits until the image satisfies `shown`. Returns `false` if `patience` elapses first.
+    /// Waits until the image satisfies `shown`. Returns `false` if `timeout` elapses first.
     pub async fn wait_until(
         &self,
         shown: impl Fn(&MetadataImage) -> bool,
-        patience: Duration,
+        timeout: Duration,
     ) -> bool {
         let mut moved = self.offset.subscribe();
         let satisfied = async {
@@ -89,7 +89,7 @@ impl MetadataCache {
                 }
             }
         };
-        tokio::time::timeout(patience, satisfied).await.is_ok()
+        tokio::time::timeout(timeout, satisfied).await.is_ok()
     }
 
     /// Returns a watch that fires whenever an unfenced broker is fenced or unregistered.

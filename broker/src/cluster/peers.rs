@@ -58,9 +58,9 @@ impl Peers {
         to: BrokerId,
         version: i16,
         request: &Q,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Q::Response, CallError> {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         let address = self.address(to)?;
         let pool = Arc::clone(self.pools.lock().entry(to).or_insert_with(|| {
             Arc::new(Pool {

@@ -25,7 +25,7 @@ use uuid::Uuid;
 
 use super::controller_client::{ControllerClient, ControllerPeer};
 use super::http_client;
-use super::lifecycle::{RegistrationInfo, Lifecycle, Membership};
+use super::lifecycle::{Lifecycle, Membership, RegistrationInfo};
 use super::metadata_cache::MetadataCache;
 
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -48,7 +48,7 @@ impl Coordinated for Groups {
         shard.allow_mixed_groups(image.feature(KUORUM_VERSION) >= 1);
         let known = Arc::new(KnownTopics(image));
         shard.learn_configs(known.clone());
-        shard.set_image(known);
+        shard.learn(known);
     }
 
     fn forget(

@@ -260,21 +260,21 @@ impl<C: Coordinated> Coordinators<C> {
     }
 
     /// Runs `act` on the shard for `id` and waits for its response on the token. The shard's timers
-    /// bound the wait for other group members, and `patience` bounds the wait for replication.
+    /// bound the wait for other group members, and `timeout` bounds the wait for replication.
     ///
     /// # Errors
     /// As [`Self::act`], plus any error that the shard responds with.
     pub async fn ask(
         &self,
         id: &str,
-        patience: Option<Duration>,
+        timeout: Option<Duration>,
         act: impl FnOnce(&mut C::Shard, Token<C::Response>, Now, &mut EffectsOf<C::Shard>),
     ) -> Result<C::Response, ErrorCode> {
         let (token, answer) = oneshot::channel();
         self.act(id, |shard, now, fx| act(shard, token, now, fx))?;
-        let answer = match patience {
+        let answer = match timeout {
             None => answer.await,
-            Some(patience) => match tokio::time::timeout(patience, answer).await {
+            Some(timeout) => match tokio::time::timeout(timeout, answer).await {
                 Ok(answer) => answer,
                 Err(_) => return Err(ErrorCode::CoordinatorNotAvailable),
             },

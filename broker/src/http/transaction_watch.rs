@@ -144,7 +144,8 @@ fn refused(id: &str, error: ErrorCode) -> RpcError {
     let sentence = match error {
         ErrorCode::TransactionalIdNotFound => format!("there is no transactional id {id:?}"),
         ErrorCode::InvalidTxnState => format!(
-            "nothing was changed: {id:?} has no open transaction, or its outcome is decided and its markers are being written"
+            "nothing was changed: {id:?} has no open transaction, or its outcome is decided and its markers \
+             are being written"
         ),
         ErrorCode::ConcurrentTransactions => {
             format!("{id:?} is ending a transaction: retry")
@@ -156,7 +157,8 @@ fn refused(id: &str, error: ErrorCode) -> RpcError {
             format!("{id:?} is temporarily unavailable: its coordinator is changing")
         }
         _ => format!(
-            "the coordinator of {id:?} could not confirm the change ({}): it may have been applied, so check before retrying",
+            "the coordinator of {id:?} could not confirm the change ({}): it may have been applied, so check \
+             before retrying",
             error.name()
         ),
     };

@@ -165,7 +165,8 @@ fn report(
         IsrReply::Accepted {
             partition_epoch, ..
         } if *partition_epoch == proposal.partition_epoch => {
-            debug!(topic = %hosted.topic, partition = hosted.index, leader_epoch = proposal.leader_epoch.0, broker_epoch,
+            debug!(topic = %hosted.topic, partition = hosted.index, leader_epoch = proposal.leader_epoch.0,
+                   broker_epoch,
                    "the controllers confirm the leader");
         }
         IsrReply::Accepted {
@@ -183,7 +184,8 @@ fn report(
                 .iter()
                 .map(|(broker, _)| broker.0)
                 .collect();
-            debug!(topic = %hosted.topic, partition = hosted.index, leader_epoch = proposal.leader_epoch.0, broker_epoch,
+            debug!(topic = %hosted.topic, partition = hosted.index, leader_epoch = proposal.leader_epoch.0,
+                   broker_epoch,
                    ?asked, cause, reply = ?other, "the ISR did not change");
         }
     }

@@ -121,7 +121,8 @@ pub async fn run(
             }
         };
         if let Err(cause) = told {
-            info!(%cause, placements = batch.len(), "directory assignments could not be sent to the controllers; retrying");
+            info!(%cause, placements = batch.len(),
+                  "directory assignments could not be sent to the controllers; retrying");
             placements.put_back(batch);
             tokio::select! {
                 () = stop.cancelled() => return,

@@ -398,7 +398,9 @@ impl Hosted {
             let leader_epoch = self.state.lock().leader_hint().leader_epoch.0;
             let broker_epoch = self.sinks.membership.epoch().map(|epoch| epoch.0);
             warn!(topic = %self.topic, partition = self.index, leader_epoch, broker_epoch, %cause,
-                  "fetched records do not continue this log; comparing leader epochs again. This is normal after a leader change. If it persists, the log is damaged: stop this broker, move the partition's directory away and restart, and the partition is fetched again");
+                  "fetched records do not continue this log; comparing leader epochs again. This is normal \
+                   after a leader change. If it persists, the log is damaged: stop this broker, move the \
+                   partition's directory away and restart, and the partition is fetched again");
         }
         if let Some(failure) = storage_failed {
             error!(topic = %self.topic, partition = self.index, directory = %self.directory, cause = %failure,
@@ -418,7 +420,8 @@ impl Hosted {
         let broker_epoch = self.sinks.membership.epoch().map(|epoch| epoch.0);
         let cause = cause_of(cut);
         if cut.to > cut.from {
-            info!(topic = %self.topic, partition = self.index, leader_epoch, broker_epoch, from = cut.from.0, to = cut.to.0,
+            info!(topic = %self.topic, partition = self.index, leader_epoch, broker_epoch, from = cut.from.0,
+                  to = cut.to.0,
                   cause, "a follower restarts its log at the leader's log start offset");
             return;
         }
@@ -446,7 +449,8 @@ fn cause_of(cut: &Truncation) -> &'static str {
             "the records were written before an unclean election, and the new leader does not have them"
         }
         (false, false) if cut.unexplained => {
-            "the records were committed, and there was no unclean election: this broker's disk or the leader's has lost or changed data"
+            "the records were committed, and there was no unclean election: this broker's disk or the \
+             leader's has lost or changed data"
         }
         (false, false) => "the records were never committed, and the leader does not have them",
     }

@@ -808,7 +808,8 @@ impl ResponseHandler {
         if data.error_code != ErrorCode::None.code() {
             let log_start = (data.log_start_offset >= 0).then_some(Offset(data.log_start_offset));
             debug!(topic = %hosted.topic, partition = hosted.index, leader = self.leader.0,
-                   error = ErrorCode::from(data.error_code).name(), offset = ticket.offset.0, "a leader refused a fetch");
+                   error = ErrorCode::from(data.error_code).name(), offset = ticket.offset.0,
+                   "a leader refused a fetch");
             self.failed(hosted, ticket, failure(data.error_code, log_start));
             return;
         }

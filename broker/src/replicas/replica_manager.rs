@@ -316,7 +316,8 @@ impl ReplicaManager {
             .directory_failed(directory);
         let mut mine = self.all();
         mine.retain(|hosted| hosted.directory == directory);
-        error!(%directory, partitions = mine.len(), cause = %failure, "a log directory has failed and is offline until the broker restarts");
+        error!(%directory, partitions = mine.len(), cause = %failure,
+               "a log directory has failed and is offline until the broker restarts");
         let works = |(known, works): &(DirectoryId, bool)| *works && !offline.contains(known);
         if !self.log_dirs().directories().iter().any(works) {
             error!(
@@ -359,7 +360,9 @@ impl ReplicaManager {
                 continue;
             }
             if hangs {
-                error!(%directory, path = dir.path(), "a log directory's disk is not responding; its leaderships move to other brokers until it recovers");
+                error!(%directory, path = dir.path(),
+                       "a log directory's disk is not responding; its leaderships move to other brokers until \
+                        it recovers");
             } else if self.is_listed_online(directory) {
                 // The controllers have not seen the hang yet. Recovering now would skip the new
                 // leader epochs that its partitions need.

@@ -104,10 +104,12 @@ impl<D: Dir> Salvager<D> {
         let words = match loss.why {
             SalvageReason::Cut => election,
             SalvageReason::Unexplained => format!(
-                "the leader of epoch {unclean_epoch} lacks committed records, or has them in another epoch: its disk or this broker's is damaged. First check whether the records are in the topic"
+                "the leader of epoch {unclean_epoch} lacks committed records, or has them in another epoch: \
+                 its disk or this broker's is damaged. First check whether the records are in the topic"
             ),
             SalvageReason::Outrun => format!(
-                "{election}; the new leader has deleted all up to the end of this log, so some of it may have been deleted by request"
+                "{election}; the new leader has deleted all up to the end of this log, so some of it may have \
+                 been deleted by request"
             ),
             SalvageReason::Leaves => format!(
                 "{election}; the replica was moved away before its history was compared, so some of it may not be lost"

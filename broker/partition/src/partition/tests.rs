@@ -724,7 +724,11 @@ fn an_isolated_leader_redirects_consumers_that_have_caught_up() {
     leader.append(4).unwrap();
     leader.seconds += 60;
     leader.step(|it, now, fx| it.tick(now, fx));
-    assert_eq!(leader.code(consume(4)), None, "the question is on its way");
+    assert_eq!(
+        leader.code(consume(4)),
+        None,
+        "the confirmation is in flight"
+    );
     let pending = leader.proposals[0].number;
     leader.step(|it, now, fx| it.isr_decided(pending, IsrReply::Unanswered, now, fx));
     let elsewhere = Some(ErrorCode::NotLeaderOrFollower);
@@ -978,7 +982,7 @@ fn a_mismatched_batch_makes_its_partition_compare_epochs_again() {
         assert_eq!(
             location(&follower),
             (3, 3),
-            "{harm}: that question is closed"
+            "{harm}: that request is complete"
         );
         let next = follower.it.next_step(now(2));
         assert!(

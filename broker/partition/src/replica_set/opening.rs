@@ -123,12 +123,14 @@ impl<S: Shell> ReplicaSet<S> {
             }
         };
         if let Some(torn) = &recovery.torn {
-            info!(target: LOGGER, topic = %found.topic, partition = found.partition, end = torn.at.0, bytes = recovery.truncated_bytes,
+            info!(target: LOGGER, topic = %found.topic, partition = found.partition, end = torn.at.0,
+                  bytes = recovery.truncated_bytes,
                   reason = %torn.reason, "truncated the torn end of a log; it held no acknowledged records");
         }
         if let Some(corruption) = &recovery.corruption {
             error!(target: LOGGER, topic = %found.topic, partition = found.partition, offset = corruption.at.0,
-                   reason = %corruption.reason, "a log is damaged below its flushed end; the records will be fetched from the leader");
+                   reason = %corruption.reason,
+                   "a log is damaged below its flushed end; the records will be fetched from the leader");
         }
         let high_watermark = recovery.high_watermark(found.known.high_watermark);
         if log.end_offset() < high_watermark {
@@ -164,7 +166,8 @@ impl<S: Shell> ReplicaSet<S> {
         match log.remove_redundant_salvage(&root.subdirectory(SALVAGE), topic_id, partition) {
             Ok(forgotten) => {
                 for item in forgotten {
-                    info!(target: LOGGER, id = %item.id(), topic, partition, "the salvaged records were never truncated and are still in the log");
+                    info!(target: LOGGER, id = %item.id(), topic, partition,
+                          "the salvaged records were never truncated and are still in the log");
                 }
             }
             Err(cause) => {
@@ -197,7 +200,8 @@ impl<S: Shell> ReplicaSet<S> {
                 // The log is missing from its directory, or was perhaps in one that failed before
                 // its placement was reported.
                 Some(_) | None => {
-                    error!(target: LOGGER, topic = %topic.name, partition = index, "a replica's log is missing; it will be fetched from the leader");
+                    error!(target: LOGGER, topic = %topic.name, partition = index,
+                           "a replica's log is missing; it will be fetched from the leader");
                     LogState::Empty
                 }
             };

@@ -95,7 +95,12 @@ impl<S: Shell> ReplicaSet<S> {
 
     /// Drops replicas. A log that may hold the only copy of some records is kept as a stray.
     /// Returns the logs whose files the caller must remove.
-    pub fn drop_replicas(&self, shell: &S, image: &MetadataImage, unassigned: &[Key]) -> Vec<PendingDeletion> {
+    pub fn drop_replicas(
+        &self,
+        shell: &S,
+        image: &MetadataImage,
+        unassigned: &[Key],
+    ) -> Vec<PendingDeletion> {
         if unassigned.is_empty() {
             return Vec::new();
         }
@@ -209,7 +214,8 @@ impl<S: Shell> ReplicaSet<S> {
             if let Some(directory) = partition.directory(self.me)
                 && self.log_dirs.may_be_offline(directory)
             {
-                warn!(target: LOGGER, %topic, partition = key.1, %directory, "a replica stays offline with its directory");
+                warn!(target: LOGGER, %topic, partition = key.1, %directory,
+                      "a replica stays offline with its directory");
                 return None;
             }
             let settings = self.settings(image, topic);

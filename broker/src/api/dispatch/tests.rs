@@ -23,7 +23,7 @@ use kuorum_transport::tcp::{self, TcpStream};
 use kuorum_transport::{Connection, Instant, Peer, Service};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::{Dispatch, PATIENCE_WITH_OFFSETS};
+use super::{Dispatch, TXN_OFFSETS_IDLE_TIMEOUT};
 use crate::config::CLIENT;
 use crate::testing::{TestBroker, Topic, batch, fetch_request, topic_id};
 
@@ -171,9 +171,9 @@ async fn the_idle_timeout_is_short_between_add_offsets_to_txn_and_end_txn() {
         (partitions.clone(), None),
         (
             encoded(3, &AddOffsetsToTxnRequest::default()),
-            Some(PATIENCE_WITH_OFFSETS),
+            Some(TXN_OFFSETS_IDLE_TIMEOUT),
         ),
-        (partitions, Some(PATIENCE_WITH_OFFSETS)),
+        (partitions, Some(TXN_OFFSETS_IDLE_TIMEOUT)),
         (encoded(3, &EndTxnRequest::default()), None),
     ];
     for (step, (request, expected)) in rows.into_iter().enumerate() {

@@ -17,7 +17,7 @@ use kuorum_protocol::messages::add_partitions_to_txn::{
 use kuorum_protocol::{BrokerId, PartitionIndex};
 use tracing::debug;
 
-use super::{PATIENCE, Transactions};
+use super::{Transactions, WRITE_TIMEOUT};
 use crate::cluster::MetadataCache;
 use crate::cluster::peers::Peers;
 use crate::cluster::producer_ids::ProducerIds;
@@ -68,9 +68,9 @@ impl Verifier {
                 let mut verdicts = same_for_all(&partitions, unknown);
                 let is_lost = |image: &MetadataImage| leader_of(image, id) != Some(leader);
                 let answer = tokio::select! {
-                    answer = self.peers.ask(leader, VERSION, &request, PATIENCE) => answer,
+                    answer = self.peers.ask(leader, VERSION, &request, WRITE_TIMEOUT) => answer,
                     // The coordinator has moved, and the client will retry.
-                    _ = self.metadata.wait_until(is_lost, PATIENCE) => return verdicts,
+                    _ = self.metadata.wait_until(is_lost, WRITE_TIMEOUT) => return verdicts,
                 };
                 match answer {
                     Ok(answer) => {

@@ -148,7 +148,8 @@ fn empty(group: &str, description: &GroupDescription) -> Result<(), RpcError> {
         .iter()
         .map(|member| member.session_timeout.as_secs());
     let sentence = format!(
-        "group {group:?} is in use, and nothing was changed. Stop its members first: {}. A member that crashed still counts for up to {} s",
+        "group {group:?} is in use, and nothing was changed. Stop its members first: {}. A member that \
+         crashed still counts for up to {} s",
         names.join(", "),
         sessions.max().unwrap_or(0)
     );
@@ -310,7 +311,8 @@ impl GroupWatch {
             _ => RpcError::new(
                 ErrorCode::RequestTimedOut,
                 format!(
-                    "the coordinator of group {group:?} could not confirm the change ({}): it may have been applied, so check before retrying",
+                    "the coordinator of group {group:?} could not confirm the change ({}): it may have been \
+                     applied, so check before retrying",
                     error.name()
                 ),
             ),

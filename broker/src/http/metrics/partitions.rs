@@ -169,7 +169,8 @@ metric_table! {
     /// The per-topic counters of one scrape.
     struct TrafficSeries {
         bytes_in: Family<TopicLabels, Counter> = "kafka_server_brokertopicmetrics_bytesin", "Bytes produced by clients";
-        bytes_out: Family<TopicLabels, Counter> = "kafka_server_brokertopicmetrics_bytesout", "Bytes fetched by consumers";
+        bytes_out: Family<TopicLabels, Counter> = "kafka_server_brokertopicmetrics_bytesout",
+            "Bytes fetched by consumers";
         messages_in: Family<TopicLabels, Counter> = "kafka_server_brokertopicmetrics_messagesin",
             "Records produced by clients";
         messages_out: Family<TopicLabels, Counter> = "kafka_server_brokertopicmetrics_messagesout",

@@ -75,7 +75,8 @@ impl ReplicaManager {
             || !log_dirs.prefer(topic, index, wanted)
         {
             warn!(topic, partition = index, directory = %hosted.directory, wanted = path,
-                  "moving a replica between log directories is not supported; reassign it to another broker and back, naming the directory");
+                  "moving a replica between log directories is not supported; reassign it to another broker \
+                   and back, naming the directory");
             return Err(ErrorCode::InvalidRequest);
         }
         info!(
@@ -85,9 +86,9 @@ impl ReplicaManager {
             "recreating an incoming replica in the requested directory"
         );
         let key = (topic_id, index);
-        self.remove(self.set.let_go(&self.hosts, &image, &[key]));
+        self.remove(self.set.drop_replicas(&self.hosts, &image, &[key]));
         let missing = [(key, Arc::from(topic), Arc::clone(partition))];
-        let made = self.set.make(&self.hosts, &image, &missing).pop();
+        let made = self.set.create_missing(&self.hosts, &image, &missing).pop();
         let made = made.ok_or(ErrorCode::KafkaStorageError)?;
         made.awaits_dir_request.store(false, Ordering::Relaxed);
         let cause = "created in another directory";

@@ -344,7 +344,8 @@ fn count(catalogue: &mut Option<Catalogue>, dir: &AnyDir, item: Item) -> io::Res
         None => {
             let summary = contents.summarise()?;
             if let Some(damage) = &summary.damage {
-                error!(id = %contents.id(), damage, "a salvaged item is damaged; only the records before the damage are counted");
+                error!(id = %contents.id(), damage,
+                       "a salvaged item is damaged; only the records before the damage are counted");
             }
             if let Some(catalogue) = catalogue {
                 catalogue.put(contents.item(), &summary);

@@ -34,7 +34,7 @@ fn a_transaction_cannot_begin_unless_its_coordinator_knows_it() {
     use Step::{Ask, End, EndAndRaise, Lead, Write};
     let stories: [(&str, Vec<Step>); 9] = [
         (
-            "it is asked once, and what is open needs no question",
+            "only the first batch of a transaction is verified",
             vec![
                 Ask(0, 0, Some(0)),
                 Write(0, 0, Some(0), None),

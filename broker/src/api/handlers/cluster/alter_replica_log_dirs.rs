@@ -16,17 +16,17 @@ pub async fn alter_replica_log_dirs(
     request: AlterReplicaLogDirsRequest,
     _version: i16,
 ) -> AlterReplicaLogDirsResponse {
-    let mut wishes = Vec::new();
+    let mut requested = Vec::new();
     for dir in request.dirs {
         for topic in dir.topics {
             let name = topic.name;
-            let wish = |index| (name.clone(), index, dir.path.clone());
-            wishes.extend(topic.partitions.into_iter().map(wish));
+            let entry = |index| (name.clone(), index, dir.path.clone());
+            requested.extend(topic.partitions.into_iter().map(entry));
         }
     }
-    let placed = cx.replicas.place(wishes.clone()).await;
+    let placed = cx.replicas.place(requested.clone()).await;
     let mut results: Vec<AlterReplicaLogDirTopicResult> = Vec::new();
-    for ((topic, partition_index, _), placed) in wishes.into_iter().zip(placed) {
+    for ((topic, partition_index, _), placed) in requested.into_iter().zip(placed) {
         let partition = AlterReplicaLogDirPartitionResult {
             partition_index,
             error_code: placed.err().unwrap_or(ErrorCode::None).code(),

@@ -41,7 +41,8 @@ fn build_response(
     }
     let finalized = image.features().filter(|(_, level)| *level > 0);
     let supported = FEATURES.iter();
-    let supported = supported.filter(|feature| feature.min_level > 0 || version >= FEATURE_LEVEL_0_SINCE);
+    let supported =
+        supported.filter(|feature| feature.min_level > 0 || version >= FEATURE_LEVEL_0_SINCE);
     ApiVersionsResponse {
         error_code: ErrorCode::None.code(),
         api_keys: TABLE

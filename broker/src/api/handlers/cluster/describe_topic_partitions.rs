@@ -46,11 +46,11 @@ pub(super) fn build_response(
     }
     let wanted = wanted(image, request);
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
-    let mut room = limit.clamp(1, MAX_PARTITIONS);
+    let mut remaining = limit.clamp(1, MAX_PARTITIONS);
     let mut topics = Vec::new();
     let mut next = None;
     for (name, topic) in &wanted {
-        if room == 0 {
+        if remaining == 0 {
             next = Some(cursor_at(name, 0));
             break;
         }
@@ -63,8 +63,8 @@ pub(super) fn build_response(
             continue;
         };
         let mut rest = topic.partitions.range(first..).map(|(index, _)| *index);
-        let page: Vec<i32> = rest.by_ref().take(room).collect();
-        room -= page.len();
+        let page: Vec<i32> = rest.by_ref().take(remaining).collect();
+        remaining -= page.len();
         topics.push(described(image, topic, &page, listener));
         if let Some(index) = rest.next() {
             next = Some(cursor_at(name, index));

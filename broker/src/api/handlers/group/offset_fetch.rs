@@ -15,7 +15,7 @@ use kuorum_protocol::messages::offset_fetch::{
 };
 use uuid::Uuid;
 
-use super::offset_commit::BY_ID;
+use super::offset_commit::TOPIC_IDS_SINCE;
 use super::{COMMIT_TIMEOUT, allowed};
 use crate::api::authorizer::Operation;
 use crate::api::context::Context;
@@ -37,8 +37,15 @@ pub async fn offset_fetch(
     if version >= BATCHED_SINCE {
         let image = cx.metadata.image();
         let groups = request.groups.into_iter();
-        let groups = groups
-            .map(|group| of_group(cx, &image, group, request.require_stable, version >= BY_ID));
+        let groups = groups.map(|group| {
+            of_group(
+                cx,
+                &image,
+                group,
+                request.require_stable,
+                version >= TOPIC_IDS_SINCE,
+            )
+        });
         return OffsetFetchResponse {
             groups: join_all(groups).await,
             ..OffsetFetchResponse::default()

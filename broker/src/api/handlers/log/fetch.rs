@@ -205,15 +205,15 @@ async fn read_until(
     let mut reads: Vec<Option<Read>> = plan.wanted.iter().map(|_| None).collect();
     loop {
         let mut share = (!requester.is_replica()).then(|| cx.fetch_memory.take(limits.max_bytes));
-        let room = share.as_ref().map_or(limits.max_bytes, Reservation::bytes);
+        let budget = share.as_ref().map_or(limits.max_bytes, Reservation::bytes);
         let places = plan.wanted.iter().enumerate();
         let mut due: Vec<_> = places.filter(|(at, _)| reads[*at].is_none()).collect();
         // When memory is short, only the first partition is sure to be served, so shuffle. Sessions
         // already rotate.
-        if room < limits.max_bytes && !plan.rotates() {
+        if budget < limits.max_bytes && !plan.rotates() {
             due.sort_by_cached_key(|_| cx.clock.random());
         }
-        let turn = reading.turn(&due, room).await?;
+        let turn = reading.turn(&due, budget).await?;
         if let Some(share) = &mut share {
             share.settle(turn.bytes);
         }

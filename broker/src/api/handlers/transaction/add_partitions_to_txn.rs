@@ -15,7 +15,7 @@ use kuorum_protocol::{PartitionIndex, ProducerEpoch, ProducerId};
 use super::{allowed, error_for_version};
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
-use crate::coordinators::transactions::verifier::{Verdicts, Wish, each, same_for_all};
+use crate::coordinators::transactions::verifier::{Verdicts, VerifyMode, each, same_for_all};
 
 /// From this version on clients know PRODUCER_FENCED.
 const PRODUCER_FENCED_SINCE: i16 = 2;
@@ -83,14 +83,14 @@ async fn for_leader(cx: &Context, of: AddPartitionsToTxnTransaction) -> AddParti
         id: ProducerId(of.producer_id),
         epoch: ProducerEpoch(of.producer_epoch),
     };
-    let wish = match of.verify_only {
-        true => Wish::Verify,
-        false => Wish::Add,
+    let mode = match of.verify_only {
+        true => VerifyMode::Verify,
+        false => VerifyMode::Add,
     };
     let id = of.transactional_id;
     let verdicts = match refused(cx, &partitions) {
         Some(refused) => refused,
-        None => cx.verifier.ask_here(&id, producer, partitions, wish).await,
+        None => cx.verifier.ask_here(&id, producer, partitions, mode).await,
     };
     AddPartitionsToTxnResult {
         transactional_id: id,

@@ -25,7 +25,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::add_partitions_to_txn::add_partitions_to_txn;
 use crate::config::CLIENT;
-use crate::coordinators::transactions::verifier::Wish;
+use crate::coordinators::transactions::verifier::VerifyMode;
 use crate::testing::{TestBroker, Topic};
 
 const ID: &str = "shop";
@@ -206,14 +206,14 @@ async fn only_brokers_may_add_and_verify_partitions_in_batches() {
     let me = fixture.producer().await;
     let partitions = || [("orders".to_owned(), [0].into())].into();
     let place = ("orders".to_owned(), 0);
-    for (wish, verdict) in [
-        (Wish::Verify, Err(ErrorCode::TransactionAbortable)),
-        (Wish::Add, Ok(())),
-        (Wish::Verify, Ok(())),
+    for (mode, verdict) in [
+        (VerifyMode::Verify, Err(ErrorCode::TransactionAbortable)),
+        (VerifyMode::Add, Ok(())),
+        (VerifyMode::Verify, Ok(())),
     ] {
         let verifier = &fixture.broker.services.verifier;
-        let verdicts = verifier.ask(ID, me, partitions(), wish).await;
-        assert_eq!(verdicts, [(place.clone(), verdict)].into(), "{wish:?}");
+        let verdicts = verifier.ask(ID, me, partitions(), mode).await;
+        assert_eq!(verdicts, [(place.clone(), verdict)].into(), "{mode:?}");
     }
     let request = AddPartitionsToTxnRequest {
         transactions: vec![AddPartitionsToTxnTransaction {

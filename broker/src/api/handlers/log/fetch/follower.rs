@@ -12,20 +12,20 @@ pub(super) async fn read_until(
     reading: &Reading<'_>,
     session: &FollowerSession,
 ) -> Vec<(Wanted, Read)> {
-    let read_again = |questions: &[PendingFetch]| {
-        for pending in questions {
-            session.parked.wake(pending.place);
+    let read_again = |fetches: &[PendingFetch]| {
+        for pending in fetches {
+            session.parked.wake(pending.position);
         }
     };
     loop {
-        let questions = session.take_due();
-        let due: Vec<_> = questions.iter().map(|it| (it.place, &it.wanted)).collect();
+        let fetches = session.take_due();
+        let due: Vec<_> = fetches.iter().map(|it| (it.position, &it.wanted)).collect();
         let Some(turn) = reading.turn(&due, reading.limits.max_bytes).await else {
-            read_again(&questions);
+            read_again(&fetches);
             return Vec::new();
         };
         let mut answers = Vec::new();
-        for (pending, read) in questions.into_iter().zip(turn.reads) {
+        for (pending, read) in fetches.into_iter().zip(turn.reads) {
             let wanted = &pending.wanted;
             let is_idle = read.is_nothing(wanted) && !reading.is_urgent(&read, wanted);
             match read {

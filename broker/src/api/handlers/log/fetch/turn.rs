@@ -112,9 +112,9 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Reads up to `room` bytes from these partitions in order, registering a wake-up for each.
+    /// Reads up to `budget` bytes from these partitions in order, registering a wake-up for each.
     /// Returns `None` if a newer fetch has superseded this one.
-    pub(super) async fn turn(&self, due: &[(usize, &Wanted)], room: usize) -> Option<Pass> {
+    pub(super) async fn turn(&self, due: &[(usize, &Wanted)], budget: usize) -> Option<Pass> {
         let Self { cx, requester, .. } = self;
         let now = Instant::now();
         let image = cx.metadata.image();
@@ -123,10 +123,10 @@ impl<'a> Reading<'a> {
         let mut withheld = None;
         let (mut reads, mut on_disk) = (Vec::with_capacity(due.len()), Vec::new());
         for (at, (place, wanted)) in due.iter().enumerate() {
-            let room = room.saturating_sub(bytes + expected);
+            let budget = budget.saturating_sub(bytes + expected);
             let is_first = bytes + expected == 0;
             let interest = (&self.parked, *place);
-            let read = match read_one(cx, &image, wanted, requester, room, is_first, interest) {
+            let read = match read_one(cx, &image, wanted, requester, budget, is_first, interest) {
                 Ok(FirstRead::Now(outcome, wait)) => {
                     bytes += requester.counted_bytes(&outcome);
                     withheld = withheld.max(wait);
@@ -260,7 +260,7 @@ fn read_one(
     image: &MetadataImage,
     wanted: &Wanted,
     requester: &Requester,
-    room: usize,
+    budget: usize,
     is_first: bool,
     (fetch, place): (&Arc<ParkedFetch>, usize),
 ) -> Result<FirstRead, FetchError> {
@@ -272,7 +272,7 @@ fn read_one(
         Reader::Consumer { .. } => None,
     };
     let wait = limit.and_then(|limit| limit.admit(now.monotonic).err());
-    let room = if wait.is_some() { 0 } else { room };
+    let budget = if wait.is_some() { 0 } else { budget };
     let is_near = requester.nearby.contains(&cx.membership.id);
     // A follower without contact to its leader would stall its consumers forever. But if the leader
     // is frozen, they are better off here until it is replaced.
@@ -285,7 +285,7 @@ fn read_one(
     let spec = ReadSpec {
         from_follower: is_near && hears_leader(),
         from: Offset(wanted.fetch_offset),
-        max_bytes: usize::try_from(wanted.max_bytes).unwrap_or(0).min(room),
+        max_bytes: usize::try_from(wanted.max_bytes).unwrap_or(0).min(budget),
         at_least_one: is_first && wait.is_none(),
         current_leader_epoch: known_epoch(wanted.current_leader_epoch),
         last_fetched_epoch: known_epoch(wanted.last_fetched_epoch),

@@ -17,8 +17,8 @@ async fn broker() -> TestBroker {
 }
 
 /// Broker 2 fetches in a session: partition, offset, and the high watermark it knows.
-fn request(session_id: i32, questions: &[(i32, i64, i64)]) -> FetchRequest {
-    let question = |&(partition, fetch_offset, high_watermark)| FetchPartition {
+fn request(session_id: i32, fetches: &[(i32, i64, i64)]) -> FetchRequest {
+    let entry = |&(partition, fetch_offset, high_watermark)| FetchPartition {
         partition,
         fetch_offset,
         high_watermark,
@@ -27,7 +27,7 @@ fn request(session_id: i32, questions: &[(i32, i64, i64)]) -> FetchRequest {
     };
     let mut request = follower_fetch(0);
     request.session_id = session_id;
-    request.topics[0].partitions = questions.iter().map(question).collect();
+    request.topics[0].partitions = fetches.iter().map(entry).collect();
     request
 }
 
@@ -47,9 +47,9 @@ fn answers(response: &FetchResponse) -> Vec<(i32, usize, i64)> {
 async fn ask(
     broker: &TestBroker,
     session: i32,
-    questions: &[(i32, i64, i64)],
+    fetches: &[(i32, i64, i64)],
 ) -> Vec<(i32, usize, i64)> {
-    let response = fetch(&broker.internal(), request(session, questions), 18).await;
+    let response = fetch(&broker.internal(), request(session, fetches), 18).await;
     assert_eq!((response.error_code, response.session_id), (0, session));
     answers(&response)
 }

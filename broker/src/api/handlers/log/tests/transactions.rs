@@ -41,8 +41,8 @@ async fn write(broker: &TestBroker, producer: i64, sequence: i32) -> i64 {
         .build();
     append(broker, |it, fx| {
         let view = BatchView::parse(&batch).expect("a batch");
-        let question = it.to_verify(&view, false, now);
-        it.append_verified(&mut batch.to_vec(), question, now, fx)
+        let guard = it.to_verify(&view, false, now);
+        it.append_verified(&mut batch.to_vec(), guard, now, fx)
     })
     .await
 }

@@ -5,7 +5,7 @@ use kuorum_metadata::record::{ConfigResource, PartitionChange};
 use kuorum_protocol::BrokerId;
 
 use super::*;
-use crate::coordinators::transactions::PATIENCE;
+use crate::coordinators::transactions::WRITE_TIMEOUT;
 use crate::testing::{change, leader_change, topic_id};
 
 /// One partition has no leader for a while, one too few replicas, and one is deleted.
@@ -86,7 +86,7 @@ async fn a_leader_does_not_wait_for_a_coordinator_that_is_lost() {
         .broker
         .services
         .verifier
-        .ask(ID, who, partitions, Wish::Add);
+        .ask(ID, who, partitions, VerifyMode::Add);
     let lost = async {
         let moved = leader_change("__transaction_state", Some(3), 1);
         fixture.broker.apply_metadata(vec![moved]).await;
@@ -95,5 +95,5 @@ async fn a_leader_does_not_wait_for_a_coordinator_that_is_lost() {
     let (told, ()) = tokio::join!(asked, lost);
     let unknown = Err(ErrorCode::CoordinatorNotAvailable);
     assert_eq!(told, [(("orders".to_owned(), 0), unknown)].into());
-    assert!(began.elapsed() < PATIENCE, "{:?}", began.elapsed());
+    assert!(began.elapsed() < WRITE_TIMEOUT, "{:?}", began.elapsed());
 }
