@@ -28,7 +28,7 @@ use super::http_client;
 use super::lifecycle::{Lifecycle, Membership, RegistrationInfo};
 use super::metadata_cache::MetadataCache;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A request that a scripted controller received.
 #[derive(Debug, PartialEq)]
@@ -157,10 +157,7 @@ async fn the_active_controller_is_found_by_hints_and_past_the_dead() {
         address: "127.0.0.1:1".to_owned(),
     };
     let client = client(vec![dead, second, third]);
-    let reply = client
-        .register(&request(), PATIENCE)
-        .await
-        .expect("a reply");
+    let reply = client.register(&request(), TIMEOUT).await.expect("a reply");
     assert_eq!(reply.broker_epoch, BrokerEpoch(9));
     assert_eq!(*client.active().borrow(), Some(3));
 }
@@ -173,8 +170,8 @@ async fn a_frozen_controller_is_not_asked_first_again() {
     let client = client(vec![ControllerPeer { id: 1, address }, second]);
     // Neither call has the time to get past the frozen one.
     for (millis, is_answered) in [(20, false), (2_000, true)] {
-        let patience = Duration::from_millis(millis);
-        let reply = client.register(&request(), patience).await;
+        let timeout = Duration::from_millis(millis);
+        let reply = client.register(&request(), timeout).await;
         assert_eq!(reply.is_ok(), is_answered, "{reply:?}");
     }
 }
@@ -184,7 +181,7 @@ async fn a_refusal_of_the_active_controller_is_final() {
     let no = refused(ErrorCode::DuplicateBrokerRegistration, None);
     let (first, _hears) = controller(1, vec![no], vec![beat(false, false)]).await;
     let error = client(vec![first])
-        .register(&request(), PATIENCE)
+        .register(&request(), TIMEOUT)
         .await
         .expect_err("a refusal");
     assert!(error.is(ErrorCode::DuplicateBrokerRegistration));
@@ -210,10 +207,7 @@ async fn one_controller_of_another_cluster_is_passed_over() {
     let (second, _second) = controller(2, vec![epoch(9)], vec![beat(false, false)]).await;
     let (third, _third) = controller(3, vec![epoch(9)], vec![beat(false, false)]).await;
     let client = client(vec![first, second, third]);
-    let reply = client
-        .register(&request(), PATIENCE)
-        .await
-        .expect("a reply");
+    let reply = client.register(&request(), TIMEOUT).await.expect("a reply");
     assert_eq!(reply.broker_epoch, BrokerEpoch(9));
     assert_eq!(*client.active().borrow(), Some(2));
     assert!(client.foreign().now_or_never().is_none());
@@ -231,7 +225,7 @@ async fn most_controllers_are_of_another_cluster() {
     let client = client(vec![dead, second, third]);
     let request = request();
     let foreign = tokio::select! {
-        answer = client.register(&request, PATIENCE) => panic!("{answer:?}"),
+        answer = client.register(&request, TIMEOUT) => panic!("{answer:?}"),
         foreign = client.foreign() => foreign,
     };
     assert_eq!(foreign.cluster_id, "c1");
@@ -277,7 +271,7 @@ impl Story {
                 replica_limit: None,
             },
             heartbeat_interval: Duration::from_millis(20),
-            shutdown_timeout: PATIENCE,
+            shutdown_timeout: TIMEOUT,
         };
         let life = tokio::spawn(lifecycle.run(leave.clone()));
         Self {
@@ -290,7 +284,7 @@ impl Story {
     }
 
     async fn hear(&mut self) -> Heard {
-        tokio::time::timeout(PATIENCE, self.hears.recv())
+        tokio::time::timeout(TIMEOUT, self.hears.recv())
             .await
             .expect("to hear something in time")
             .expect("a controller")

@@ -31,7 +31,7 @@ impl Deref for HttpServices {
 pub(crate) type WeakServices = State<Weak<HttpServices>>;
 
 /// Returns the 503 response sent during shutdown.
-pub(crate) fn going_down() -> Response {
+pub(crate) fn shutting_down() -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, "shutting down\n").into_response()
 }
 
@@ -45,12 +45,12 @@ pub(crate) fn reply<T: Serialize>(result: Result<T, RpcError>) -> Response {
 }
 
 /// Whether the request carries this cluster's id.
-pub(crate) fn is_of(services: &BrokerServices, headers: &HeaderMap) -> bool {
+pub(crate) fn has_cluster_id(services: &BrokerServices, headers: &HeaderMap) -> bool {
     let cluster = headers.get(HEADER_CLUSTER_ID);
     cluster.and_then(|id| id.to_str().ok()) == Some(services.config.cluster_id.as_str())
 }
 
 /// Returns the 403 response for a write request without this cluster's id.
-pub(crate) fn stranger() -> Response {
+pub(crate) fn wrong_cluster() -> Response {
     (StatusCode::FORBIDDEN, "missing or wrong cluster id\n").into_response()
 }

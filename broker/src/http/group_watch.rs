@@ -32,17 +32,17 @@ use crate::cluster::MetadataCache;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
 use crate::replicas::replica_manager::ReplicaManager;
-use leaders::{Leaders, Question};
+use leaders::{Leaders, OffsetsQuery};
 use report::{Detail, Report};
 
 /// How long a survey is reused for lists and metrics.
-const FRESH: Duration = Duration::from_secs(5);
+const MAX_SURVEY_AGE: Duration = Duration::from_secs(5);
 /// How long a caller waits for a fresh survey. Longer than the timeout for querying leaders, and
 /// shorter than the controllers' timeout.
-const PATIENCE: Duration = Duration::from_millis(800);
+const SURVEY_TIMEOUT: Duration = Duration::from_millis(800);
 /// The maximum age of the previous survey when it stands in for one that takes longer than
-/// `PATIENCE`.
-const STALE: Duration = Duration::from_secs(120);
+/// `SURVEY_TIMEOUT`.
+const MAX_FALLBACK_AGE: Duration = Duration::from_secs(120);
 
 /// A snapshot of all groups that this broker coordinates.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ pub struct GroupWatch {
     coordinators: Arc<Coordinators<Groups>>,
     leaders: Leaders,
     /// Signals that a caller wants a fresh survey.
-    nudge: Notify,
+    wake: Notify,
     last: watch::Sender<Option<Arc<Survey>>>,
 }
 
@@ -88,7 +88,7 @@ impl GroupWatch {
             },
             clock,
             coordinators,
-            nudge: Notify::new(),
+            wake: Notify::new(),
             last: watch::Sender::default(),
         }
     }
@@ -98,7 +98,7 @@ impl GroupWatch {
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.nudge.notified() => {}
+                () = self.wake.notified() => {}
             }
             let now = self.clock.now().monotonic;
             if is_fresh(self.last.borrow().as_ref(), now) {
@@ -106,7 +106,7 @@ impl GroupWatch {
             }
             let survey = tokio::select! {
                 () = stop.cancelled() => return,
-                survey = self.look() => survey,
+                survey = self.take_survey() => survey,
             };
             self.last.send_replace(Some(Arc::new(survey)));
         }
@@ -118,23 +118,29 @@ impl GroupWatch {
         let now = self.clock.now().monotonic;
         let mut seen = self.last.subscribe();
         if !is_fresh(seen.borrow().as_ref(), now) {
-            self.nudge.notify_one();
+            self.wake.notify_one();
         }
-        drop(timeout(PATIENCE, seen.wait_for(|last| is_fresh(last.as_ref(), now))).await);
+        drop(
+            timeout(
+                SURVEY_TIMEOUT,
+                seen.wait_for(|last| is_fresh(last.as_ref(), now)),
+            )
+            .await,
+        );
         let last = seen.borrow().clone();
-        last.filter(|last| now.since(last.at) < STALE)
+        last.filter(|last| now.since(last.at) < MAX_FALLBACK_AGE)
     }
 
     /// Discards the cached survey, so that the next list reflects a change that was just made.
-    fn look_again(&self) {
+    fn invalidate(&self) {
         self.last.send_replace(None);
     }
 
-    async fn look(&self) -> Survey {
+    async fn take_survey(&self) -> Survey {
         let at = self.clock.now().monotonic;
         let (overviews, partitions) = self.coordinators.overview();
-        let questions: Vec<Question> = overviews.iter().flat_map(report::questions).collect();
-        let answers = self.leaders.ask(&questions).await;
+        let queries: Vec<OffsetsQuery> = overviews.iter().flat_map(report::queries).collect();
+        let answers = self.leaders.ask(&queries).await;
         let now = self.clock.now().wall;
         // The answers are in the order of the questions.
         let mut places = answers.places.into_iter();
@@ -157,8 +163,8 @@ impl GroupWatch {
     /// retry elsewhere or later.
     pub async fn describe(&self, group: &str) -> Result<Detail, RpcError> {
         let (description, overview) = self.find(group)?;
-        let questions = report::questions(&overview);
-        let answers = self.leaders.ask(&questions).await;
+        let queries = report::queries(&overview);
+        let answers = self.leaders.ask(&queries).await;
         let now = self.clock.now().wall;
         let mut places = answers.places.into_iter();
         let report = Report::new(&overview, || places.next().flatten(), now);
@@ -178,7 +184,7 @@ impl GroupWatch {
 }
 
 fn is_fresh(last: Option<&Arc<Survey>>, now: Monotonic) -> bool {
-    last.is_some_and(|last| now.since(last.at) < FRESH)
+    last.is_some_and(|last| now.since(last.at) < MAX_SURVEY_AGE)
 }
 
 fn no_group(group: &str) -> RpcError {

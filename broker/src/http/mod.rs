@@ -29,13 +29,13 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::services::BrokerServices;
-use common::{HttpServices, WeakServices, going_down};
+use common::{HttpServices, WeakServices, shutting_down};
 use group_watch::GroupWatch;
 use transaction_watch::producers::silent_transactions;
 
 /// Maximum number of open connections; further ones wait. Controllers, Prometheus and operators
 /// need only a few.
-const MOST: usize = 256;
+const MAX_CONNECTIONS: usize = 256;
 
 /// Spawns the HTTP listener, which runs until `shutdown` is cancelled, and the consumer group
 /// monitor, which runs until `stop` is. Other brokers are queried through `http`.
@@ -64,7 +64,14 @@ pub(crate) fn start<L: Accepting>(
     let shutdown = shutdown.clone();
     supervisor.spawn("HTTP listener", async move {
         let router = router(Arc::downgrade(&services));
-        http::serve(socket, MOST, router, services.clock.clone(), shutdown).await;
+        http::serve(
+            socket,
+            MAX_CONNECTIONS,
+            router,
+            services.clock.clone(),
+            shutdown,
+        )
+        .await;
     })
 }
 
@@ -88,7 +95,7 @@ fn router(services: Weak<HttpServices>) -> Router {
 /// Reports ready when the broker is registered, unfenced and has applied its own registration.
 async fn ready(State(services): WeakServices, Query(query): Query<ReadyQuery>) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
     let phase = services.membership.phase();
     query.respond(&[
@@ -105,7 +112,7 @@ async fn ready(State(services): WeakServices, Query(query): Query<ReadyQuery>) -
 
 async fn broker_metrics(State(services): WeakServices, headers: HeaderMap) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
     let format = MetricsFormat::accepted(&headers);
     format.response(metrics::scrape(&services, format))
@@ -119,7 +126,7 @@ async fn partition_metrics(
     headers: HeaderMap,
 ) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
     let groups = services.group_watch.survey().await;
     let format = MetricsFormat::accepted(&headers);
@@ -132,14 +139,14 @@ async fn partition_metrics(
 async fn listeners(State(services): WeakServices) -> Response {
     match services.upgrade() {
         Some(services) => Json(services.metrics.listeners.report()).into_response(),
-        None => going_down(),
+        None => shutting_down(),
     }
 }
 
 /// Reads the directories each time, so that a stray is no longer reported once it is removed.
 async fn strays(State(services): WeakServices) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
     let listed = tokio::task::spawn_blocking(move || services.replicas.log_dirs().strays()).await;
     let Ok(Ok(strays)) = listed else {
@@ -159,7 +166,7 @@ async fn partitions(
     Query(query): Query<PartitionsQuery>,
 ) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
     let now = services.clock.now();
     let me = services.membership.id.0;
@@ -250,7 +257,7 @@ async fn partitions(
 /// The leader epochs of one partition that this broker leads; 404 if it does not.
 async fn epochs(State(services): WeakServices, Query(query): Query<EpochsQuery>) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
     let now = services.clock.now();
     let image = services.metadata.image();

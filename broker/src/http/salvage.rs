@@ -23,7 +23,9 @@ use kuorum_storage::salvage::{ItemId, Visit as Shown};
 use serde_json::{Value, json};
 
 use crate::api::services::BrokerServices;
-use crate::http::common::{HttpServices, WeakServices, going_down, is_of, stranger};
+use crate::http::common::{
+    HttpServices, WeakServices, has_cluster_id, shutting_down, wrong_cluster,
+};
 use crate::replicas::salvage::{Entry, batch_from};
 
 /// Maximum number of items per response.
@@ -76,7 +78,7 @@ fn report(entry: &Entry) -> Value {
 
 async fn list(State(services): WeakServices, Query(query): Query<SalvageQuery>) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
     let limit = query.limit.unwrap_or(ITEMS).min(ITEMS);
     let entries = services.salvage.list(&query.after, limit);
@@ -91,7 +93,7 @@ fn find(services: &BrokerServices, id: &str) -> Option<Entry> {
 
 async fn show(State(services): WeakServices, Path(id): Path<String>) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
     match find(&services, &id) {
         Some(entry) => Json(report(&entry)).into_response(),
@@ -105,10 +107,10 @@ async fn delete(
     headers: HeaderMap,
 ) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
-    if !is_of(&services, &headers) {
-        return stranger();
+    if !has_cluster_id(&services, &headers) {
+        return wrong_cluster();
     }
     let Ok(id) = id.parse::<ItemId>() else {
         return unknown();
@@ -141,7 +143,7 @@ async fn read<T: IntoResponse + Send + 'static>(
     work: impl FnOnce(&Entry) -> io::Result<T> + Send + 'static,
 ) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
     let Some(entry) = find(&services, id) else {
         return unknown();
@@ -243,7 +245,7 @@ async fn producer(
     Query(query): Query<ProducerQuery>,
 ) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
     let Some(hosted) = services.replicas.get(query.topic_id, query.partition) else {
         return (StatusCode::NOT_FOUND, "no such replica\n").into_response();

@@ -28,12 +28,14 @@ use kuorum_protocol::{ProducerEpoch, ProducerId, Timestamp};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::http::common::{HttpServices, WeakServices, going_down, is_of, reply, stranger};
+use crate::http::common::{
+    HttpServices, WeakServices, has_cluster_id, reply, shutting_down, wrong_cluster,
+};
 
 /// Maximum number of transactional ids per response.
-const MOST: usize = 1_001;
+const MAX_ITEMS: usize = 1_001;
 /// Maximum size of a request body, which is a list of producer lookups at its largest.
-const QUESTIONS_BYTES: usize = 8 * 1024 * 1024;
+const MAX_BODY_BYTES: usize = 8 * 1024 * 1024;
 
 /// Returns the transaction routes.
 pub fn routes() -> Router<Weak<HttpServices>> {
@@ -43,7 +45,7 @@ pub fn routes() -> Router<Weak<HttpServices>> {
         .route(PATH_ABORT_TRANSACTION, post(abort))
         .route(PATH_LOOKUP_PRODUCERS, post(lookup_producers))
         .merge(producers::routes())
-        .layer(DefaultBodyLimit::max(QUESTIONS_BYTES))
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
 }
 
 /// The state of a transactional id. The fields match the admin API.
@@ -80,7 +82,7 @@ impl Listed {
 /// Lists the transactional ids that this broker coordinates, sorted by id.
 async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
     let now = services.clock.now().wall;
     let mut items = Vec::new();
@@ -88,10 +90,10 @@ async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> 
         let later = shard.iter().filter(|(id, _)| **id > *query.after);
         let listed = later.map(|(id, known)| Listed::new(id, known, now));
         let wanted = listed.filter(|it| it.open_ms >= query.open_for_ms);
-        items.extend(wanted.take(MOST));
+        items.extend(wanted.take(MAX_ITEMS));
     });
     items.sort_by(|a, b| a.id.cmp(&b.id));
-    items.truncate(query.limit.unwrap_or(MOST).min(MOST));
+    items.truncate(query.limit.unwrap_or(MAX_ITEMS).min(MAX_ITEMS));
     Json(CoordinatorPage {
         items,
         partitions,
@@ -105,7 +107,7 @@ async fn describe(
     Json(TransactionRequest { id }): Json<TransactionRequest>,
 ) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
     let found = services
         .transactions
@@ -128,10 +130,10 @@ async fn abort(
     Json(TransactionRequest { id }): Json<TransactionRequest>,
 ) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
-    if !is_of(&services, &headers) {
-        return stranger();
+    if !has_cluster_id(&services, &headers) {
+        return wrong_cluster();
     }
     let aborted = services
         .transactions
@@ -171,7 +173,7 @@ async fn lookup_producers(
     Json(lookups): Json<Vec<ProducerLookup>>,
 ) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
     let now = services.clock.now().wall;
     let mut items: Vec<Option<ProducerTransaction>> = vec![None; lookups.len()];

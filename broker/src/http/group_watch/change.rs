@@ -14,7 +14,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{LeaderEpoch, Offset, PartitionIndex, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::leaders::{Place, Question};
+use super::leaders::{OffsetsQuery, PartitionOffsets};
 use super::{GroupWatch, elsewhere, no_group, report};
 use crate::coordinators::groups::COMMIT_TIMEOUT;
 
@@ -72,7 +72,7 @@ pub(super) struct Step {
 fn planned(
     (to, value): (To, i64),
     committed: Option<i64>,
-    place: Place,
+    place: PartitionOffsets,
 ) -> (Option<i64>, Option<String>) {
     let (start, end) = (place.start.0, place.end.0);
     let wanted = match to {
@@ -100,7 +100,7 @@ fn planned(
 }
 
 /// Returns the partitions that a reset applies to.
-fn meant(
+fn selected_partitions(
     image: &MetadataImage,
     chosen: Option<&[Chosen]>,
     committed: impl Iterator<Item = (String, PartitionIndex)>,
@@ -184,22 +184,23 @@ impl GroupWatch {
             }
         };
         let image = self.leaders.metadata.image();
-        let meant = meant(&image, reset.topics.as_deref(), committed.keys().cloned())?;
-        let questions: Vec<Question> = meant
+        let selected_partitions =
+            selected_partitions(&image, reset.topics.as_deref(), committed.keys().cloned())?;
+        let queries: Vec<OffsetsQuery> = selected_partitions
             .into_iter()
-            .map(|(topic, partition)| Question {
+            .map(|(topic, partition)| OffsetsQuery {
                 time: (reset.to == To::Timestamp).then_some(Timestamp(reset.value)),
-                ..Question::new(&topic, partition)
+                ..OffsetsQuery::new(&topic, partition)
             })
             .collect();
-        let answers = self.leaders.ask(&questions).await;
-        let mut steps = Vec::with_capacity(questions.len());
+        let answers = self.leaders.ask(&queries).await;
+        let mut steps = Vec::with_capacity(queries.len());
         for (
-            Question {
+            OffsetsQuery {
                 topic, partition, ..
             },
             place,
-        ) in questions.into_iter().zip(answers.places)
+        ) in queries.into_iter().zip(answers.places)
         {
             let Some(place) = place else {
                 let sentence = format!(
@@ -220,19 +221,19 @@ impl GroupWatch {
         }
         self.count_unread(&mut steps).await;
         if !reset.dry_run {
-            self.go_on(group, &steps).await?;
+            self.commit_reset(group, &steps).await?;
         }
         Ok(steps)
     }
 
     /// Replaces each offset-based lag with the record count, where the leader provides one.
     async fn count_unread(&self, steps: &mut [Step]) {
-        let question = |step: &Step| Question {
+        let offsets_query = |step: &Step| OffsetsQuery {
             next: step.new_offset.map(Offset),
-            ..Question::new(&step.topic, step.partition)
+            ..OffsetsQuery::new(&step.topic, step.partition)
         };
-        let questions: Vec<Question> = steps.iter().map(question).collect();
-        let answers = self.leaders.ask(&questions).await;
+        let queries: Vec<OffsetsQuery> = steps.iter().map(offsets_query).collect();
+        let answers = self.leaders.ask(&queries).await;
         for (step, place) in steps.iter_mut().zip(answers.places) {
             if let Some(unread) = place.and_then(|place| place.unread) {
                 step.lag = Some(unread.records);
@@ -240,7 +241,7 @@ impl GroupWatch {
         }
     }
 
-    async fn go_on(&self, group: &str, steps: &[Step]) -> Result<(), RpcError> {
+    async fn commit_reset(&self, group: &str, steps: &[Step]) -> Result<(), RpcError> {
         let commits: Vec<Commit> = steps
             .iter()
             .filter_map(|step| {
@@ -267,7 +268,7 @@ impl GroupWatch {
                 shard.commit(group, &nobody, commits, token, now, fx);
             })
             .await;
-        self.look_again();
+        self.invalidate();
         committed
             .map(drop)
             .map_err(|error| self.refused(group, error))
@@ -286,7 +287,7 @@ impl GroupWatch {
                 shard.delete(group, token, fx);
             })
             .await;
-        self.look_again();
+        self.invalidate();
         deleted
             .map(drop)
             .map_err(|error| self.refused(group, error))
@@ -343,7 +344,7 @@ mod tests {
             ((To::Shift, 0), Some(4), Some(10), Some("before")),
             ((To::Shift, 0), Some(200), Some(100), Some("past")),
         ];
-        let place = |at_time: Option<i64>| Place {
+        let place = |at_time: Option<i64>| PartitionOffsets {
             start: Offset(10),
             end: Offset(100),
             unread: None,

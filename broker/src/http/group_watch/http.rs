@@ -17,14 +17,16 @@ use kuorum_metadata::rpc::internal::{
 };
 
 use super::change::Reset;
-use super::leaders::Question;
+use super::leaders::OffsetsQuery;
 use super::report::Report;
-use crate::http::common::{HttpServices, WeakServices, going_down, is_of, reply, stranger};
+use crate::http::common::{
+    HttpServices, WeakServices, has_cluster_id, reply, shutting_down, wrong_cluster,
+};
 
 /// Maximum number of groups per response.
 const GROUPS: usize = 1_001;
 /// Maximum size of a request body, which is a list of partition queries at its largest.
-const QUESTIONS_BYTES: usize = 8 * 1024 * 1024;
+const MAX_BODY_BYTES: usize = 8 * 1024 * 1024;
 
 /// Returns the consumer group routes.
 pub fn routes() -> Router<Weak<HttpServices>> {
@@ -34,21 +36,21 @@ pub fn routes() -> Router<Weak<HttpServices>> {
         .route(PATH_RESET_GROUP, post(reset))
         .route(PATH_DELETE_GROUP, post(delete))
         .route(PATH_OFFSETS, post(places))
-        .layer(DefaultBodyLimit::max(QUESTIONS_BYTES))
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
 }
 
-async fn places(State(services): WeakServices, Json(questions): Json<Vec<Question>>) -> Response {
+async fn places(State(services): WeakServices, Json(queries): Json<Vec<OffsetsQuery>>) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
-    let questions: Vec<&Question> = questions.iter().collect();
-    Json(services.group_watch.leaders.answer(&questions).await).into_response()
+    let queries: Vec<&OffsetsQuery> = queries.iter().collect();
+    Json(services.group_watch.leaders.answer(&queries).await).into_response()
 }
 
 /// Lists the groups that this broker coordinates, sorted by name.
 async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
     let Some(survey) = services.group_watch.survey().await else {
         return (
@@ -73,7 +75,7 @@ async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> 
 
 async fn describe(State(services): WeakServices, Json(request): Json<GroupRequest>) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
     reply(services.group_watch.describe(&request.group).await)
 }
@@ -84,11 +86,11 @@ async fn reset(
     Json(asked): Json<Reset>,
 ) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
-    match is_of(&services, &headers) {
+    match has_cluster_id(&services, &headers) {
         true => reply(services.group_watch.reset(&asked).await),
-        false => stranger(),
+        false => wrong_cluster(),
     }
 }
 
@@ -98,10 +100,10 @@ async fn delete(
     Json(request): Json<GroupRequest>,
 ) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
-    match is_of(&services, &headers) {
+    match has_cluster_id(&services, &headers) {
         true => reply(services.group_watch.delete(&request.group).await),
-        false => stranger(),
+        false => wrong_cluster(),
     }
 }

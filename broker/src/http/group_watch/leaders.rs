@@ -26,19 +26,19 @@ use kuorum_partition::{Isolation, OffsetQuery, Reader};
 /// The base timeout for a request to another broker.
 const DEADLINE: Duration = Duration::from_millis(600);
 /// Added to the timeout for each query in the request.
-const PER_QUESTION: Duration = Duration::from_micros(100);
+const TIMEOUT_PER_QUERY: Duration = Duration::from_micros(100);
 /// Maximum number of queries per request.
 const PER_REQUEST: usize = 10_000;
 /// Requests in flight to one leader.
 const IN_FLIGHT: usize = 4;
 /// Maximum size of a response.
-const ANSWER_BYTES: usize = 8 * 1024 * 1024;
+const MAX_RESPONSE_BYTES: usize = 8 * 1024 * 1024;
 /// Yield to the runtime after this many partitions.
-const AT_A_TIME: usize = 64;
+const YIELD_INTERVAL: usize = 64;
 
 /// A query to a partition's leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) struct Question {
+pub(super) struct OffsetsQuery {
     pub topic: String,
     pub partition: PartitionIndex,
     /// A committed offset, from which to count unread records.
@@ -49,7 +49,7 @@ pub(super) struct Question {
     pub time: Option<Timestamp>,
 }
 
-impl Question {
+impl OffsetsQuery {
     /// Creates a query for only the start and end offsets.
     pub fn new(topic: &str, partition: PartitionIndex) -> Self {
         Self {
@@ -63,7 +63,7 @@ impl Question {
 
 /// A leader's response for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Place {
+pub(super) struct PartitionOffsets {
     pub start: Offset,
     /// The high watermark.
     pub end: Offset,
@@ -76,7 +76,7 @@ pub(super) struct Place {
     pub at_time: Option<Offset>,
 }
 
-impl Place {
+impl PartitionOffsets {
     /// Returns the unread records from `next`, which must be the queried offset. Falls back to an
     /// estimate from the offsets.
     pub fn unread_from(self, next: Offset) -> Unread {
@@ -109,9 +109,9 @@ pub(super) struct Unread {
 
 /// The results of a set of queries.
 #[derive(Debug, Default)]
-pub(super) struct Answers {
+pub(super) struct QueryResults {
     /// One result per query, in order.
-    pub places: Vec<Option<Place>>,
+    pub places: Vec<Option<PartitionOffsets>>,
     /// Leaders that did not respond.
     pub silent: BTreeSet<BrokerId>,
 }
@@ -129,19 +129,19 @@ pub(super) struct Leaders {
 
 impl Leaders {
     /// Sends each distinct query once to its partition's leader.
-    pub async fn ask(&self, questions: &[Question]) -> Answers {
+    pub async fn ask(&self, queries: &[OffsetsQuery]) -> QueryResults {
         let image = self.metadata.image();
-        let mut led: BTreeMap<BrokerId, Vec<&Question>> = BTreeMap::new();
+        let mut led: BTreeMap<BrokerId, Vec<&OffsetsQuery>> = BTreeMap::new();
         // For each query, its leader and its index among that leader's queries.
         let mut slots = HashMap::new();
-        let slots: Vec<Option<(BrokerId, usize)>> = questions
+        let slots: Vec<Option<(BrokerId, usize)>> = queries
             .iter()
-            .map(|question| {
-                *slots.entry(question).or_insert_with(|| {
-                    let topic = image.topic(&question.topic)?;
-                    let leader = topic.partition(question.partition)?.leader?;
+            .map(|offsets_query| {
+                *slots.entry(offsets_query).or_insert_with(|| {
+                    let topic = image.topic(&offsets_query.topic)?;
+                    let leader = topic.partition(offsets_query.partition)?.leader?;
                     let theirs = led.entry(leader).or_default();
-                    theirs.push(question);
+                    theirs.push(offsets_query);
                     Some((leader, theirs.len() - 1))
                 })
             })
@@ -157,7 +157,7 @@ impl Leaders {
             replies[&leader][at / PER_REQUEST].as_ref()?[at % PER_REQUEST]
         };
         let silent = replies.iter().filter(|(_, it)| it.contains(&None));
-        Answers {
+        QueryResults {
             places: slots.into_iter().map(|slot| place(slot?)).collect(),
             silent: silent.map(|(leader, _)| *leader).collect(),
         }
@@ -168,34 +168,36 @@ impl Leaders {
         &self,
         image: &MetadataImage,
         leader: BrokerId,
-        questions: &[&Question],
-    ) -> Option<Vec<Option<Place>>> {
+        queries: &[&OffsetsQuery],
+    ) -> Option<Vec<Option<PartitionOffsets>>> {
         if leader == self.me {
-            return Some(self.answer(questions).await);
+            return Some(self.answer(queries).await);
         }
         let address = &image.broker(leader)?.http;
-        let request = self.http.post(address, PATH_OFFSETS).json(questions);
+        let request = self.http.post(address, PATH_OFFSETS).json(queries);
         let exchange = async {
             let answer = request.send().await.ok()?;
             if !answer.status().is_success() {
                 return None;
             }
-            let body = read_body(answer.into_body(), ANSWER_BYTES).await.ok()?;
+            let body = read_body(answer.into_body(), MAX_RESPONSE_BYTES)
+                .await
+                .ok()?;
             let places: Vec<_> = serde_json::from_slice(&body).ok()?;
-            (places.len() == questions.len()).then_some(places)
+            (places.len() == queries.len()).then_some(places)
         };
-        let deadline = DEADLINE + PER_QUESTION * questions.len() as u32;
+        let deadline = DEADLINE + TIMEOUT_PER_QUERY * queries.len() as u32;
         timeout(deadline, exchange).await.ok()?
     }
 
     /// Answers queries in order, with `None` for partitions that this broker does not lead.
-    pub async fn answer(&self, questions: &[&Question]) -> Vec<Option<Place>> {
+    pub async fn answer(&self, queries: &[&OffsetsQuery]) -> Vec<Option<PartitionOffsets>> {
         let image = self.metadata.image();
-        let mut places = Vec::with_capacity(questions.len());
+        let mut places = Vec::with_capacity(queries.len());
         let (mut pending, mut awaited) = (Vec::new(), Vec::new());
-        for some in questions.chunks(AT_A_TIME) {
-            for question in some {
-                let (place, count) = self.place(&image, question).unzip();
+        for some in queries.chunks(YIELD_INTERVAL) {
+            for offsets_query in some {
+                let (place, count) = self.place(&image, offsets_query).unzip();
                 if let Some(count) = count.flatten() {
                     awaited.push((places.len(), count.key, count.until));
                     pending.push(count);
@@ -218,10 +220,10 @@ impl Leaders {
     fn place(
         &self,
         image: &MetadataImage,
-        question: &Question,
-    ) -> Option<(Place, Option<Pending>)> {
-        let topic = image.topic(&question.topic)?;
-        let hosted = self.replicas.get(topic.id, question.partition)?;
+        offsets_query: &OffsetsQuery,
+    ) -> Option<(PartitionOffsets, Option<Pending>)> {
+        let topic = image.topic(&offsets_query.topic)?;
+        let hosted = self.replicas.get(topic.id, offsets_query.partition)?;
         if hosted.hangs() {
             return None;
         }
@@ -232,18 +234,18 @@ impl Leaders {
             let mut find = |query| partition.list_offset(query, None, reader, fx);
             let start = find(OffsetQuery::Earliest).ok()??.offset;
             let end = find(OffsetQuery::Latest).ok()??;
-            let at_time = match question.time {
+            let at_time = match offsets_query.time {
                 Some(time) => find(OffsetQuery::At(time)).ok()?.map(|found| found.offset),
                 None => None,
             };
-            let place = Place {
+            let place = PartitionOffsets {
                 start,
                 end: end.offset,
                 unread: None,
                 unread_since: None,
                 at_time,
             };
-            let Some(next) = question.next else {
+            let Some(next) = offsets_query.next else {
                 return Some((place, None));
             };
             let key = (hosted.key(), end.leader_epoch, next);

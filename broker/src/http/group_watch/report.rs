@@ -10,7 +10,7 @@ use kuorum_coordinator::{CommittedOffset, GroupDescription, MemberDescription, O
 use kuorum_protocol::{BrokerId, PartitionIndex, Timestamp};
 use serde::Serialize;
 
-use super::leaders::{Place, Question, Unread};
+use super::leaders::{OffsetsQuery, PartitionOffsets, Unread};
 
 /// Maximum number of partitions listed in a group's description. Its totals cover all partitions.
 const MAX_LISTED: usize = 20_000;
@@ -74,18 +74,19 @@ fn partitions(group: &Overview) -> BTreeMap<(&str, PartitionIndex), Option<&Comm
 }
 
 /// Returns the leader queries needed to compute a group's lag.
-pub(super) fn questions(group: &Overview) -> Vec<Question> {
-    let question = |((topic, partition), committed): (_, Option<&CommittedOffset>)| Question {
-        next: committed
-            .filter(|_| !group.has_left(topic))
-            .map(|it| it.offset),
-        ..Question::new(topic, partition)
-    };
-    partitions(group).into_iter().map(question).collect()
+pub(super) fn queries(group: &Overview) -> Vec<OffsetsQuery> {
+    let offsets_query =
+        |((topic, partition), committed): (_, Option<&CommittedOffset>)| OffsetsQuery {
+            next: committed
+                .filter(|_| !group.has_left(topic))
+                .map(|it| it.offset),
+            ..OffsetsQuery::new(topic, partition)
+        };
+    partitions(group).into_iter().map(offsets_query).collect()
 }
 
 /// The distance from the committed offset to the end, if it is known.
-fn offset_lag(committed: Option<&CommittedOffset>, place: Place) -> Option<i64> {
+fn offset_lag(committed: Option<&CommittedOffset>, place: PartitionOffsets) -> Option<i64> {
     match committed {
         // After an unclean election the log may end before the committed offset. Where the consumer
         // resumes is then unknown.
@@ -102,7 +103,7 @@ impl Reading {
         topic: &str,
         partition: PartitionIndex,
         committed: Option<&CommittedOffset>,
-        place: Option<Place>,
+        place: Option<PartitionOffsets>,
         now: Timestamp,
     ) -> Self {
         let offset_lag = place.and_then(|place| offset_lag(committed, place));
@@ -141,10 +142,10 @@ impl Reading {
 }
 
 impl Report {
-    /// Builds a group's report. `next` yields the leaders' results in the order of [`questions`].
+    /// Builds a group's report. `next` yields the leaders' results in the order of [`queries`].
     pub(super) fn new(
         group: &Overview,
-        mut next: impl FnMut() -> Option<Place>,
+        mut next: impl FnMut() -> Option<PartitionOffsets>,
         now: Timestamp,
     ) -> Self {
         let readings: Vec<Reading> = partitions(group)
@@ -319,8 +320,8 @@ mod tests {
         }
     }
 
-    fn place(end: i64, unread_ms: Option<i64>) -> Place {
-        Place {
+    fn place(end: i64, unread_ms: Option<i64>) -> PartitionOffsets {
+        PartitionOffsets {
             start: Offset(0),
             end: Offset(end),
             unread: None,
@@ -336,7 +337,7 @@ mod tests {
         type Row<'a> = (
             &'a [i64],
             &'a [i32],
-            &'a [Option<Place>],
+            &'a [Option<PartitionOffsets>],
             (Option<i64>, Option<i64>, usize, bool),
         );
         let rows: [Row<'_>; 11] = [
@@ -392,7 +393,7 @@ mod tests {
         ];
         for (committed, read, places, expected) in rows {
             let overview = overview(committed, read);
-            assert_eq!(questions(&overview).len(), places.len());
+            assert_eq!(queries(&overview).len(), places.len());
             let mut places_left = places.iter().copied();
             let report = Report::new(&overview, || places_left.next().flatten(), NOW);
             let found = (
@@ -408,11 +409,11 @@ mod tests {
     #[test]
     fn only_unread_records_of_subscribed_topics_count() {
         let old = Some(600_000);
-        let counted = |records, estimated, age| Place {
+        let counted = |records, estimated, age| PartitionOffsets {
             unread: Some(Unread { records, estimated }),
             ..place(9, age)
         };
-        let deleted = Place {
+        let deleted = PartitionOffsets {
             start: Offset(7),
             ..place(9, Some(1))
         };
@@ -464,7 +465,7 @@ mod tests {
             protocol: "range".to_owned(),
             members: vec![member],
         };
-        let asked = questions(&overview);
+        let asked = queries(&overview);
         let asked: Vec<_> = asked.iter().map(|it| (it.partition, it.next)).collect();
         assert_eq!(
             asked,

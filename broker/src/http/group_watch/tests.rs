@@ -20,11 +20,11 @@ const GROUP: &str = "billing";
 
 /// A transport that fails every request and records its URI.
 #[derive(Clone, Debug, Default)]
-struct Silence {
+struct FailingTransport {
     asked: Arc<Mutex<Vec<String>>>,
 }
 
-impl Transport for Silence {
+impl Transport for FailingTransport {
     fn send(
         &self,
         request: axum::http::Request<Bytes>,
@@ -39,20 +39,20 @@ impl Transport for Silence {
     }
 }
 
-struct Office {
+struct Fixture {
     broker: TestBroker,
     watch: Arc<GroupWatch>,
-    silence: Silence,
+    silence: FailingTransport,
     stop: CancellationToken,
 }
 
-impl Drop for Office {
+impl Drop for Fixture {
     fn drop(&mut self) {
         self.stop.cancel();
     }
 }
 
-impl Office {
+impl Fixture {
     /// `orders` is led here and has two records; `far` is led by another broker.
     async fn open() -> Self {
         let internal = Topic {
@@ -66,7 +66,7 @@ impl Office {
         };
         let broker = TestBroker::with(&[Topic::default(), internal, far]).await;
         let services = &broker.services;
-        let silence = Silence::default();
+        let silence = FailingTransport::default();
         let watch = Arc::new(GroupWatch::new(
             ME,
             services.clock.clone(),
@@ -163,21 +163,21 @@ impl Office {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_silent_leader_is_named_and_its_partition_is_unknown() {
-    let office = Office::open().await;
-    office.commit("orders", 1).await;
-    office.commit("far", 5).await;
-    let survey = office.watch.survey().await.expect("in time");
+    let fixture = Fixture::open().await;
+    fixture.commit("orders", 1).await;
+    fixture.commit("far", 5).await;
+    let survey = fixture.watch.survey().await.expect("in time");
     assert_eq!(survey.partitions, [0]);
     assert_eq!(survey.silent, BTreeSet::from([BrokerId(2)]));
     let group = &survey.groups[GROUP];
     assert_eq!((group.lag, group.unknown_partitions), (Some(1), 1));
     assert!(group.lag_ms.is_some_and(|age| age >= 59_000), "{group:?}");
     // A second survey soon after sends no requests.
-    let again = office.watch.survey().await.expect("in time");
+    let again = fixture.watch.survey().await.expect("in time");
     assert!(Arc::ptr_eq(&survey, &again));
-    assert_eq!(office.silence.asked.lock().unwrap().len(), 1);
+    assert_eq!(fixture.silence.asked.lock().unwrap().len(), 1);
 
-    let detail = office.watch.describe(GROUP).await.expect("it is there");
+    let detail = fixture.watch.describe(GROUP).await.expect("it is there");
     assert_eq!(detail.unreachable_brokers, [2]);
     let lags: Vec<_> = detail
         .partitions
@@ -189,14 +189,14 @@ async fn a_silent_leader_is_named_and_its_partition_is_unknown() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_is_reset_only_if_it_has_no_members() {
-    let office = Office::open().await;
-    office.commit("orders", 1).await;
-    let watch = &office.watch;
-    let planned = watch.reset(&office.reset(To::Earliest, 0, true)).await;
+    let fixture = Fixture::open().await;
+    fixture.commit("orders", 1).await;
+    let watch = &fixture.watch;
+    let planned = watch.reset(&fixture.reset(To::Earliest, 0, true)).await;
     let planned = planned.expect("it can be done");
     assert_eq!((planned[0].new_offset, planned[0].lag), (Some(0), Some(2)));
-    assert_eq!(office.committed().await, Some(1), "it was only shown");
-    let now = office.broker.services.clock.now().wall;
+    assert_eq!(fixture.committed().await, Some(1), "it was only shown");
+    let now = fixture.broker.services.clock.now().wall;
     for (to, value, expected) in [
         (To::Earliest, 0, 0),
         (To::Shift, 1, 1),
@@ -205,11 +205,11 @@ async fn a_group_is_reset_only_if_it_has_no_members() {
         (To::Timestamp, now.0, 2),
         (To::Offset, 1, 1),
     ] {
-        let done = watch.reset(&office.reset(to, value, false)).await;
+        let done = watch.reset(&fixture.reset(to, value, false)).await;
         assert!(done.is_ok(), "{to:?}: {done:?}");
-        assert_eq!(office.committed().await, Some(expected), "{to:?} {value}");
+        assert_eq!(fixture.committed().await, Some(expected), "{to:?} {value}");
     }
-    let mut unknown = office.reset(To::Latest, 0, false);
+    let mut unknown = fixture.reset(To::Latest, 0, false);
     unknown.topics.as_mut().expect("some")[0].partitions = Some(vec![7]);
     let refusal = watch.reset(&unknown).await.expect_err("there is none");
     assert_eq!(refusal.code, ErrorCode::UnknownTopicOrPartition.code());
@@ -227,14 +227,14 @@ async fn a_group_is_reset_only_if_it_has_no_members() {
         unique: "5f0c".to_owned(),
         ..Join::default()
     };
-    let services = &office.broker.services;
+    let services = &fixture.broker.services;
     let joined = services
         .coordinators
         .ask(GROUP, None, |shard, token, now, fx| {
             shard.join(GROUP, join, token, now, fx);
         });
     assert!(joined.await.is_ok());
-    let reset = watch.reset(&office.reset(To::Earliest, 0, false)).await;
+    let reset = watch.reset(&fixture.reset(To::Earliest, 0, false)).await;
     let deleted = watch.delete(GROUP).await;
     for refusal in [reset.map(drop), deleted] {
         let refusal = refusal.expect_err("somebody is in it");
@@ -245,53 +245,53 @@ async fn a_group_is_reset_only_if_it_has_no_members() {
         );
         assert!(refusal.message.ends_with("up to 10 s more"), "{refusal}");
     }
-    assert_eq!(office.committed().await, Some(1), "nothing was changed");
+    assert_eq!(fixture.committed().await, Some(1), "nothing was changed");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_group_gets_a_lag_however_many_partitions_come_before_it() {
-    let office = Office::open().await;
+    let fixture = Fixture::open().await;
     for number in 0..21 {
         let group = format!("a{number}");
-        office.commit_partitions(&group, "far", 1_000, 0).await;
+        fixture.commit_partitions(&group, "far", 1_000, 0).await;
     }
-    office.commit("orders", 1).await;
-    let survey = office.watch.look().await;
+    fixture.commit("orders", 1).await;
+    let survey = fixture.watch.take_survey().await;
     assert_eq!(survey.groups["a20"].readings.len(), 1_000);
     assert_eq!(survey.groups[GROUP].lag, Some(1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_keep_their_order_across_requests_and_duplicates() {
-    let office = Office::open().await;
+    let fixture = Fixture::open().await;
     let numbers = (0..25_000).chain([0, 24_999]);
-    let questions: Vec<_> = numbers
-        .map(|number| Question {
+    let queries: Vec<_> = numbers
+        .map(|number| OffsetsQuery {
             next: Some(Offset(if number % 7 == 0 { -number } else { number })),
-            ..Question::new("orders", 0)
+            ..OffsetsQuery::new("orders", 0)
         })
         .collect();
-    let answers = office.watch.leaders.ask(&questions).await;
-    for (question, place) in questions.iter().zip(answers.places) {
-        let expected = 2 - question.next.unwrap().0.clamp(0, 2);
+    let answers = fixture.watch.leaders.ask(&queries).await;
+    for (offsets_query, place) in queries.iter().zip(answers.places) {
+        let expected = 2 - offsets_query.next.unwrap().0.clamp(0, 2);
         assert_eq!(place.unwrap().unread.unwrap().records, expected);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_group_is_gone() {
-    let office = Office::open().await;
-    office.commit("orders", 1).await;
+    let fixture = Fixture::open().await;
+    fixture.commit("orders", 1).await;
     let listed = async || {
-        let survey = office.watch.survey().await.expect("in time");
+        let survey = fixture.watch.survey().await.expect("in time");
         survey.groups.contains_key(GROUP)
     };
     assert!(listed().await);
-    assert_eq!(office.watch.delete(GROUP).await, Ok(()));
+    assert_eq!(fixture.watch.delete(GROUP).await, Ok(()));
     assert!(!listed().await, "an old list was shown");
     for gone in [
-        office.watch.delete(GROUP).await,
-        office.watch.describe(GROUP).await.map(drop),
+        fixture.watch.delete(GROUP).await,
+        fixture.watch.describe(GROUP).await.map(drop),
     ] {
         let refusal = gone.expect_err("it is gone");
         assert_eq!(refusal.code, ErrorCode::GroupIdNotFound.code());

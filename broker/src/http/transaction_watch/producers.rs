@@ -24,14 +24,16 @@ use crate::api::context::Context;
 use crate::api::handlers::log::write_txn_markers::write_txn_markers;
 use crate::api::reply::Reply;
 use crate::api::services::BrokerServices;
-use crate::http::common::{HttpServices, WeakServices, going_down, is_of, reply, stranger};
+use crate::http::common::{
+    HttpServices, WeakServices, has_cluster_id, reply, shutting_down, wrong_cluster,
+};
 
 /// Maximum number of producers per response.
-const MOST: usize = 1_001;
+const MAX_ITEMS: usize = 1_001;
 /// A producer counts as silent once it has not written for this long.
 const SILENT_MS: i64 = 60_000;
 /// Maximum number of silent transactions reported per partition.
-const MOST_SILENT: usize = 1_000;
+const MAX_SILENT: usize = 1_000;
 
 pub(super) fn routes() -> Router<Weak<HttpServices>> {
     Router::new()
@@ -39,7 +41,7 @@ pub(super) fn routes() -> Router<Weak<HttpServices>> {
         .route(PATH_ABORT_HANGING, post(abort))
 }
 
-/// Returns up to `MOST_SILENT` silent transactions, ordered by start offset. They hold back
+/// Returns up to `MAX_SILENT` silent transactions, ordered by start offset. They hold back
 /// `read_committed` consumers.
 pub(crate) fn silent_transactions(
     producers: &ProducerStates,
@@ -53,7 +55,7 @@ pub(crate) fn silent_transactions(
         idle_ms: now.millis_since(producer.last_append),
     });
     let silent = open.filter(|open| open.idle_ms >= SILENT_MS);
-    silent.take(MOST_SILENT).collect()
+    silent.take(MAX_SILENT).collect()
 }
 
 /// A producer. Its fields are those of the admin API.
@@ -84,14 +86,14 @@ fn listed(known: &ProducerStates, query: &ProducersQuery, now: Timestamp) -> Vec
         transaction_start_offset: producer.open_transaction.map(|start| start.0),
     });
     producers
-        .take(query.limit.unwrap_or(MOST).min(MOST))
+        .take(query.limit.unwrap_or(MAX_ITEMS).min(MAX_ITEMS))
         .collect()
 }
 
 /// Lists a partition's producers, sorted by id.
 async fn producers(State(services): WeakServices, Query(query): Query<ProducersQuery>) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
     let now = services.clock.now().wall;
     let hosted = services.replicas.get(query.topic_id, query.partition);
@@ -112,11 +114,11 @@ async fn abort(
     Json(hanging): Json<AbortHangingRequest>,
 ) -> Response {
     let Some(services) = services.upgrade() else {
-        return going_down();
+        return shutting_down();
     };
-    match is_of(&services, &headers) {
+    match has_cluster_id(&services, &headers) {
         true => reply(end(Arc::clone(&services.broker), hanging).await),
-        false => stranger(),
+        false => wrong_cluster(),
     }
 }
 

@@ -125,8 +125,8 @@ async fn a_transaction_is_seen_and_aborted_by_controllers_of_this_cluster() {
             Reply::Err(refusal) => refusal.code,
         }
     };
-    let stranger = ask("/abort", "another", json!({ "id": ID })).await;
-    assert_eq!(stranger.status().as_u16(), 403);
+    let wrong_cluster = ask("/abort", "another", json!({ "id": ID })).await;
+    assert_eq!(wrong_cluster.status().as_u16(), 403);
     assert_eq!(
         abort("other").await,
         ErrorCode::TransactionalIdNotFound.code()
