@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kuorum_transport::Clock;
+use kuorum_transport::audit::{AuditLog, AuditOptions};
 use tokio::sync::Semaphore;
 
 use crate::api::authorizer::Authorizer;
@@ -47,6 +48,7 @@ pub struct BrokerServices {
     pub metrics: Arc<Metrics>,
     pub salvage: Arc<Salvage>,
     pub authorizer: Authorizer,
+    pub audit: AuditLog,
     pub loggers: Loggers,
 }
 
@@ -80,7 +82,21 @@ impl BrokerServices {
             metrics,
             salvage: Arc::clone(&replicas.salvage),
             authorizer: Authorizer,
+            audit: open_audit_log(config),
             loggers,
         }
     }
+}
+
+fn open_audit_log(config: &BrokerConfig) -> AuditLog {
+    let Some(audit) = &config.security.audit else {
+        return AuditLog::default();
+    };
+    let options = AuditOptions {
+        file: audit.file.clone(),
+        max_bytes: audit.max_bytes,
+        max_files: audit.max_files,
+        fold_window: audit.fold_window,
+    };
+    AuditLog::open(options).expect("cannot start the audit log's thread")
 }

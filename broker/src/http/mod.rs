@@ -17,7 +17,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use axum::{Router, routing::get};
 use kuorum_metadata::rpc::internal::{
-    EpochReport, EpochStart, EpochsQuery, PATH_EPOCHS, PATH_LISTENERS, PATH_PARTITIONS,
+    EpochReport, EpochStart, EpochsQuery, PATH_AUDIT, PATH_EPOCHS, PATH_LISTENERS, PATH_PARTITIONS,
     PATH_STRAYS, PartitionReport, PartitionsQuery, ReplicaReport, StrayLog,
 };
 use kuorum_storage::DirtyBytes;
@@ -86,6 +86,7 @@ fn router(services: Weak<HttpServices>) -> Router {
         .route(PATH_EPOCHS, get(epochs))
         .route(PATH_LISTENERS, get(listeners))
         .route(PATH_STRAYS, get(strays))
+        .route(PATH_AUDIT, get(audit))
         .merge(salvage::routes())
         .merge(group_watch::http::routes())
         .merge(transaction_watch::routes())
@@ -140,6 +141,14 @@ async fn listeners(State(services): WeakServices) -> Response {
     match services.upgrade() {
         Some(services) => Json(services.metrics.listeners.report()).into_response(),
         None => shutting_down(),
+    }
+}
+
+/// The recent failed logins and denied requests.
+async fn audit(State(services): WeakServices) -> Response {
+    match services.upgrade() {
+        Some(services) => Json(services.audit.recent_refusals()).into_response(),
+        None => going_down(),
     }
 }
 
