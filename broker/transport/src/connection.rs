@@ -38,6 +38,10 @@ const MIN_RESPONSE: usize = 4;
 /// unknown. Memory is allocated only as bytes arrive.
 const MAX_RESPONSE: usize = i32::MAX as usize;
 
+/// Why a plaintext connection to a TLS listener fails.
+const TLS_LISTENER: &str =
+    "it speaks TLS; set security.protocol to SSL or SASL_SSL, or use a plaintext Kafka listener";
+
 /// A request in parts, so that its records need not be copied.
 type Frame = Vec<Bytes>;
 
@@ -88,9 +92,14 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// Whether a TLS handshake or SASL login was rejected. Retrying is unlikely to help.
+    /// Whether a TLS handshake or SASL login was rejected, or the listener requires TLS. Retrying is
+    /// unlikely to help.
     pub fn is_authentication_failure(&self) -> bool {
-        matches!(self, Self::Connect(error) if AuthenticationError::is_in(error))
+        match self {
+            Self::Connect(error) => AuthenticationError::is_in(error),
+            Self::Decode(why) => **why == *TLS_LISTENER,
+            _ => false,
+        }
     }
 }
 
@@ -530,8 +539,7 @@ async fn read_frames(from: impl AsyncRead + Unpin, waiting: &Mutex<Waiting>) -> 
                 looks_like: Some("TLS"),
                 ..
             }) => {
-                let why = "it speaks TLS; set security.protocol to SSL or SASL_SSL, or use a plaintext Kafka listener";
-                return CallError::Decode(why.into());
+                return CallError::Decode(TLS_LISTENER.into());
             }
             // In TLS 1.3, a client learns that its certificate was rejected only when it reads.
             Err(FrameError::Io(error)) if AuthenticationError::is_in(&error) => {

@@ -32,6 +32,11 @@ pub trait Exchange: Send {
     /// Returns the mechanism's name, such as `SCRAM-SHA-512`.
     fn mechanism(&self) -> &str;
 
+    /// Whether the next step derives a key, and so must run off the runtime.
+    fn next_step_is_slow(&self) -> bool {
+        false
+    }
+
     /// Returns the next token to send, or `None` once the exchange has succeeded. The first
     /// challenge is empty.
     fn step(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String>;
@@ -114,7 +119,10 @@ async fn log_in(
         )));
     }
     let (mut challenge, mut lifetime_ms) = (Bytes::new(), 0);
-    while let Some(token) = exchange.step(&challenge).map_err(rejected)? {
+    loop {
+        let next;
+        (exchange, next) = step(exchange, challenge).await?;
+        let Some(token) = next else { break };
         let request = SaslAuthenticateRequest {
             auth_bytes: token.into(),
         };
@@ -130,6 +138,22 @@ async fn log_in(
         (challenge, lifetime_ms) = (response.auth_bytes, response.session_lifetime_ms);
     }
     Ok((lifetime_ms > 0).then(|| Duration::from_millis(lifetime_ms.unsigned_abs())))
+}
+
+async fn step(
+    mut exchange: Box<dyn Exchange>,
+    challenge: Bytes,
+) -> Result<(Box<dyn Exchange>, Option<Vec<u8>>), CallError> {
+    let is_slow = exchange.next_step_is_slow();
+    let step = move || {
+        let next = exchange.step(&challenge).map_err(rejected)?;
+        Ok((exchange, next))
+    };
+    if !is_slow {
+        return step();
+    }
+    let stepped = tokio::task::spawn_blocking(step).await;
+    stepped.map_err(|error| CallError::Connect(Arc::new(error.into())))?
 }
 
 /// Renews a session until that fails. The connection is then closed, and the next dial reports why.

@@ -70,6 +70,11 @@ pub trait Dialing: Debug + Send + Sync + 'static {
         client_id: Option<&'a str>,
         deadline: Instant,
     ) -> Dialed<'a>;
+
+    /// Whether this dials the system's network directly, so that a TLS connector can replace it.
+    fn is_system(&self) -> bool {
+        false
+    }
 }
 
 /// A network that supports both listening and connecting: the system's, or a simulated one.
@@ -93,6 +98,10 @@ impl Dialing for SystemNetwork {
         deadline: Instant,
     ) -> Dialed<'a> {
         Box::pin(Connection::connect(address, client_id, deadline))
+    }
+
+    fn is_system(&self) -> bool {
+        true
     }
 }
 
