@@ -3,6 +3,8 @@
 //! Invariant: for a given topic id, a partition's leader epoch never decreases. Every request has a
 //! deadline, and an unresponsive broker uses up one attempt, not the caller's whole timeout.
 
+mod throttle;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +13,16 @@ use kuorum_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsRes
 use kuorum_protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
-use kuorum_protocol::{ApiKey, ErrorCode, LeaderEpoch, Monotonic, RequestMessage, TopicId};
+use kuorum_protocol::{
+    ApiKey, ErrorCode, LeaderEpoch, Message, Monotonic, RequestMessage, TopicId,
+};
 use kuorum_transport::{Backoff, CallError, Clock, Connection, Dialing, Instant, SystemNetwork};
 use parking_lot::Mutex;
 
+use self::throttle::Throttle;
 use crate::config::ClientConfig;
 use crate::error::ClientError;
+use crate::security::Dialer;
 
 /// Timeout per broker in the first round of `ask_any`. It doubles with each further round.
 const FIRST_TRY: Duration = Duration::from_secs(1);
@@ -58,6 +64,7 @@ pub struct Link {
     connection: Connection,
     versions: Arc<HashMap<i16, (i16, i16)>>,
     agreed: Agreed,
+    throttle: Arc<Throttle>,
 }
 
 /// The cluster's finalized features that affect the client.
@@ -113,15 +120,14 @@ impl TransactionVersion {
 impl Link {
     /// Connects to `address` and requests the supported API versions.
     async fn open(
-        network: &dyn Dialing,
+        dialer: &Dialer,
         broker: i32,
         address: &str,
         config: &ClientConfig,
         deadline: Instant,
     ) -> Result<Self, ClientError> {
-        let connection = network
-            .dial(address, Some(&config.client_id), deadline)
-            .await?;
+        // Boxed so that logins do not enlarge the future of every request.
+        let connection = Box::pin(dialer.dial(address, &config.client_id, deadline)).await?;
         connection.limit_responses(config.receive_message_max_bytes);
         let request = ApiVersionsRequest {
             client_software_name: "kuorum".to_owned(),
@@ -138,6 +144,7 @@ impl Link {
             connection,
             versions: Arc::new(versions),
             agreed: Agreed::told(&response),
+            throttle: Arc::default(),
         })
     }
 
@@ -149,6 +156,11 @@ impl Link {
     /// Returns whether the connection is closed, so that no further call can succeed.
     pub fn is_closed(&self) -> bool {
         self.connection.is_closed()
+    }
+
+    /// Returns until when the broker throttles this connection because of a quota, if it does.
+    pub fn throttled_until(&self) -> Option<Instant> {
+        self.throttle.until()
     }
 
     /// Closes the connection. In-flight calls fail.
@@ -180,7 +192,7 @@ impl Link {
     }
 
     /// Sends a request in the highest common version and returns the response. Requests are sent in
-    /// the order in which their futures are first polled.
+    /// the order in which their futures are first polled, once any throttle has ended.
     ///
     /// # Errors
     /// If the connection fails or there is no common version.
@@ -201,7 +213,10 @@ impl Link {
         deadline: Instant,
     ) -> Result<Q::Response, ClientError> {
         let version = self.version_up_to(Q::API, newest)?;
-        Ok(self.connection.call(version, request, deadline).await?)
+        let call = self.connection.call(version, request, deadline);
+        let response = self.throttle.run(deadline, call).await?;
+        self.throttle.extend(response.throttle_time_ms());
+        Ok(response)
     }
 
     /// Sends a request that has no response, such as a produce with `acks=0`.
@@ -214,7 +229,8 @@ impl Link {
         deadline: Instant,
     ) -> Result<(), ClientError> {
         let version = self.version(Q::API)?;
-        Ok(self.connection.send(version, request, deadline).await?)
+        let send = self.connection.send(version, request, deadline);
+        self.throttle.run(deadline, send).await
     }
 }
 
@@ -320,14 +336,16 @@ impl View {
         let topic = topic.to_owned();
         match known.and_then(|known| known.error) {
             Some(ErrorCode::UnknownTopicOrPartition) => ClientError::UnknownTopic(topic),
-            Some(code) if !code.is_retriable() => ClientError::Refused {
-                doing: format!("metadata of {topic}"),
-                code,
-                message: "the topic cannot be used".to_owned(),
-            },
+            Some(code) if !code.is_retriable() => ClientError::unusable_topic(&topic, code),
             _ if count > 0 && !is_there => ClientError::UnknownPartition { topic, partition },
             _ => ClientError::NoLeader { topic, partition },
         }
+    }
+
+    /// Returns the error for a topic that this client is not authorized to see.
+    pub(crate) fn denial(&self, topic: &str) -> Option<ClientError> {
+        let error = ClientError::unusable_topic(topic, self.topics.get(topic)?.error?);
+        error.is_access_denied().then_some(error)
     }
 
     /// Applies a metadata response. A partition entry with an older leader epoch than the cached
@@ -472,7 +490,7 @@ struct Inner {
     config: ClientConfig,
     auto_create: bool,
     clock: Clock,
-    network: Arc<dyn Dialing>,
+    dialer: Dialer,
     view: Mutex<Arc<View>>,
     wanted: Mutex<BTreeSet<String>>,
     /// Held during a metadata refresh, so that concurrent callers share one request.
@@ -492,7 +510,7 @@ impl Cluster {
         Self::over(Arc::new(SystemNetwork), config, auto_create, clock)
     }
 
-    /// Like `new`, but with a custom network.
+    /// Like `new`, but with a custom network. SASL works over it; TLS does not.
     pub fn over(
         network: Arc<dyn Dialing>,
         config: ClientConfig,
@@ -502,10 +520,10 @@ impl Cluster {
         let auto_create = config.allow_auto_create_topics.unwrap_or(auto_create);
         Self {
             inner: Arc::new(Inner {
+                dialer: Dialer::new(network, config.security.clone(), clock.clone()),
                 config,
                 auto_create,
                 clock,
-                network,
                 view: Mutex::default(),
                 wanted: Mutex::default(),
                 refreshing: tokio::sync::Mutex::default(),
@@ -631,7 +649,8 @@ impl Cluster {
     /// addresses. Returns the first response for which `refuse` returns `None`.
     ///
     /// # Errors
-    /// `Unreachable` if there is no such response before the deadline.
+    /// `Unreachable` if there is no such response before the deadline. `Authentication`, after
+    /// trying each broker once, if that failed with some and none responded.
     pub async fn ask_any<Q: RequestMessage>(
         &self,
         request: &Q,
@@ -646,13 +665,14 @@ impl Cluster {
         let mut patience = FIRST_TRY;
         let mut last = "no address to ask".to_owned();
         loop {
+            let (mut rejection, mut any_responded) = (None, false);
             for (broker, address) in self.candidates() {
                 let now = Instant::now();
                 if now >= deadline {
-                    return Err(ClientError::Unreachable {
+                    return Err(rejection.unwrap_or(ClientError::Unreachable {
                         waited: begin.elapsed(),
                         last,
-                    });
+                    }));
                 }
                 let try_until = deadline.min(now + patience);
                 let answer = async {
@@ -662,10 +682,14 @@ impl Cluster {
                         // The broker may be hung, so make the next call reconnect.
                         link.close();
                     }
+                    if matches!(answer, Err(ClientError::Call(CallError::Closed(_)))) {
+                        Box::pin(self.check_login(&link, &address, try_until)).await?;
+                    }
                     answer
                 };
                 match answer.await {
                     Ok(response) => {
+                        any_responded = true;
                         self.inner.silent.lock().remove(&address);
                         match refuse(&response) {
                             None => return Ok(response),
@@ -678,8 +702,14 @@ impl Cluster {
                         last = format!("{address}: {why}");
                         let failed = (Instant::now(), why);
                         self.inner.silent.lock().insert(address, failed);
+                        if matches!(error, ClientError::Authentication(_)) {
+                            rejection = Some(error);
+                        }
                     }
                 }
+            }
+            if let Some(rejection) = rejection.filter(|_| !any_responded) {
+                return Err(rejection);
             }
             patience = (patience * 2).min(self.inner.config.request_timeout);
             let wait = backoff.next_wait(self.inner.clock.random());
@@ -692,6 +722,22 @@ impl Cluster {
             }
             self.inner.clock.sleep(wait).await;
         }
+    }
+
+    /// Checks whether a broker closed `link` for lack of a login. Once metadata has been received,
+    /// a restart is the likely cause, and nothing is checked.
+    async fn check_login(
+        &self,
+        link: &Link,
+        address: &str,
+        deadline: Instant,
+    ) -> Result<(), ClientError> {
+        if self.view().version > 0 || link.version(ApiKey::SaslHandshake).is_err() {
+            return Ok(());
+        }
+        let Inner { dialer, config, .. } = &*self.inner;
+        let missing = dialer.missing_login(address, &config.client_id, deadline);
+        missing.await.map_or(Ok(()), Err)
     }
 
     /// Returns the addresses that recently failed to respond, each with its error, for diagnostics.
@@ -781,6 +827,14 @@ impl Cluster {
         self.open(broker, &address, deadline).await
     }
 
+    /// Opens a dedicated connection to `host:port`, which need not be a known broker.
+    ///
+    /// # Errors
+    /// If the address cannot be reached before the deadline, or authentication fails.
+    pub async fn connect(&self, address: &str, deadline: Instant) -> Result<Link, ClientError> {
+        self.open(-1, address, deadline).await
+    }
+
     async fn open(
         &self,
         broker: i32,
@@ -788,7 +842,13 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<Link, ClientError> {
         let config = &self.inner.config;
-        let link = Link::open(&*self.inner.network, broker, address, config, deadline).await?;
+        let link = Link::open(&self.inner.dialer, broker, address, config, deadline).await;
+        let link = link.map_err(|error| match error {
+            ClientError::Authentication(why) => {
+                ClientError::Authentication(format!("cannot connect to {address}: {why}"))
+            }
+            error => error,
+        })?;
         let mut agreed = self.inner.agreed.lock();
         if link.agreed.epoch >= agreed.epoch {
             *agreed = link.agreed;
@@ -879,11 +939,7 @@ impl Cluster {
             if let Some(code) = topic.and_then(|topic| topic.error)
                 && !code.is_retriable()
             {
-                return Err(ClientError::Refused {
-                    doing: format!("metadata of {name}"),
-                    code,
-                    message: "the topic cannot be used".to_owned(),
-                });
+                return Err(ClientError::unusable_topic(name, code));
             }
             let wait = backoff.next_wait(self.inner.clock.random());
             let error = ClientError::UnknownTopic(name.to_owned());

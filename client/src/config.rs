@@ -3,12 +3,16 @@
 //! Invariant: conflicting settings are rejected before any request is sent, and a default never
 //! overrides an explicit value.
 
+pub(crate) mod security;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
 use kuorum_protocol::record::Codec;
 use thiserror::Error;
+
+pub use self::security::{BearerToken, SecuritySettings};
 
 /// An invalid configuration.
 ///
@@ -44,6 +48,14 @@ pub enum ConfigError {
     /// Several errors, displayed one per line.
     #[error("{}", .0.iter().map(Self::to_string).collect::<Vec<_>>().join("\n"))]
     Several(Vec<ConfigError>),
+    /// A TLS or SASL setting is unknown, missing, invalid or not supported.
+    #[error("{name}: {reason}")]
+    Security {
+        /// The setting.
+        name: String,
+        /// What is wrong with it. It never quotes a secret.
+        reason: String,
+    },
 }
 
 impl ConfigError {
@@ -269,7 +281,8 @@ impl Value for Vec<AssignmentStrategy> {
 /// A list of `host:port`, separated by commas or spaces. As in Kafka's clients, a listener name
 /// prefix is ignored.
 impl Value for Vec<String> {
-    const EXPECTED: &'static str = "host:port, separated by commas, without TLS or SASL,";
+    const EXPECTED: &'static str =
+        "host:port, separated by commas (for TLS or SASL, set security.protocol)";
     fn parse(text: &str) -> Option<Self> {
         let words = text.split(|letter: char| letter == ',' || letter.is_whitespace());
         let list: Option<Self> = words.filter(|word| !word.is_empty()).map(address).collect();
@@ -335,7 +348,8 @@ word_values! {
 }
 
 macro_rules! settings {
-    ($(#[$doc:meta])* $struct:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty = $name:literal, $default:expr;)+ }) => {
+    ($(#[$doc:meta])* $struct:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty = $name:literal, $default:expr;)+ }
+     $($(#[$extra_doc:meta])* + $extra:ident: $extra_type:ty;)?) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq)]
         pub struct $struct {
@@ -344,16 +358,20 @@ macro_rules! settings {
                 $(#[$field_doc])*
                 pub $field: $type,
             )+
+            $(
+                $(#[$extra_doc])*
+                pub $extra: $extra_type,
+            )?
         }
 
         impl Default for $struct {
             fn default() -> Self {
-                Self { $($field: $default,)+ }
+                Self { $($field: $default,)+ $($extra: Default::default(),)? }
             }
         }
 
         impl $struct {
-            /// The names of all settings.
+            /// The names of all settings, except those of TLS and SASL.
             pub const NAMES: &'static [&'static str] = &[$($name),+];
 
             /// Sets a setting by name. Returns `Ok(false)` if this struct has no such setting.
@@ -373,7 +391,7 @@ macro_rules! settings {
                 Ok(true)
             }
 
-            /// Returns all settings and their values, formatted as in a properties file.
+            /// Returns the settings in [`NAMES`](Self::NAMES), formatted as in a properties file.
             pub fn to_properties(&self) -> BTreeMap<&'static str, String> {
                 BTreeMap::from([$(($name, Value::show(&self.$field))),+])
             }
@@ -420,6 +438,63 @@ settings! {
         /// whether using an unknown topic may create it. `None` means true for producers and false
         /// for consumers.
         allow_auto_create_topics: Option<bool> = "allow.auto.create.topics", None;
+    }
+    /// `security.protocol`, `ssl.*` and `sasl.*`.
+    + security: SecuritySettings;
+}
+
+impl ClientConfig {
+    /// Changes one setting.
+    ///
+    /// # Errors
+    /// If the setting is unknown or the value is invalid.
+    pub fn set(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
+        match self.try_set_any(name, value)? {
+            true => Ok(()),
+            false => Err(unknown(name, &[])),
+        }
+    }
+
+    /// Like `try_set`, but includes the security settings.
+    fn try_set_any(&mut self, name: &str, value: &str) -> Result<bool, ConfigError> {
+        if SecuritySettings::accepts(name) {
+            return self.security.set(name, value).map(|()| true);
+        }
+        if name == BOOTSTRAP {
+            // A prefix such as `SSL://` is harmless once `security.protocol` agrees with it.
+            let prefix = format!("{}://", self.security.protocol());
+            let words = value.split(|letter: char| letter == ',' || letter.is_whitespace());
+            let bare = words.map(|word| match word.split_at_checked(prefix.len()) {
+                Some((head, rest)) if head.eq_ignore_ascii_case(&prefix) => {
+                    rest.trim_end_matches('/')
+                }
+                _ => word,
+            });
+            if let Some(servers) = <Vec<String>>::parse(&bare.collect::<Vec<_>>().join(",")) {
+                self.bootstrap_servers = servers;
+                return Ok(true);
+            }
+        }
+        self.try_set(name, value)
+    }
+}
+
+const BOOTSTRAP: &str = "bootstrap.servers";
+
+/// Builds the error for a name that is neither a shared setting nor one of `own`.
+fn unknown(name: &str, own: &[&'static str]) -> ConfigError {
+    let names = ClientConfig::NAMES
+        .iter()
+        .chain(own)
+        .chain(&["security.protocol"]);
+    let suggestion = names
+        .map(|known| (distance(known, name), *known))
+        .min()
+        .filter(|(distance, _)| *distance <= 3)
+        .map(|(_, known)| known);
+    ConfigError::Unknown {
+        name: name.to_owned(),
+        suggestion,
     }
 }
 
@@ -561,8 +636,11 @@ macro_rules! whole {
                 mut self,
                 settings: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
             ) -> Result<Self, ConfigError> {
-                let settings = settings.into_iter();
+                let mut settings: Vec<_> = settings.into_iter().collect();
+                // Which prefixes the addresses may have depends on `security.protocol`.
+                settings.sort_by_key(|(name, _)| name.as_ref() != "security.protocol");
                 let errors = settings
+                    .iter()
                     .filter_map(|(name, value)| self.set(name.as_ref(), value.as_ref()).err());
                 ConfigError::of_all(errors)?;
                 Ok(self)
@@ -573,17 +651,10 @@ macro_rules! whole {
             /// # Errors
             /// As [`with`](Self::with).
             pub fn set(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
-                if self.client.try_set(name, value)? || self.own.try_set(name, value)? {
+                if self.client.try_set_any(name, value)? || self.own.try_set(name, value)? {
                     return Ok(());
                 }
-                let names = ClientConfig::NAMES.iter().chain(<$own>::NAMES);
-                let suggestion = names
-                    .copied()
-                    .map(|known| (distance(known, name), known))
-                    .min()
-                    .filter(|(distance, _)| *distance <= 3)
-                    .map(|(_, known)| known);
-                Err(ConfigError::Unknown { name: name.to_owned(), suggestion })
+                Err(unknown(name, <$own>::NAMES))
             }
         }
     };
@@ -699,6 +770,7 @@ impl ProducerConfig {
                 "max.in.flight.requests.per.connection above 5 needs enable.idempotence=false",
             ),
         ])?;
+        self.client.security.validate()?;
         let ruled_out_by = ruled_out_by.filter(|_| own.enable_idempotence.is_none());
         Ok(Idempotence {
             enabled,

@@ -2,6 +2,7 @@
 //!
 //! Invariant: every producer error says whether the record may have been written anyway.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_protocol::ErrorCode;
@@ -72,10 +73,63 @@ pub enum ClientError {
     },
     /// The connection failed.
     #[error(transparent)]
-    Call(#[from] CallError),
+    Call(CallError),
+    /// A login or a certificate was rejected, the listener expects another `security.protocol`, or
+    /// the security settings cannot be used. The request was not sent, and is not retried.
+    #[error("{0}")]
+    Authentication(String),
+}
+
+impl From<CallError> for ClientError {
+    fn from(error: CallError) -> Self {
+        match error {
+            error if !error.is_authentication_failure() => Self::Call(error),
+            CallError::Connect(cause) => Self::Authentication(cause.to_string()),
+            CallError::Decode(cause) => Self::Authentication(cause.to_string()),
+            error => Self::Authentication(error.to_string()),
+        }
+    }
+}
+
+/// Returns whether the code means that the ACLs do not allow the request.
+pub(crate) fn is_unauthorized(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::TopicAuthorizationFailed
+            | ErrorCode::GroupAuthorizationFailed
+            | ErrorCode::ClusterAuthorizationFailed
+            | ErrorCode::TransactionalIdAuthorizationFailed
+    )
 }
 
 impl ClientError {
+    /// Builds a retriable error for a connection that could not be opened.
+    pub(crate) fn cannot_connect(why: impl ToString) -> Self {
+        let cause = std::io::Error::other(why.to_string());
+        Self::Call(CallError::Connect(Arc::new(cause)))
+    }
+
+    /// Builds the error for a topic whose metadata has a non-retriable error code.
+    pub(crate) fn unusable_topic(topic: &str, code: ErrorCode) -> Self {
+        Self::Refused {
+            doing: format!("metadata of {topic}"),
+            code,
+            message: match is_unauthorized(code) {
+                true => format!("not authorized to access topic {topic}"),
+                false => "the topic cannot be used".to_owned(),
+            },
+        }
+    }
+
+    /// Returns whether authentication or authorization failed.
+    pub fn is_access_denied(&self) -> bool {
+        match self {
+            Self::Authentication(_) => true,
+            Self::Refused { code, .. } => is_unauthorized(*code),
+            _ => false,
+        }
+    }
+
     /// Sets an `Unreachable` error's wait to the total time since `begin`, not just the last
     /// attempt.
     pub(crate) fn after(self, begin: Instant) -> Self {
@@ -103,9 +157,10 @@ impl ClientError {
             Self::Unreachable { .. } | Self::NoLeader { .. } => true,
             Self::Call(error) => !matches!(error, CallError::Encode(_)),
             Self::Refused { code, .. } => code.is_retriable(),
-            Self::UnknownTopic(_) | Self::UnknownPartition { .. } | Self::UnsupportedApi { .. } => {
-                false
-            }
+            Self::UnknownTopic(_)
+            | Self::UnknownPartition { .. }
+            | Self::UnsupportedApi { .. }
+            | Self::Authentication(_) => false,
         }
     }
 }
@@ -188,6 +243,14 @@ pub enum ProduceError {
     /// The producer was closed or dropped before the record was acknowledged.
     #[error("the producer was closed")]
     Closed,
+    /// No connection could be opened, for a reason given at [`ClientError::Authentication`].
+    #[error("{reason}{}", if *.possibly_persisted { " (the record may be in the log)" } else { "" })]
+    Authentication {
+        /// The cause.
+        reason: String,
+        /// Whether an attempt on an earlier connection may have written the record.
+        possibly_persisted: bool,
+    },
 }
 
 /// Returns advice to append to an error message. Oversized batches are normally split, but not if
@@ -203,6 +266,22 @@ fn remedy(code: ErrorCode) -> &'static str {
 }
 
 impl ProduceError {
+    /// Converts a rejection by the cluster. Returns `None` for any other error.
+    pub(crate) fn rejected(error: &ClientError, possibly_persisted: bool) -> Option<Self> {
+        match error.clone() {
+            ClientError::Refused { code, message, .. } => Some(Self::Refused {
+                code,
+                message,
+                possibly_persisted,
+            }),
+            ClientError::Authentication(reason) => Some(Self::Authentication {
+                reason,
+                possibly_persisted,
+            }),
+            _ => None,
+        }
+    }
+
     /// Returns whether the record may be in the log although it was not acknowledged.
     pub fn possibly_persisted(&self) -> bool {
         match self {
@@ -210,6 +289,9 @@ impl ProduceError {
                 possibly_persisted, ..
             }
             | Self::Refused {
+                possibly_persisted, ..
+            }
+            | Self::Authentication {
                 possibly_persisted, ..
             } => *possibly_persisted,
             Self::Fenced(_) | Self::Closed => true,
@@ -271,7 +353,9 @@ pub enum TransactionError {
 impl From<ProduceError> for TransactionError {
     fn from(error: ProduceError) -> Self {
         match error {
-            ProduceError::Fenced(_) | ProduceError::Closed => Self::Fatal {
+            ProduceError::Fenced(_)
+            | ProduceError::Closed
+            | ProduceError::Authentication { .. } => Self::Fatal {
                 reason: error.to_string(),
                 possibly_committed: false,
             },

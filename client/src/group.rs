@@ -133,6 +133,12 @@ pub struct GroupConsumer {
     untold: BTreeSet<TopicPartition>,
     history: History,
     next_commit: Monotonic,
+    /// The subscribed topics.
+    topics: BTreeSet<String>,
+    /// The metadata version that `check_access` last reported on or found in order.
+    checked_view: Option<u64>,
+    /// Whether some subscribed topic was denied or missing in that version.
+    needs_metadata: bool,
 }
 
 impl fmt::Debug for GroupConsumer {
@@ -166,6 +172,7 @@ impl GroupConsumer {
         config: ConsumerConfig,
     ) -> Result<Self, ConfigError> {
         let settings = settings(&config)?;
+        config.client.security.validate()?;
         let membership = Mutex::new(membership(&config, settings.clone(), &clock));
         let mut reader = Consumer::over(network, clock, config.clone());
         if config.own.group_protocol == GroupProtocol::Consumer {
@@ -177,6 +184,7 @@ impl GroupConsumer {
             wake: Notify::new(),
             news: Notify::new(),
             coordinator: Mutex::default(),
+            denial: Mutex::default(),
             // Time out early enough that one hung broker cannot make the session expire.
             patience: config
                 .client
@@ -199,6 +207,9 @@ impl GroupConsumer {
             untold: BTreeSet::new(),
             history: History::default(),
             next_commit: Monotonic::default(),
+            topics: BTreeSet::new(),
+            checked_view: None,
+            needs_metadata: false,
         })
     }
 
@@ -218,6 +229,7 @@ impl GroupConsumer {
         }
         topics.iter().for_each(|topic| self.cluster().want(topic));
         self.history.subscribe(&topics);
+        (self.topics, self.checked_view) = (topics.clone(), None);
         self.shared.membership.lock().subscribe(topics);
         self.shared.wake.notify_one();
         Ok(())
@@ -245,6 +257,7 @@ impl GroupConsumer {
                 return Ok(Vec::new());
             }
             unless_deleted(self.reader.collect())?;
+            self.check_access()?;
             let may_read = self.shared.membership.lock().may_read(now);
             let records = if may_read {
                 self.reader.take()
@@ -268,6 +281,23 @@ impl GroupConsumer {
                 () = self.reader.wait(wake_at.min(deadline).min(now + LOOK)) => {}
             }
         }
+    }
+
+    /// Reports a rejected login, a denied group or a denied topic. The coordinator would just
+    /// assign no partition of such a topic, so it is looked up in the metadata.
+    fn check_access(&mut self) -> Result<(), ClientError> {
+        self.shared.take_denial()?;
+        let view = self.shared.cluster.view();
+        let mut denial = None;
+        if self.checked_view.replace(view.version) != Some(view.version) {
+            denial = self.topics.iter().find_map(|topic| view.denial(topic));
+            let is_missing = |topic: &String| !view.topics.contains_key(topic);
+            self.needs_metadata = denial.is_some() || self.topics.iter().any(is_missing);
+        }
+        if self.needs_metadata {
+            self.reader.want_metadata();
+        }
+        denial.map_or(Ok(()), Err)
     }
 
     fn now(&self) -> Monotonic {
@@ -530,6 +560,7 @@ impl GroupConsumer {
             if let Some(outcome) = self.commit_outcome(number) {
                 return outcome;
             }
+            self.shared.take_denial()?;
             let news = tokio::time::timeout_at(deadline, self.shared.news.notified());
             if news.await.is_err() {
                 return Err(ClientError::Unreachable {

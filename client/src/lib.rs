@@ -13,14 +13,15 @@ mod group;
 pub mod ordered;
 pub mod partitioner;
 pub mod producer;
+mod security;
 #[cfg(test)]
 mod seeds;
 mod semantics;
 
 pub use cluster::{Cluster, Link};
 pub use config::{
-    Acks, AssignmentStrategy, ClientConfig, ConfigError, ConsumerConfig, GroupProtocol,
-    IsolationLevel, OffsetReset, ProducerConfig,
+    Acks, AssignmentStrategy, BearerToken, ClientConfig, ConfigError, ConsumerConfig,
+    GroupProtocol, IsolationLevel, OffsetReset, ProducerConfig, SecuritySettings,
 };
 pub use consumer::{Consumer, ConsumerRecord, PositionReset, StartAt, TopicPartition};
 pub use effects::{DedupError, DedupStore, Deduplicated, Done, EventId, EventIdError, Source};

@@ -415,4 +415,6 @@ async fn a_fenced_producer_can_do_nothing_more() {
     ] {
         assert!(matches!(error, TransactionError::Fatal { .. }), "{error}");
     }
+    let is_ended = producer.close(Duration::ZERO).await;
+    assert!(!is_ended, "the producer could not end its transaction");
 }

@@ -36,6 +36,7 @@ use kuorum_protocol::record::{BatchMut, BatchView};
 use kuorum_protocol::{ApiKey, ErrorCode, LeaderEpoch, Message, Offset};
 use kuorum_transport::server::{Outcome, Peer, Server, ServerConfig, Service};
 use kuorum_transport::tcp::TcpListener;
+use kuorum_transport::tls::Acceptor;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
@@ -44,6 +45,8 @@ mod outages;
 #[allow(dead_code, reason = "it has a main of its own")]
 #[path = "../examples/restarted_producer.rs"]
 mod restarted_producer;
+#[path = "two_brokers/security.rs"]
+mod security;
 
 const TOPIC: &str = "payments";
 const TOPIC_ID: Uuid = Uuid::from_u128(7);
@@ -78,6 +81,8 @@ struct Cluster {
     metadata_asked: u32,
     /// Fetches that get a code before they get records.
     fetch_codes: VecDeque<ErrorCode>,
+    /// The throttle time of every Produce and Fetch response.
+    throttle_time_ms: i32,
 }
 
 impl Cluster {
@@ -190,6 +195,7 @@ impl Cluster {
                 topic_id: topic.topic_id,
                 partition_responses: vec![part],
             }],
+            throttle_time_ms: self.throttle_time_ms,
             ..Default::default()
         })
     }
@@ -230,6 +236,7 @@ impl Cluster {
                 topic_id: topic.topic_id,
                 partitions: vec![part],
             }],
+            throttle_time_ms: self.throttle_time_ms,
             ..Default::default()
         }
     }
@@ -317,6 +324,14 @@ struct Stage {
 
 impl Stage {
     async fn new(script: &[Turn]) -> Self {
+        Self::serve(script, None, |broker| broker).await
+    }
+
+    async fn serve<S: Service>(
+        script: &[Turn],
+        tls: Option<Acceptor>,
+        wrap: impl Fn(Broker) -> S,
+    ) -> Self {
         let cluster = Arc::new(Mutex::new(Cluster {
             leader: 1,
             script: script.iter().copied().collect(),
@@ -330,7 +345,14 @@ impl Stage {
                 id,
                 cluster: Arc::clone(&cluster),
             };
-            let server = Server::new(socket, ServerConfig::new("CLIENT"), broker);
+            let server = Server::new(
+                socket,
+                ServerConfig {
+                    tls: tls.clone(),
+                    ..ServerConfig::new("CLIENT")
+                },
+                wrap(broker),
+            );
             ports.push(server.local_addr().expect("it is bound").port());
             tokio::spawn(server.run(stop.clone()));
         }

@@ -90,6 +90,7 @@ impl From<ClientError> for Failure {
             ClientError::UnknownTopic(_)
             | ClientError::UnknownPartition { .. }
             | ClientError::UnsupportedApi { .. }
+            | ClientError::Authentication(_)
             | ClientError::Refused { .. } => Exit::Refused,
             ClientError::Unreachable { .. }
             | ClientError::NoLeader { .. }
@@ -136,6 +137,7 @@ impl From<ProduceError> for Failure {
             | ProduceError::UnknownPartition { .. }
             | ProduceError::Refused { .. }
             | ProduceError::InvalidNeighbour
+            | ProduceError::Authentication { .. }
             | ProduceError::Fenced(_) => Exit::Refused,
         };
         let message = match where_to_look(&error) {

@@ -108,6 +108,9 @@ impl Consumer {
             let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, StartAt)>> = BTreeMap::new();
             let (mut leaderless, mut refused) = (None, None);
             for partition in missing {
+                if let Some(denial) = view.denial(&partition.topic) {
+                    return Err(denial);
+                }
                 match view.leader(&partition.topic, partition.partition) {
                     Some((leader, _)) => by_leader
                         .entry(leader)
@@ -133,6 +136,7 @@ impl Consumer {
             for (leader, asked, response) in join_all(questions).await {
                 let response = match response {
                     Ok(response) => response,
+                    Err(error) if error.is_access_denied() => return Err(error),
                     Err(error) => {
                         let (partition, _) = &asked[0];
                         last = format!("broker {leader}, which leads {partition}: {error}");

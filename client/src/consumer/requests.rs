@@ -98,18 +98,24 @@ impl Consumer {
                 assigned.retry_at = now + self.config.client.retry_backoff;
                 wake_at = wake_at.min(assigned.retry_at);
                 let why = view.why_no_leader(&partition.topic, partition.partition);
-                if assigned.stays_missing(&why, now, self.config.client.request_timeout) {
+                if why.is_access_denied()
+                    || assigned.stays_missing(&why, now, self.config.client.request_timeout)
+                {
                     self.failed = Some(why.into());
                 }
                 continue;
             };
             assigned.missing_since = None;
+            let throttled_until = self.links.get(&source).and_then(Link::throttled_until);
             match assigned.place {
                 Place::Unknown(start) => {
                     find.entry(source)
                         .or_default()
                         .push((partition.clone(), start));
                     assigned.asking = Some((source, now));
+                }
+                Place::At(_) if throttled_until.is_some() => {
+                    wake_at = throttled_until.map_or(wake_at, |until| wake_at.min(until));
                 }
                 Place::At(_) if !self.busy.contains(&source) && !unread.contains(&source) => {
                     fetch.entry(source).or_default().push(partition.clone());
@@ -148,7 +154,7 @@ impl Consumer {
 
     /// Starts a metadata refresh even if all leaders are known, unless one is in flight or backing
     /// off.
-    pub(super) fn want_metadata(&mut self) {
+    pub(crate) fn want_metadata(&mut self) {
         let now = Instant::now();
         if !self.metadata_asked && self.next_metadata <= now {
             self.ask_metadata(now);
@@ -183,7 +189,7 @@ impl Consumer {
             result: Err(error), ..
         }
         | Event::Metadata(Err(error)) = &event
-            && is_misunderstanding(error)
+            && is_permanent(error)
         {
             self.failed = Some(error.clone().into());
         }
@@ -225,11 +231,12 @@ impl Consumer {
     }
 }
 
-/// Returns whether the error is a protocol incompatibility with a reachable broker.
-fn is_misunderstanding(error: &ClientError) -> bool {
+/// Returns whether a reachable broker rejects this client, or is incompatible with it.
+fn is_permanent(error: &ClientError) -> bool {
     matches!(
         error,
         ClientError::UnsupportedApi { .. }
+            | ClientError::Authentication(_)
             | ClientError::Call(CallError::Decode(_) | CallError::Encode(_))
     )
 }

@@ -37,6 +37,9 @@ pub(super) struct Shared {
     pub(super) news: Notify,
     /// The cached broker id of the coordinator.
     pub(super) coordinator: Mutex<Option<i32>>,
+    /// The latest failure of authentication or authorization, until it is reported or a request to
+    /// the coordinator succeeds.
+    pub(super) denial: Mutex<Option<ClientError>>,
     /// Timeout for requests that do not wait for other members.
     pub(super) patience: Duration,
     /// Timeout for JoinGroup and SyncGroup, which wait for the other members.
@@ -240,7 +243,25 @@ impl Shared {
         if is_moved {
             *self.coordinator.lock() = None;
         }
-        answer.map_err(|error| error.to_string())
+        if answer.is_ok() {
+            *self.denial.lock() = None;
+        }
+        answer.map_err(|error| self.note(error))
+    }
+
+    /// Describes a failure for the state machine, which retries. A denial is also kept for the
+    /// application.
+    fn note(&self, error: ClientError) -> String {
+        let description = error.to_string();
+        if error.is_access_denied() {
+            *self.denial.lock() = Some(error);
+        }
+        description
+    }
+
+    /// Returns a denial that has not been reported yet.
+    pub(super) fn take_denial(&self) -> Result<(), ClientError> {
+        self.denial.lock().take().map_or(Ok(()), Err)
     }
 
     /// Refreshes the metadata, including these topics.
@@ -251,7 +272,7 @@ impl Shared {
         let deadline = Instant::now() + self.patience;
         let seen = self.cluster.view().version;
         let view = self.cluster.refresh(seen, deadline).await;
-        view.map_err(|error| error.to_string())
+        view.map_err(|error| self.note(error))
     }
 
     async fn names(&self, topics: &BTreeSet<String>) -> Result<TopicNames, String> {

@@ -35,7 +35,7 @@ use kuorum_protocol::{
 };
 use kuorum_transport::Backoff;
 
-use crate::error::ProduceError;
+use crate::error::{ClientError, ProduceError};
 
 /// After this long without an acknowledgement, a broker may have expired the producer's state.
 const WARMTH: Duration = Duration::from_secs(600);
@@ -945,6 +945,27 @@ impl<T> Core<T> {
                     possibly_persisted: asked.is_some() || batch.in_doubt,
                     last: no_leader(key, since, now),
                 };
+                batch.fail(&error, &[], done);
+            }
+        }
+    }
+
+    /// Fails the queued batches of each partition for which `denial` returns an error. A partition
+    /// with batches in flight is left alone, so that its batches fail in order.
+    pub(crate) fn fail_denied(
+        &mut self,
+        denial: impl Fn(&Key) -> Option<ClientError>,
+        done: &mut Done<T>,
+    ) {
+        for (key, queue) in &mut self.queues {
+            let is_stuck = queue.in_flight.is_empty() && !queue.waiting.is_empty();
+            let Some(denial) = is_stuck.then(|| denial(key)).flatten() else {
+                continue;
+            };
+            while let Some(first) = queue.waiting.front()
+                && let Some(error) = ProduceError::rejected(&denial, first.in_doubt)
+                && let Some(batch) = queue.waiting.pop_front()
+            {
                 batch.fail(&error, &[], done);
             }
         }

@@ -28,7 +28,7 @@ use self::transaction::Transactions;
 pub use self::transaction::{Transaction, TransactionalProducer};
 use crate::cluster::{Cluster, TopicView};
 use crate::config::{ConfigError, ProducerConfig};
-use crate::error::{ClientError, ProduceError};
+use crate::error::ProduceError;
 use crate::partitioner::{DefaultPartitioner, Partitioner};
 
 /// Per-record overhead charged to `buffer.memory`, for the token and the result slot.
@@ -296,17 +296,14 @@ impl Producer {
             // Boxed so that this rare path does not enlarge the future of every `send`.
             None => Box::pin(shared.cluster.topic(&record.topic, deadline()))
                 .await
-                .map_err(|error| match error {
-                    ClientError::Refused { code, message, .. } => ProduceError::Refused {
-                        code,
-                        message,
-                        possibly_persisted: false,
-                    },
-                    error => ProduceError::NoMetadata {
-                        topic: record.topic.clone(),
-                        waited: begin.elapsed(),
-                        reason: error.to_string(),
-                    },
+                .map_err(|error| {
+                    ProduceError::rejected(&error, false).unwrap_or_else(|| {
+                        ProduceError::NoMetadata {
+                            topic: record.topic.clone(),
+                            waited: begin.elapsed(),
+                            reason: error.to_string(),
+                        }
+                    })
                 })?,
         };
         let held = (size + RECORD_BOOKKEEPING).min(own.buffer_memory);

@@ -25,7 +25,7 @@ use super::core::{Ack, Failure, Key, Leader, OutRequest, Ticket};
 use super::transaction::{Answer as Verdict, Coordinators, Transactions};
 use crate::cluster::Link;
 use crate::config::Acks;
-use crate::error::ClientError;
+use crate::error::{ClientError, is_unauthorized};
 
 /// A request or connection attempt that takes this long triggers a metadata refresh.
 const STALLED: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ enum Event {
     Connected(i32, Result<Link, ClientError>),
     Identity(Result<InitProducerIdResponse, ClientError>),
     Metadata(Result<(), ClientError>),
-    Coordinator(Result<Verdict, String>),
+    Coordinator(Result<Verdict, ClientError>),
 }
 
 /// Parameters shared by all produce requests of one drain.
@@ -143,7 +143,11 @@ impl Sender {
                 let topic_id = view.topics.get(&*key.topic)?.id;
                 Some(Leader { broker, topic_id })
             };
-            let connected = |broker| matches!(self.lines.get(&broker), Some(Line::Open(_)));
+            // Batches for a throttled connection stay queued, where they can still grow.
+            let connected = |broker| match self.lines.get(&broker) {
+                Some(Line::Open(link)) => link.throttled_until().is_none(),
+                _ => false,
+            };
             let mut drained = state.core.drain(now, flush, leader, connected);
             let step = state.step(now, &mut drained);
             let transactions = state.transactions.as_ref();
@@ -189,7 +193,9 @@ impl Sender {
                 Some(Line::Connecting { since }) => {
                     waiting_since = Some(waiting_since.map_or(*since, |other| other.min(*since)));
                 }
-                Some(Line::Open(_)) => {}
+                Some(Line::Open(link)) => {
+                    wake_at = wake_at.min(link.throttled_until().unwrap_or_else(Instant::now));
+                }
             }
         }
         if drained.needs_identity && !self.identity_asked {
@@ -302,17 +308,47 @@ impl Sender {
                     },
                 );
                 self.ask_again = true;
+                if error.is_access_denied() {
+                    let view = self.shared.cluster.view();
+                    self.fail_denied(|key| {
+                        let (leader, _) = view.leader(&key.topic, key.partition)?;
+                        (leader == broker).then(|| error.clone())
+                    });
+                }
             }
             Event::Identity(result) => self.on_identity(result),
             Event::Coordinator(answer) => self.shared.on_coordinator(answer),
-            Event::Metadata(result) => {
-                self.metadata_asked = false;
-                if let Err(error) = result {
-                    tracing::warn!(%error, "metadata could not be refreshed");
-                    self.ask_again = true;
-                }
-            }
+            Event::Metadata(result) => self.on_metadata(result),
         }
+    }
+
+    fn on_metadata(&mut self, result: Result<(), ClientError>) {
+        self.metadata_asked = false;
+        let view = self.shared.cluster.view();
+        let Err(error) = result else {
+            return self.fail_denied(|key| view.denial(&key.topic));
+        };
+        tracing::warn!(%error, "metadata could not be refreshed");
+        self.ask_again = true;
+        if error.is_access_denied() {
+            self.next_metadata = Instant::now() + self.shared.config.client.retry_backoff_max;
+            // Partitions with a leader may still be served by a connection that is already open.
+            self.fail_denied(|key| {
+                let leader = view.leader(&key.topic, key.partition);
+                leader.is_none().then(|| error.clone())
+            });
+        }
+    }
+
+    /// Fails the records that cannot be sent because authentication or authorization failed.
+    fn fail_denied(&self, denial: impl Fn(&Key) -> Option<ClientError>) {
+        let mut done = Vec::new();
+        {
+            let mut state = self.shared.state.lock();
+            state.core.fail_denied(denial, &mut done);
+            state.settle(&mut done);
+        }
+        self.shared.complete(done);
     }
 
     fn on_identity(&mut self, result: Result<InitProducerIdResponse, ClientError>) {
@@ -320,11 +356,11 @@ impl Sender {
         let response = match result {
             Ok(response) if response.error_code == 0 => response,
             failed => {
-                let reason = match failed {
-                    Ok(response) => ErrorCode::from(response.error_code).name().to_owned(),
-                    Err(error) => error.to_string(),
-                };
-                tracing::warn!(reason, "no producer id yet");
+                let error = failed.map_or_else(|error| error, |it| no_id(it.error_code.into()));
+                tracing::warn!(%error, "no producer id yet");
+                if error.is_access_denied() {
+                    self.fail_denied(|_| Some(error.clone()));
+                }
                 let wait = self.asking.next_wait(self.shared.clock.random());
                 self.next_identity = Instant::now() + wait;
                 return;
@@ -368,6 +404,19 @@ impl Sender {
             state.settle(&mut done);
         }
         self.shared.complete(done);
+    }
+}
+
+/// Builds the error for a rejected InitProducerId request.
+fn no_id(code: ErrorCode) -> ClientError {
+    let message = match is_unauthorized(code) {
+        true => "an idempotent producer needs Write on a topic, or IdempotentWrite on the cluster",
+        false => "",
+    };
+    ClientError::Refused {
+        doing: "InitProducerId".to_owned(),
+        code,
+        message: message.to_owned(),
     }
 }
 
@@ -508,7 +557,12 @@ fn take_apart(
             ));
             Err(Failure::Refused {
                 code,
-                message: part.error_message.clone().unwrap_or_default(),
+                message: match code {
+                    ErrorCode::TopicAuthorizationFailed => {
+                        format!("not authorized to write to topic {}", key.topic)
+                    }
+                    _ => part.error_message.clone().unwrap_or_default(),
+                },
                 records: part
                     .record_errors
                     .iter()

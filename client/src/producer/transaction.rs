@@ -21,7 +21,7 @@ use super::{Delivery, Producer, ProducerRecord, Shared, State, Token};
 use crate::cluster::{Cluster, TransactionVersion};
 use crate::config::{ConfigError, ProducerConfig};
 use crate::consumer::TopicPartition;
-use crate::error::{ProduceError, TransactionError};
+use crate::error::{ClientError, ProduceError, TransactionError};
 use crate::group::GroupMetadata;
 use crate::partitioner::{DefaultPartitioner, Partitioner};
 
@@ -136,14 +136,24 @@ impl TransactionalProducer {
         self.producer.cluster()
     }
 
-    /// Waits up to `timeout` for the last transaction to end, and returns `false` on timeout. The
-    /// coordinator then aborts the transaction after `transaction.timeout.ms`, or earlier if a
-    /// producer with the same id starts.
+    /// Waits up to `timeout` for the last transaction to end. Returns `false` on timeout, or if the
+    /// producer failed fatally before it could end that transaction. The coordinator then aborts it
+    /// after `transaction.timeout.ms`, or earlier if a producer with the same id starts.
     pub async fn close(self, timeout: Duration) -> bool {
         let shared = &self.producer.shared;
         let deadline = Instant::now() + timeout;
         let ready = shared.wait_for(deadline, |transactions| transactions.is_ready());
-        ready.await.is_some()
+        match ready.await {
+            Some(Ok(())) => true,
+            Some(Err(_)) => {
+                let state = shared.state.lock();
+                !state
+                    .transactions
+                    .as_ref()
+                    .is_some_and(Transactions::is_begun)
+            }
+            None => false,
+        }
     }
 }
 
@@ -342,11 +352,15 @@ impl State {
 
 impl Shared {
     /// Handles a coordinator's response or a request failure.
-    pub(super) fn on_coordinator(&self, answer: Result<Answer, String>) {
+    pub(super) fn on_coordinator(&self, answer: Result<Answer, ClientError>) {
         let (now, random) = (self.clock.now().monotonic, self.clock.random());
         self.with(|state| {
             let Some(transactions) = &mut state.transactions else {
                 return;
+            };
+            let answer = match answer {
+                Err(ClientError::Authentication(why)) => return transactions.login_rejected(why),
+                answer => answer.map_err(|error| error.to_string()),
             };
             match transactions.answered(now, random, answer) {
                 News::None => {}

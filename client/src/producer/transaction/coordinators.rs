@@ -29,7 +29,7 @@ impl Coordinators {
     }
 
     /// Sends a request once, without retries. An `Err` describes why there was no response.
-    pub(crate) async fn ask(&self, asking: Asking) -> Result<Answer, String> {
+    pub(crate) async fn ask(&self, asking: Asking) -> Result<Answer, ClientError> {
         let Asking {
             question,
             version,
@@ -110,7 +110,7 @@ impl Call<'_> {
         what: Coordinated,
         request: &Q,
         read: impl Fn(Q::Response) -> Answer,
-    ) -> Result<Answer, String> {
+    ) -> Result<Answer, ClientError> {
         let answer = async {
             let link = self.coordinators.link(&what, self.deadline).await?;
             let newest = self.version.newest(Q::API);
@@ -125,7 +125,7 @@ impl Call<'_> {
             Ok(response) => Ok(read(response)),
             Err(ClientError::Refused { code, .. }) => Ok(only(code)),
             Err(ClientError::UnsupportedApi { .. }) => Ok(only(ErrorCode::UnsupportedVersion)),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error),
         };
         let is_moved = answer.as_ref().map_or(true, |answer| {
             matches!(

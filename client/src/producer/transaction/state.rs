@@ -372,8 +372,22 @@ impl Transactions {
             ProduceError::Refused { code, .. } if is_fatal(*code) => {
                 self.end(explain(*code), false);
             }
+            ProduceError::Authentication { reason, .. } => self.end(reason.clone(), false),
             error => self.give_up(&error.to_string()),
         }
+    }
+
+    /// Fails the producer because authentication failed, so the in-flight request was not sent.
+    pub(crate) fn login_rejected(&mut self, reason: String) {
+        let is_commit = self.under_way.take() == Some(Asked::End { is_commit: true });
+        if !matches!(self.phase, Phase::Over(_)) {
+            self.end(reason, is_commit && self.to_repeat.is_some());
+        }
+    }
+
+    /// Returns whether the coordinator may know of a transaction that this producer has not ended.
+    pub(crate) fn is_begun(&self) -> bool {
+        self.is_begun
     }
 
     /// Marks the current transaction, if any, as one that can only be aborted.
@@ -683,6 +697,9 @@ fn explain(code: ErrorCode) -> String {
             "the consumer's partitions may be another's by now"
         }
         ErrorCode::FencedInstanceId => "another consumer has taken the group.instance.id",
+        ErrorCode::TransactionalIdAuthorizationFailed => {
+            "not authorized to write with this transactional.id"
+        }
         _ => return code.name().to_owned(),
     };
     format!("{}: {words}", code.name())

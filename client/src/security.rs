@@ -1,0 +1,228 @@
+//! Opens connections with the configured TLS and SASL, and recognises a listener that expects
+//! another `security.protocol`.
+//!
+//! Invariant: no credential is sent, and no connection is returned, with less protection than
+//! `security.protocol` asks for.
+
+#[cfg(feature = "token-endpoint")]
+mod endpoint;
+mod tokens;
+
+use std::fmt;
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+use kuorum_protocol::ErrorCode;
+use kuorum_protocol::messages::api_versions::ApiVersionsRequest;
+use kuorum_protocol::messages::sasl_handshake::SaslHandshakeRequest;
+use kuorum_security::{ClientSasl, Mechanism, SecretBytes, TlsOptions, sasl};
+use kuorum_transport::sasl::{Credentials, Exchange, SaslDialer, Starting};
+use kuorum_transport::tls::Connector;
+use kuorum_transport::{CallError, Clock, Connection, Dialing, Instant};
+use tokio::sync::OnceCell;
+use tokio::time::timeout_at;
+
+use self::tokens::{Source, Tokens};
+use crate::config::security::SecuritySettings;
+use crate::error::ClientError;
+
+#[derive(Debug)]
+pub(crate) struct Dialer {
+    network: Arc<dyn Dialing>,
+    settings: SecuritySettings,
+    clock: Clock,
+    /// Set up for the first connection, because reading the stores blocks.
+    secured: OnceCell<Secured>,
+}
+
+#[derive(Debug)]
+struct Secured {
+    network: Arc<dyn Dialing>,
+    tokens: Option<Arc<Tokens>>,
+}
+
+impl Dialer {
+    pub(crate) fn new(network: Arc<dyn Dialing>, settings: SecuritySettings, clock: Clock) -> Self {
+        Self {
+            network,
+            settings,
+            clock,
+            secured: OnceCell::new(),
+        }
+    }
+
+    /// Returns a connection that is encrypted and logged in, as far as the settings ask for it.
+    pub(crate) async fn dial(
+        &self,
+        address: &str,
+        client_id: &str,
+        deadline: Instant,
+    ) -> Result<Connection, ClientError> {
+        let prepare = async {
+            let secured = self.secured.get_or_try_init(|| self.secure()).await?;
+            if let Some(tokens) = &secured.tokens {
+                // Within the login, an outage of the token endpoint would count as a rejection.
+                tokens.get().await?;
+            }
+            Ok::<_, ClientError>(secured)
+        };
+        let secured = timeout_at(deadline, prepare).await.map_err(|_| {
+            ClientError::cannot_connect("timed out reading the TLS stores or getting a token")
+        })??;
+        let dial = || secured.network.dial(address, Some(client_id), deadline);
+        let mut result = dial().await;
+        if self.is_cut_handshake(&result) && self.speaks_plaintext(address, deadline).await {
+            // A listener that takes both TLS and plaintext may just have restarted.
+            result = dial().await;
+            if self.is_cut_handshake(&result) {
+                return Err(ClientError::Authentication(format!(
+                    "it is a plaintext listener, but security.protocol is {}",
+                    self.settings.protocol()
+                )));
+            }
+        }
+        if let (Err(error), Some(tokens)) = (&result, &secured.tokens)
+            && error.is_authentication_failure()
+        {
+            tokens.discard();
+        }
+        Ok(result?)
+    }
+
+    /// Returns an error if this client does not log in and the listener requires it to. Such a
+    /// listener closes the connection without saying why.
+    pub(crate) async fn missing_login(
+        &self,
+        address: &str,
+        client_id: &str,
+        deadline: Instant,
+    ) -> Option<ClientError> {
+        let protocol = self.settings.protocol();
+        if protocol.uses_sasl() {
+            return None;
+        }
+        let connection = self.dial(address, client_id, deadline).await.ok()?;
+        let request = SaslHandshakeRequest::default();
+        let response = connection.call(1, &request, deadline).await.ok()?;
+        let is_required = response.error_code == ErrorCode::UnsupportedSaslMechanism.code()
+            && !response.mechanisms.is_empty();
+        is_required.then(|| {
+            ClientError::Authentication(format!(
+                "{address}: the listener requires a SASL login ({}), but security.protocol is \
+                 {protocol}; set it to SASL_{protocol}",
+                response.mechanisms.join(", ")
+            ))
+        })
+    }
+
+    async fn secure(&self) -> Result<Secured, ClientError> {
+        let security = self.settings.resolve();
+        let security = security.map_err(|error| ClientError::Authentication(error.to_string()))?;
+        let mut network = Arc::clone(&self.network);
+        if security.protocol.uses_tls() {
+            if !network.is_system() {
+                let why = "security.protocol asks for TLS, which a custom network does not support";
+                return Err(ClientError::Authentication(why.to_owned()));
+            }
+            network = Arc::new(connector(security.tls).await?);
+        }
+        let source = match (&security.sasl, &self.settings.token_provider) {
+            (Some(ClientSasl::OAuthBearer { .. }), Some(provider)) => {
+                Some(Source::Provider(provider.clone()))
+            }
+            (Some(ClientSasl::OAuthBearer { endpoint, .. }), None) => {
+                let endpoint = endpoint.as_ref();
+                endpoint.map(Source::of_endpoint).transpose()?
+            }
+            _ => None,
+        };
+        let tokens = source.map(|source| Arc::new(Tokens::new(source, self.clock.clone())));
+        if let Some(options) = security.sasl {
+            let tokens = tokens.clone();
+            network = Arc::new(SaslDialer::new(
+                network,
+                Arc::new(Login { options, tokens }),
+            ));
+        }
+        Ok(Secured { network, tokens })
+    }
+
+    /// Returns whether the peer closed the connection during the TLS handshake. A plaintext
+    /// listener does that, but so does a broker that is stopping.
+    fn is_cut_handshake(&self, result: &Result<Connection, CallError>) -> bool {
+        let kinds = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset];
+        self.settings.protocol().uses_tls()
+            && matches!(result, Err(CallError::Connect(error)) if kinds.contains(&error.kind()))
+    }
+
+    /// Sends ApiVersions in plaintext, without even the client id.
+    async fn speaks_plaintext(&self, address: &str, deadline: Instant) -> bool {
+        let Ok(connection) = self.network.dial(address, None, deadline).await else {
+            return false;
+        };
+        let request = ApiVersionsRequest::default();
+        connection.call(0, &request, deadline).await.is_ok()
+    }
+}
+
+/// Reads the stores that `options` names, off the runtime.
+async fn connector(options: TlsOptions) -> Result<Connector, ClientError> {
+    let connector = tokio::task::spawn_blocking(move || Connector::new(&options)).await;
+    connector
+        .map_err(ClientError::cannot_connect)?
+        .map_err(|error| ClientError::Authentication(format!("cannot set up TLS: {error}")))
+}
+
+/// Builds the error for a failure to get a token that retrying will not cure.
+fn no_token(why: impl fmt::Display) -> ClientError {
+    ClientError::Authentication(format!("cannot get an OAuth token: {why}"))
+}
+
+#[derive(Debug)]
+struct Login {
+    options: ClientSasl,
+    tokens: Option<Arc<Tokens>>,
+}
+
+impl Credentials for Login {
+    fn start(&self) -> Starting<'_> {
+        Box::pin(async {
+            let token = match &self.tokens {
+                Some(tokens) => Some(tokens.get().await.map_err(|error| error.to_string())?),
+                None => None,
+            };
+            let nonce = kuorum_security::nonce();
+            let (client, first) = sasl::Client::start(&self.options, token.as_ref(), &nonce)
+                .map_err(|error| error.to_string())?;
+            Ok(Box::new(LoginExchange {
+                mechanism: self.options.mechanism(),
+                client,
+                first: Some(first),
+            }) as Box<dyn Exchange>)
+        })
+    }
+}
+
+struct LoginExchange {
+    mechanism: Mechanism,
+    client: sasl::Client,
+    first: Option<SecretBytes>,
+}
+
+impl Exchange for LoginExchange {
+    fn mechanism(&self) -> &str {
+        self.mechanism.name()
+    }
+
+    fn next_step_is_slow(&self) -> bool {
+        self.first.is_none() && self.client.next_step_is_slow()
+    }
+
+    fn step(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        let next = match self.first.take() {
+            Some(first) => Some(first),
+            None => self.client.step(challenge).map_err(|e| e.to_string())?,
+        };
+        Ok(next.map(|message| message.expose().clone()))
+    }
+}
