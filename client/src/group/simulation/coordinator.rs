@@ -32,7 +32,7 @@ use kuorum_protocol::{ErrorCode, LeaderEpoch, Now, Offset, ProducerEpoch, Produc
 use uuid::Uuid;
 
 use super::{GROUP, HEARTBEAT, MAX_POLL, SESSION, TOPICS};
-use crate::group::membership::{Question, Response, millis};
+use crate::group::membership::{Answer, Question, millis};
 
 pub(super) fn topic_id(name: &str) -> TopicId {
     TopicId(Uuid::from_u128(name.as_bytes()[0].into()))
@@ -88,7 +88,7 @@ impl Coordinator {
             self.log.push(write);
         }
         self.shard.tick(now, &mut self.fx);
-        std::mem::take(&mut self.fx.answers)
+        std::mem::take(&mut self.fx.responses)
     }
 
     /// Another broker takes over, with the first `kept` of the writes that were not committed.
@@ -119,7 +119,7 @@ impl Coordinator {
         let Self { shard, fx, .. } = self;
         match question {
             Question::Count(_) | Question::Describe(_) | Question::Names(_) => {
-                fx.answers.push((call, Ok(Decided::Done)))
+                fx.responses.push((call, Ok(Decided::Done)))
             }
             Question::Join(request) => {
                 shard.join(GROUP, join(request.clone(), call), call, now, fx)
@@ -143,7 +143,7 @@ impl Coordinator {
                 let instance = request.group_instance_id.clone();
                 let who = committer(&request.member_id, instance, request.generation_id);
                 let outcome = shard.heartbeat(GROUP, &who, now);
-                fx.answers.push((call, outcome.map(|()| Decided::Done)));
+                fx.responses.push((call, outcome.map(|()| Decided::Done)));
             }
             Question::Leave(request) => {
                 let leaving = Leaving {
@@ -151,13 +151,13 @@ impl Coordinator {
                     instance_id: None,
                 };
                 let outcome = shard.leave(GROUP, &[leaving], now, fx)[0];
-                fx.answers.push((call, outcome.map(|()| Decided::Done)));
+                fx.responses.push((call, outcome.map(|()| Decided::Done)));
             }
             Question::ConsumerHeartbeat(request) => {
                 let beat = heartbeat(request.clone());
                 match beat.check() {
                     Ok(()) => shard.consumer_heartbeat(GROUP, beat, call, now, fx),
-                    Err(_) => fx.answers.push((call, Err(ErrorCode::InvalidRequest))),
+                    Err(_) => fx.responses.push((call, Err(ErrorCode::InvalidRequest))),
                 }
             }
             Question::Commit(request) => {
@@ -204,7 +204,7 @@ impl Coordinator {
     }
 
     /// What the member hears. Without an outcome the call has timed out.
-    pub(super) fn answer(&self, question: &Question, outcome: Option<Outcome>) -> Response {
+    pub(super) fn answer(&self, question: &Question, outcome: Option<Outcome>) -> Answer {
         let (error_code, decided) = match outcome {
             Some(Ok(decided)) => (0, Ok(decided)),
             Some(Err(code)) => (code.code(), Ok(Decided::Done)),
@@ -214,17 +214,17 @@ impl Coordinator {
             Question::Count(topics) => {
                 let count = |name: &str| self.topics.0.get(name).copied().unwrap_or(0);
                 let counts = topics.iter().map(|name| (name.clone(), count(name)));
-                Response::Count(decided.map(|_| counts.collect()))
+                Answer::Count(decided.map(|_| counts.collect()))
             }
             Question::Names(topics) => {
                 let names = topics
                     .iter()
                     .map(|name| (topic_id(name), name.as_str().into()));
-                Response::Names(decided.map(|_| names.collect()))
+                Answer::Names(decided.map(|_| names.collect()))
             }
-            Question::Describe(_) => Response::Describe(decided.map(|_| self.describe())),
-            Question::Join(_) => Response::Join(decided.map(|decided| joined(decided, error_code))),
-            Question::Sync(_) => Response::Sync(decided.map(|decided| match decided {
+            Question::Describe(_) => Answer::Describe(decided.map(|_| self.describe())),
+            Question::Join(_) => Answer::Join(decided.map(|decided| joined(decided, error_code))),
+            Question::Sync(_) => Answer::Sync(decided.map(|decided| match decided {
                 Decided::Synced(synced) => SyncGroupResponse {
                     assignment: synced.assignment,
                     ..Default::default()
@@ -234,18 +234,18 @@ impl Coordinator {
                     ..Default::default()
                 },
             })),
-            Question::Heartbeat(_) => Response::Heartbeat(decided.map(|_| HeartbeatResponse {
+            Question::Heartbeat(_) => Answer::Heartbeat(decided.map(|_| HeartbeatResponse {
                 error_code,
                 ..Default::default()
             })),
-            Question::Leave(_) => Response::Leave(decided.map(|_| LeaveGroupResponse {
+            Question::Leave(_) => Answer::Leave(decided.map(|_| LeaveGroupResponse {
                 error_code,
                 ..Default::default()
             })),
             Question::ConsumerHeartbeat(_) => {
-                Response::ConsumerHeartbeat(decided.map(|decided| standing(decided, error_code)))
+                Answer::ConsumerHeartbeat(decided.map(|decided| standing(decided, error_code)))
             }
-            Question::Commit(_) => Response::Commit(decided.map(|_| OffsetCommitResponse {
+            Question::Commit(_) => Answer::Commit(decided.map(|_| OffsetCommitResponse {
                 topics: vec![OffsetCommitResponseTopic {
                     partitions: vec![OffsetCommitResponsePartition {
                         error_code,
@@ -255,7 +255,7 @@ impl Coordinator {
                 }],
                 ..Default::default()
             })),
-            Question::Locate(_) => Response::Locate(decided.map(|decided| match decided {
+            Question::Locate(_) => Answer::Locate(decided.map(|decided| match decided {
                 Decided::Offsets(found) => offsets(found),
                 _ => OffsetFetchResponse {
                     error_code,
@@ -333,7 +333,7 @@ fn joined(decided: Decided, error_code: i16) -> JoinGroupResponse {
             members: joined.members.into_iter().map(member).collect(),
             ..Default::default()
         },
-        Decided::JoinAs(member_id) => JoinGroupResponse {
+        Decided::MemberIdRequired(member_id) => JoinGroupResponse {
             error_code: ErrorCode::MemberIdRequired.code(),
             member_id,
             ..Default::default()
@@ -374,7 +374,7 @@ fn standing(decided: Decided, error_code: i16) -> ConsumerGroupHeartbeatResponse
         heartbeat_interval_ms: millis(HEARTBEAT),
         ..Default::default()
     };
-    if let Decided::Stands(standing) = decided {
+    if let Decided::Heartbeat(standing) = decided {
         response.member_epoch = standing.epoch;
         response.assignment = standing.assignment.map(|topics| {
             let topics = topics.into_iter().map(|(id, partitions)| TopicPartitions {
