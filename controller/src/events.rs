@@ -60,6 +60,10 @@ pub fn view(event: &Event) -> kuorum_admin_api::Event {
         message: event.to_string(),
         metadata_offset: event.id.offset(),
         details,
+        actor: event.actor.as_ref().map(|actor| kuorum_admin_api::Actor {
+            principal: actor.principal.clone(),
+            address: actor.address.to_string(),
+        }),
     }
 }
 

@@ -32,6 +32,18 @@ pub struct Event {
     /// Type-specific details, such as the new leader or the ISR before and after.
     #[schema(value_type = Object)]
     pub details: Map<String, Value>,
+    /// The client that requested the change; omitted if there is none or it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub actor: Option<Actor>,
+}
+
+/// The client that requested a change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Actor {
+    /// Such as `User:alice`.
+    pub principal: String,
+    /// The client's IP address.
+    pub address: String,
 }
 
 /// A page of events.

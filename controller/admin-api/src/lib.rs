@@ -4,6 +4,8 @@
 //! Invariant: fields are only ever added, never renamed or removed. Offsets and sizes are JSON
 //! integers below 2^53.
 
+mod acl;
+mod audit;
 mod broker;
 mod cluster;
 mod config;
@@ -17,18 +19,26 @@ mod page;
 mod partition;
 mod problem;
 mod quorum;
+mod quota;
 mod reassignment;
 mod salvage;
+mod session;
 mod topic;
 mod transaction;
+mod user;
 
+pub use acl::{Acl, AclChanges, AclCheck, AclDecision, AclFilter, AclQuery, CreateAcls, DeleteAcls};
+pub use audit::{AuditEntry, AuditReport};
+pub use quota::{Quota, QuotaPatch};
+pub use session::{CreateSession, Session};
+pub use user::{Password, SetPassword, User, UserCredential};
 pub use broker::{Broker, BrokerState, ListenerAddress};
 pub use cluster::{Health, HealthNote, HealthReason};
 pub use config::{ConfigEntry, ConfigPatch, ConfigSource};
 pub use election::{
     ElectionOutcome, ElectionReport, ElectionRequest, ElectionType, Loss, TopicPartition,
 };
-pub use event::{Epoch, EpochPage, Event, EventOrder, EventPage, EventQuery};
+pub use event::{Actor, Epoch, EpochPage, Event, EventOrder, EventPage, EventQuery};
 pub use feature::{Feature, FeatureUpgrade, Features};
 pub use group::{
     AssignedTopic, Group, GroupDetail, GroupMember, GroupPage, GroupPartition, GroupQuery,
@@ -63,3 +73,5 @@ pub const HEADER_HOPS: &str = "x-forwarded-hops";
 pub const HEADER_REQUEST_ID: &str = "x-request-id";
 /// The header with the metadata offset that a response was read at.
 pub const HEADER_METADATA_OFFSET: &str = "kuorum-metadata-offset";
+/// The header with a session's `csrf_token`. Changes that rely on a session cookie must send it.
+pub const HEADER_CSRF: &str = "x-kuorum-csrf";
