@@ -21,7 +21,7 @@ use crate::{Clock, Instant};
 const MAX_ENTRIES_PER_WINDOW: usize = 4096;
 /// How many records may wait for the writer thread.
 const QUEUE_CAPACITY: usize = 8192;
-/// How many distinct failed logins, and how many distinct denied requests, stay in memory.
+/// How many distinct logins, and how many distinct denied requests, stay in memory.
 const MAX_RECENT: usize = 1000;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -52,7 +52,7 @@ struct Shared {
 struct State {
     folder: Folder,
     /// Kept apart from `denials`, so that peers without credentials cannot evict those.
-    failed_logins: Recent,
+    logins: Recent,
     denials: Recent,
 }
 
@@ -70,7 +70,7 @@ impl AuditLog {
             clock: Clock::system(),
             state: Mutex::new(State {
                 folder: Folder::new(MAX_ENTRIES_PER_WINDOW),
-                failed_logins: Recent::default(),
+                logins: Recent::default(),
                 denials: Recent::default(),
             }),
             dropped: AtomicU64::new(0),
@@ -106,14 +106,14 @@ impl AuditLog {
         }
     }
 
-    /// Returns the latest distinct failed logins and denied requests, newest first. Repeats are
-    /// added to their counts at the end of each fold window.
+    /// Returns the latest distinct denied requests and failed or anonymous logins, newest first.
+    /// Repeats are added to their counts at the end of each fold window.
     pub fn recent_refusals(&self) -> Vec<AuditRecord> {
         let Some((shared, _)) = &self.0 else {
             return Vec::new();
         };
         let state = shared.state();
-        let recent = state.failed_logins.0.iter().chain(&state.denials.0);
+        let recent = state.logins.0.iter().chain(&state.denials.0);
         let mut records: Vec<_> = recent
             .map(|(entry, &(time_ms, count))| AuditRecord {
                 time_ms,
@@ -150,9 +150,12 @@ impl Shared {
 
 impl State {
     fn remember(&mut self, record: &AuditRecord) {
+        let principal = record.entry.principal.as_ref();
+        let is_anonymous = principal.is_some_and(|principal| principal.is_anonymous());
         match (&record.entry.event, record.entry.outcome) {
+            (Event::Login { .. }, Outcome::Allowed) if is_anonymous => self.logins.add(record),
             (Event::Overflow, _) | (_, Outcome::Allowed) => {}
-            (Event::Login { .. }, _) => self.failed_logins.add(record),
+            (Event::Login { .. }, _) => self.logins.add(record),
             (Event::Access { .. }, _) => self.denials.add(record),
         }
     }

@@ -5,6 +5,7 @@
 //! sizes and request durations.
 
 pub mod client;
+pub mod login;
 
 use std::io;
 use std::net::SocketAddr;

@@ -27,11 +27,10 @@ mod topic;
 mod transaction;
 mod user;
 
-pub use acl::{Acl, AclChanges, AclCheck, AclDecision, AclFilter, AclQuery, CreateAcls, DeleteAcls};
+pub use acl::{
+    Acl, AclChanges, AclCheck, AclDecision, AclFilter, AclQuery, CreateAcls, DeleteAcls,
+};
 pub use audit::{AuditEntry, AuditReport};
-pub use quota::{Quota, QuotaPatch};
-pub use session::{CreateSession, Session};
-pub use user::{Password, SetPassword, User, UserCredential};
 pub use broker::{Broker, BrokerState, ListenerAddress};
 pub use cluster::{Health, HealthNote, HealthReason};
 pub use config::{ConfigEntry, ConfigPatch, ConfigSource};
@@ -48,6 +47,7 @@ pub use page::{BrokerQuery, MAX_PAGE_SIZE, NameQuery, Page, PageQuery, PlaceQuer
 pub use partition::{Partition, PartitionDetail, PartitionPage, Replica, ReplicaState};
 pub use problem::{FieldError, KafkaError, Problem};
 pub use quorum::{Quorum, QuorumRole, QuorumVoter};
+pub use quota::{Quota, QuotaPatch};
 pub use reassignment::{
     PartitionAssignment, PlannedReassignment, Reassignment, ReassignmentPage, ReassignmentProgress,
     ReassignmentReport, ReassignmentRequest,
@@ -56,11 +56,13 @@ pub use salvage::{
     ReplaySalvage, ReplayState, SalvageDeleted, SalvageDetail, SalvageEpoch, SalvageHeader,
     SalvageItem, SalvagePage, SalvageRecord, SalvageRecords, SalvageReplay,
 };
+pub use session::{CreateSession, Session};
 pub use topic::{AddPartitions, AddPartitionsReport, CreateTopic, Topic};
 pub use transaction::{
     HangingTransaction, HangingTransactions, PartitionProducer, Transaction, TransactionDetail,
     TransactionPage, TransactionQuery, TransactionTopic,
 };
+pub use user::{Password, SetPassword, User, UserCredential};
 
 /// The prefix of every API path.
 pub const BASE_PATH: &str = "/api/v1";

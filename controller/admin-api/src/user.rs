@@ -51,6 +51,7 @@ impl<'de> Deserialize<'de> for Password {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         // The default error would quote a password that was sent as a number.
         let text = String::deserialize(deserializer);
-        text.map(Self).map_err(|_| Error::custom("expected a string"))
+        text.map(Self)
+            .map_err(|_| Error::custom("expected a string"))
     }
 }
