@@ -14,7 +14,6 @@ mod error;
 mod registration;
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
@@ -35,11 +34,12 @@ use crate::api::services::BrokerServices;
 use crate::cluster::control_runtime::ControlRuntime;
 use crate::cluster::http_client;
 use crate::cluster::{ClusterServices, watchdog};
-use crate::config::{BrokerConfig, CLIENT, INTERNAL};
+use crate::config::BrokerConfig;
 use crate::coordinators::services::CoordinatorServices;
 use crate::loggers::Loggers;
 use crate::metrics::Metrics;
 use crate::replicas::ReplicaServices;
+use crate::tls::Certificates;
 use crate::{api, http};
 
 /// Flush threads per log directory. They are I/O-bound, so the CPU count is irrelevant.
@@ -49,9 +49,7 @@ const FLUSH_THREADS: usize = 8;
 #[derive(Debug)]
 pub struct Broker {
     services: Arc<BrokerServices>,
-    client_address: SocketAddr,
-    internal_address: SocketAddr,
-    http_address: SocketAddr,
+    addresses: String,
     /// Closes the listeners.
     close_listeners: CancellationToken,
     /// Stops the background tasks.
@@ -66,8 +64,8 @@ pub struct Broker {
 
 /// The listening sockets, bound before the slow startup steps.
 struct Sockets<L> {
-    client: L,
-    internal: L,
+    /// In the order of the `listeners` setting.
+    listeners: Vec<L>,
     http: L,
 }
 
@@ -80,10 +78,13 @@ pub struct Environment<N> {
     pub disks: Vec<AnyDir>,
     /// Flushes logs to disk.
     pub flusher: Flusher,
-    /// Used for listening and for connecting to other brokers.
+    /// Used for listening and for connecting to other brokers without TLS.
     pub network: Arc<N>,
-    /// The client for HTTP requests to the controllers and to other brokers.
+    pub certificates: Certificates,
+    /// The client for HTTP requests to the controllers.
     pub http: Client,
+    /// The client for HTTP requests to other brokers.
+    pub broker_http: Client,
     /// The runtime that sends heartbeats.
     pub heartbeat_runtime: ControlRuntime,
     /// The runtime that follows the metadata log. It is separate so that parsing a large snapshot
@@ -99,23 +100,28 @@ impl Environment<SystemNetwork> {
     /// Creates the production dependencies: real disks, network and threads.
     pub fn system(values: &config_def::BrokerConfig, clock: Clock) -> Result<Self, StartError> {
         let unavailable = |what, cause: String| StartError::System { what, cause };
+        let certificates = Certificates::load(values)?;
+        let controller_client = || http_client(certificates.controllers.clone());
         let supervisor = Supervisor::new();
         let owner = supervisor.clone();
         let essential = move || owner.watch("thread that flushes logs");
         let flusher = Flusher::new(values.log_dirs.len(), FLUSH_THREADS, essential)
             .map_err(|cause| unavailable("threads to flush logs", cause.to_string()))?;
         let dedicated = |name| {
-            ControlRuntime::dedicated(name, http_client(None))
-                .map_err(|cause| unavailable("thread for controller requests", cause.to_string()))
+            ControlRuntime::dedicated(name, controller_client()).map_err(|cause| {
+                unavailable("thread for controller requests", cause.to_string())
+            })
         };
         Ok(Self {
             clock,
             disks: real_dirs(values).map(AnyDir::new).collect(),
             flusher,
             network: Arc::new(SystemNetwork),
-            http: http_client(None),
+            http: controller_client(),
+            broker_http: http_client(certificates.broker_http.clone()),
             heartbeat_runtime: dedicated("heartbeats")?,
             metadata_runtime: dedicated("metadata")?,
+            certificates,
             supervisor,
             loggers: Loggers::shared(),
         })
@@ -134,7 +140,9 @@ impl Broker {
             disks,
             flusher,
             network,
+            certificates,
             http,
+            broker_http,
             heartbeat_runtime,
             metadata_runtime,
             supervisor,
@@ -144,16 +152,20 @@ impl Broker {
         let log_dirs = LogDirs::open(disks, &cluster_id, values.node_id.0)?;
         let sockets = Sockets::bind(&*network, &values).await?;
         let config = Arc::new(BrokerConfig::new(values, cluster_id));
-        let addresses = sockets.addresses()?;
+        let addresses = sockets.addresses(&config)?;
 
         let stop = CancellationToken::new();
         let close_listeners = CancellationToken::new();
         let metrics = Arc::new(Metrics::default());
-        let network: Arc<dyn Dialing> = network;
+        metrics.listeners.watch_certificates(certificates.stores());
+        let network: Arc<dyn Dialing> = match &certificates.brokers {
+            Some(connector) => Arc::new(connector.clone()),
+            None => network,
+        };
         let cluster = ClusterServices::new(
             &config,
             IncarnationId(Uuid::from_u128(clock.random_u128())),
-            http.clone(),
+            http,
             Arc::clone(&network),
             &metrics,
         );
@@ -183,7 +195,8 @@ impl Broker {
         let mut listeners = vec![http::start(
             &services,
             sockets.http,
-            http,
+            certificates.acceptor(&config.http.name),
+            broker_http,
             &supervisor,
             &close_listeners,
             &stop,
@@ -214,21 +227,16 @@ impl Broker {
         );
         let watchdog = stop.clone().run_until_cancelled_owned(watchdog).map(drop);
         supervisor.spawn_on("watchdog", watchdog, heartbeat_runtime.handle());
-        for (socket, listener) in [(sockets.client, CLIENT), (sockets.internal, INTERNAL)] {
-            listeners.push(api::start(
-                &services,
-                socket,
-                listener,
-                &supervisor,
-                &close_listeners,
-            ));
-        }
-        let [client_address, internal_address, http_address] = addresses;
+        listeners.extend(api::listeners::start(
+            &services,
+            sockets.listeners,
+            &certificates,
+            &supervisor,
+            &close_listeners,
+        ));
         Ok(Self {
             services,
-            client_address,
-            internal_address,
-            http_address,
+            addresses,
             close_listeners,
             stop,
             lifecycle,
@@ -238,19 +246,9 @@ impl Broker {
         })
     }
 
-    /// Returns the address of the listener for Kafka clients.
-    pub fn client_address(&self) -> SocketAddr {
-        self.client_address
-    }
-
-    /// Returns the address of the inter-broker listener.
-    pub fn internal_address(&self) -> SocketAddr {
-        self.internal_address
-    }
-
-    /// Returns the address that serves health checks and metrics.
-    pub fn http_address(&self) -> SocketAddr {
-        self.http_address
+    /// Returns the bound address of each listener, in the syntax of the `listeners` setting.
+    pub fn addresses(&self) -> &str {
+        &self.addresses
     }
 
     /// Returns the broker's shared components, for inspection.
@@ -361,31 +359,32 @@ impl<L: Accepting> Sockets<L> {
         network: &N,
         values: &config_def::BrokerConfig,
     ) -> Result<Self, StartError> {
-        Ok(Self {
-            client: listen(network, "listeners, CLIENT", &values.client_listener).await?,
-            internal: listen(network, "listeners, INTERNAL", &values.internal_listener).await?,
-            http: listen(network, "http.listener", &values.http_listener).await?,
-        })
+        let mut listeners = Vec::new();
+        for listener in &values.listeners {
+            let key = format!("listeners, {}", listener.name);
+            listeners.push(listen(network, key, &listener.address).await?);
+        }
+        let http = listen(network, "http.listener".to_owned(), &values.http_listener).await?;
+        Ok(Self { listeners, http })
     }
 
-    fn addresses(&self) -> Result<[SocketAddr; 3], StartError> {
-        let local = |socket: &L| {
-            socket.local_addr().map_err(|cause| StartError::System {
+    fn addresses(&self, config: &BrokerConfig) -> Result<String, StartError> {
+        let listeners = config.listeners.iter().zip(&self.listeners);
+        let mut addresses = Vec::new();
+        for (listener, socket) in listeners.chain([(&config.http, &self.http)]) {
+            let address = socket.local_addr().map_err(|cause| StartError::System {
                 what: "address of a listening socket",
                 cause: cause.to_string(),
-            })
-        };
-        Ok([
-            local(&self.client)?,
-            local(&self.internal)?,
-            local(&self.http)?,
-        ])
+            })?;
+            addresses.push(format!("{}://{address}", listener.name));
+        }
+        Ok(addresses.join(","))
     }
 }
 
 async fn listen<N: Network>(
     network: &N,
-    key: &'static str,
+    key: String,
     address: &ListenAddress,
 ) -> Result<N::Listener, StartError> {
     let address = address.to_string();

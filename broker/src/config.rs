@@ -86,32 +86,8 @@ pub fn load(path: &Path) -> anyhow::Result<config_def::BrokerConfig> {
         .with_context(|| format!("cannot read the configuration file {}", path.display()))?;
     let raw = config_def::read_properties(&file)
         .with_context(|| format!("cannot parse {}", path.display()))?;
-    let config = config_def::BrokerConfig::load_with(&raw, &read_external)
-        .with_context(|| path.display().to_string())?;
-    refuse_unserved(&config).with_context(|| path.display().to_string())?;
-    Ok(config)
-}
-
-/// Fails if the file asks for listeners or protection that the broker does not provide.
-fn refuse_unserved(config: &config_def::BrokerConfig) -> anyhow::Result<()> {
-    let mut listeners: Vec<_> = config
-        .listeners
-        .iter()
-        .map(|it| (it.name.as_str(), it.inter_broker))
-        .collect();
-    listeners.sort_unstable();
-    anyhow::ensure!(
-        listeners == [(CLIENT, false), (INTERNAL, true)],
-        "listeners must be {CLIENT}://host:port and {INTERNAL}://host:port"
-    );
-    let mut all = config.listeners.iter().chain([&config.http]);
-    anyhow::ensure!(
-        all.all(|it| it.security.tls.is_none() && it.security.sasl.is_none())
-            && config.security.node_tls.controllers.is_none()
-            && config.security.authorizer.is_none(),
-        "TLS, SASL and ACLs are not supported"
-    );
-    Ok(())
+    config_def::BrokerConfig::load_with(&raw, &read_external)
+        .with_context(|| path.display().to_string())
 }
 
 /// Reads a file or an environment variable that the configuration refers to.

@@ -1,8 +1,5 @@
 //! How many connections a listener serves at once, and what an operator must raise for more.
 
-/// CLIENT and INTERNAL share the file descriptors that connections may use.
-const LISTENERS: usize = 2;
-
 /// The limit of one listener.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionLimit {
@@ -13,9 +10,8 @@ pub(crate) struct ConnectionLimit {
 }
 
 impl ConnectionLimit {
-    /// The lower of `max.connections` and this listener's share of `descriptors`.
-    pub(crate) fn new(max_connections: usize, descriptors: usize) -> Self {
-        let share = descriptors / LISTENERS;
+    /// The lower of `max.connections` and this listener's share of the file descriptors.
+    pub(crate) fn new(max_connections: usize, share: usize) -> Self {
         if max_connections < share {
             Self {
                 max: max_connections,
@@ -26,8 +22,8 @@ impl ConnectionLimit {
             Self {
                 max: share,
                 set_by: "ulimit -n",
-                advice: "raise the hard limit of open files (ulimit -Hn, LimitNOFILE), of which a \
-                         listener may use a quarter, and restart the broker",
+                advice: "raise the hard limit of open files (ulimit -Hn, LimitNOFILE), of which the \
+                         listeners share half, and restart the broker",
             }
         }
     }
@@ -44,7 +40,7 @@ mod tests {
             (500, 500, "ulimit -Hn"),
             (499, 499, "max.connections"),
         ] {
-            let limit = ConnectionLimit::new(setting, 1_000);
+            let limit = ConnectionLimit::new(setting, 500);
             assert!(
                 limit.max == max && limit.advice.contains(advice),
                 "{limit:?}"

@@ -13,6 +13,7 @@ pub mod config;
 mod connection_limit;
 pub mod loggers;
 pub mod metrics;
+pub mod tls;
 
 pub mod cluster;
 

@@ -136,9 +136,7 @@ async fn serve(values: kuorum_metadata::config_def::BrokerConfig, loggers: Logge
     let broker = Broker::start(values, environment).await?;
     tracing::info!(
         node_id,
-        client = %broker.client_address(),
-        internal = %broker.internal_address(),
-        http = %broker.http_address(),
+        listeners = broker.addresses(),
         version = env!("CARGO_PKG_VERSION"),
         "broker started"
     );

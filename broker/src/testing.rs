@@ -227,6 +227,7 @@ impl TestBroker {
         http::start(
             &self.services,
             socket,
+            None,
             http_client(None),
             &Supervisor::new(),
             &self.stop,

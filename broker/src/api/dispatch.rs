@@ -1,10 +1,12 @@
-//! Request dispatch: decodes a frame, checks its version and authorization, calls the handler and
+//! Request dispatch: checks the login, decodes a frame, checks its version and authorization, calls the handler and
 //! records metrics.
 //!
 //! Invariant: a request that cannot be decoded closes the connection, as clients expect of a Kafka
 //! broker.
 
 mod admin_client;
+mod login;
+mod sasl;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,17 +17,20 @@ use kuorum_protocol::api_key::ApiKey;
 use kuorum_protocol::frame::{self, RequestHeader};
 use kuorum_protocol::messages::Request;
 use kuorum_security::Principal;
-use kuorum_transport::{Instant, Outcome, Peer, Service};
+use kuorum_transport::{Instant, Outcome, Peer, Service, SessionLimits};
 
+use crate::api::authenticator::Attempt;
 use crate::api::authorizer::{Resource, ResourceKind};
 use crate::api::context::Context;
 use crate::api::handlers::{self, Row};
+use crate::api::identity::is_node_client_id;
 use crate::api::pending_writes::PendingWrites;
 use crate::api::services::BrokerServices;
-use crate::config::INTERNAL;
 use crate::metrics::clients::Counted;
 
 use admin_client::AdminClient;
+use login::Login;
+use sasl::{Route, SaslLogin};
 
 /// The idle timeout for a connection between AddOffsetsToTxn and EndTxn. librdkafka 2.10 and later
 /// can wait for a killed group coordinator until one of its connections changes state. Closing this
@@ -44,6 +49,7 @@ pub struct Session {
     principal: Principal,
     address: IpAddr,
     is_node: bool,
+    login: Login,
     listener: Arc<str>,
     host: Arc<str>,
     connection: u64,
@@ -65,6 +71,9 @@ impl Dispatch {
 
     fn context(&self, session: &mut Session, client_id: Option<String>) -> Context {
         if session.client_id.as_deref() != client_id.as_deref() {
+            if let Login::ByClientId = session.login {
+                session.is_node = client_id.as_deref().is_some_and(is_node_client_id);
+            }
             session.client_id = client_id.map(Arc::from);
         }
         let mut cx = Context::new(
@@ -79,6 +88,28 @@ impl Dispatch {
         cx.connection = session.connection;
         cx.pending_writes = Arc::clone(&session.pending_writes);
         cx
+    }
+
+    /// Handles a frame that belongs to a SASL exchange.
+    async fn log_in(&self, login: &mut SaslLogin, frame: Bytes, began: Instant) -> Outcome {
+        let services = &self.services;
+        if login.limits().raw_frames {
+            return login.raw_token(services, &frame, began).await;
+        }
+        let DecodedRequest {
+            header,
+            request,
+            size,
+            ..
+        } = match self.decode(frame) {
+            Ok(understood) => understood,
+            Err(outcome) => return outcome,
+        };
+        let metrics = services.metrics.request(header.api_key);
+        metrics.began(size);
+        let outcome = login.request(services, &header, request, began).await;
+        metrics.ended(began, &outcome);
+        outcome
     }
 
     /// Decodes a request and finds its row in the API table. `Err` is the outcome for a request
@@ -132,6 +163,10 @@ struct DecodedRequest {
 impl Service for Dispatch {
     type Session = Session;
 
+    fn handshake_failed(&self, listener: &str, address: IpAddr, reason: &str) {
+        Attempt::certificate(listener, address.to_canonical(), Err(reason)).record(&self.services.metrics, &self.services.audit);
+    }
+
     fn connected(&self, peer: &Peer) -> Session {
         self.services.metrics.connections.inc();
         self.services
@@ -140,9 +175,10 @@ impl Service for Dispatch {
             .connections(&peer.listener)
             .inc();
         self.services.metrics.connections_created.inc();
-        let is_node = *peer.listener == *INTERNAL;
+        let (principal, is_node, login) = Login::start(&self.services, peer);
         Session {
-            principal: Principal::anonymous(),
+            principal,
+            login,
             address: peer.address.ip().to_canonical(),
             is_node,
             listener: Arc::clone(&peer.listener),
@@ -158,6 +194,20 @@ impl Service for Dispatch {
 
     async fn handle(&self, session: &mut Session, frame: Bytes) -> Outcome {
         let began = Instant::now();
+        match &mut session.login {
+            Login::Done | Login::ByClientId => {}
+            Login::Rejected(reason) => return Outcome::Close(reason.to_string()),
+            Login::Sasl(login) => match login.route(&self.services, &frame) {
+                Route::Handler => {}
+                Route::Close(reason) => return Outcome::Close(reason.to_owned()),
+                Route::Login => {
+                    let outcome = Box::pin(self.log_in(login, frame, began)).await;
+                    session.principal = login.principal().clone();
+                    session.is_node = false;
+                    return outcome;
+                }
+            },
+        }
         let DecodedRequest {
             header,
             row,
@@ -204,13 +254,31 @@ impl Service for Dispatch {
         }
     }
 
+    fn limits(&self, session: &Session) -> SessionLimits {
+        SessionLimits {
+            is_node: session.is_node,
+            ..session.login.limits()
+        }
+    }
+
     fn idle_timeout(&self, session: &Session) -> Option<Duration> {
         session.has_offsets.then_some(TXN_OFFSETS_IDLE_TIMEOUT)
     }
 
     async fn evicted(&self, session: &mut Session) {
-        session.admin_client.stale().await;
-        tracing::debug!(host = %session.host, "closing an admin client's connection: a broker has left");
+        let revoked = async {
+            match &mut session.login {
+                // Boxed, so that other connections' tasks stay small.
+                Login::Sasl(login) => Box::pin(login.revoked(&self.services)).await,
+                _ => std::future::pending().await,
+            }
+        };
+        let reason = tokio::select! {
+            biased;
+            () = revoked => "the user's credential has been deleted",
+            () = session.admin_client.stale() => "it is an admin client, and a broker has left",
+        };
+        tracing::debug!(host = %session.host, "closing a connection: {reason}");
     }
 
     fn disconnected(&self, session: Session) {

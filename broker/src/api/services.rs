@@ -6,6 +6,7 @@ use kuorum_transport::Clock;
 use kuorum_transport::audit::{AuditLog, AuditOptions};
 use tokio::sync::Semaphore;
 
+use crate::api::authenticator::Authenticator;
 use crate::api::authorizer::Authorizer;
 use crate::api::fetch_memory::FetchMemory;
 use crate::api::fetch_session::FetchSessions;
@@ -47,6 +48,7 @@ pub struct BrokerServices {
     pub decompression_permits: Semaphore,
     pub metrics: Arc<Metrics>,
     pub salvage: Arc<Salvage>,
+    pub authenticator: Authenticator,
     pub authorizer: Authorizer,
     pub audit: AuditLog,
     pub loggers: Loggers,
@@ -65,6 +67,7 @@ impl BrokerServices {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             config: Arc::clone(config),
+            authenticator: Authenticator::new(config, &clock, processors),
             clock,
             membership: Arc::clone(&cluster.membership),
             metadata: Arc::clone(&cluster.metadata),

@@ -3,6 +3,7 @@
 use std::io;
 
 use kuorum_storage::LogDirsError;
+use kuorum_transport::tls::TlsError;
 
 use crate::cluster::controller_client::ForeignCluster;
 
@@ -41,7 +42,7 @@ pub enum StartError {
     Directory { path: String, cause: String },
     #[error("cannot listen on {address} ({key}): {cause}{}", port_advice(cause))]
     Listen {
-        key: &'static str,
+        key: String,
         address: String,
         cause: io::Error,
     },
@@ -51,6 +52,8 @@ pub enum StartError {
          formatted with (cluster.id in their meta.properties)"
     )]
     ClusterId(String),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
     #[error("no {what} available: {cause}")]
     System { what: &'static str, cause: String },
 }

@@ -17,6 +17,7 @@ pub struct MetadataCache {
     offset: watch::Sender<i64>,
     caught_up: watch::Sender<bool>,
     departures: watch::Sender<()>,
+    credential_deletions: watch::Sender<()>,
 }
 
 impl Default for MetadataCache {
@@ -33,6 +34,7 @@ impl MetadataCache {
             offset: watch::Sender::new(-1),
             caught_up: watch::Sender::new(false),
             departures: watch::Sender::new(()),
+            credential_deletions: watch::Sender::new(()),
         }
     }
 
@@ -52,7 +54,11 @@ impl MetadataCache {
         let is_in_service = |id| image.broker(id).is_some_and(|broker| !broker.fenced);
         let has_left = |broker: &Arc<BrokerImage>| !broker.fenced && !is_in_service(broker.id);
         let some_left = self.image.load().brokers().any(has_left);
+        let lost_credential = image.lost_scram_credential(&self.image.load());
         self.image.store(image);
+        if lost_credential {
+            self.credential_deletions.send_replace(());
+        }
         if some_left {
             self.departures.send_replace(());
         }
@@ -95,6 +101,11 @@ impl MetadataCache {
     /// Returns a watch that fires whenever an unfenced broker is fenced or unregistered.
     pub fn departures(&self) -> watch::Receiver<()> {
         self.departures.subscribe()
+    }
+
+    /// Returns a watch that fires whenever a SCRAM credential is deleted.
+    pub fn credential_deletions(&self) -> watch::Receiver<()> {
+        self.credential_deletions.subscribe()
     }
 
     /// Returns a watch on the applied offset.

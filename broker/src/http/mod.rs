@@ -6,14 +6,16 @@
 
 mod common;
 mod group_watch;
+mod guard;
 pub(crate) mod metrics;
 mod salvage;
 mod transaction_watch;
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Json, Response};
 use axum::{Router, routing::get};
 use kuorum_metadata::rpc::internal::{
@@ -22,8 +24,9 @@ use kuorum_metadata::rpc::internal::{
 };
 use kuorum_storage::DirtyBytes;
 use kuorum_transport::http::client::Client;
-use kuorum_transport::http::{self, ReadyQuery};
+use kuorum_transport::http::{self, ReadyQuery, ServeOptions};
 use kuorum_transport::metrics::MetricsFormat;
+use kuorum_transport::tls::Acceptor;
 use kuorum_transport::{Accepting, Supervisor};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -42,6 +45,7 @@ const MAX_CONNECTIONS: usize = 256;
 pub(crate) fn start<L: Accepting>(
     services: &Arc<BrokerServices>,
     socket: L,
+    tls: Option<Acceptor>,
     http: Client,
     supervisor: &Supervisor,
     shutdown: &CancellationToken,
@@ -61,27 +65,31 @@ pub(crate) fn start<L: Accepting>(
         broker: Arc::clone(services),
         group_watch,
     });
+    let listener = &services.config.http;
+    if (tls.is_none() || listener.plaintext_allowed) && !listener.address.is_loopback() {
+        tracing::warn!(
+            listener = listener.name,
+            address = %listener.address,
+            "this listener is not protected: anyone who can reach it can read salvaged records and describe \
+             groups; map it to SSL in listener.security.protocol.map, without plaintext.allowed"
+        );
+    }
+    let options = ServeOptions {
+        tls,
+        plaintext_allowed: listener.plaintext_allowed,
+        ..ServeOptions::new(&listener.name, MAX_CONNECTIONS)
+    };
     let shutdown = shutdown.clone();
     supervisor.spawn("HTTP listener", async move {
-        let router = router(Arc::downgrade(&services));
-        http::serve(
-            socket,
-            MAX_CONNECTIONS,
-            router,
-            services.clock.clone(),
-            shutdown,
-        )
-        .await;
+        let router = router(&services);
+        http::serve_with(socket, options, router, services.clock.clone(), shutdown).await;
     })
 }
 
 /// Builds the router with all routes.
-fn router(services: Weak<HttpServices>) -> Router {
-    Router::new()
-        .route("/livez", get(async || "ok\n"))
-        .route("/readyz", get(ready))
-        .route("/metrics", get(broker_metrics))
-        .route("/metrics/partitions", get(partition_metrics))
+fn router(services: &Arc<HttpServices>) -> Router {
+    let nodes_only = from_fn_with_state(Arc::clone(&services.config), guard::nodes_only);
+    let internal = Router::new()
         .route(PATH_PARTITIONS, get(partitions))
         .route(PATH_EPOCHS, get(epochs))
         .route(PATH_LISTENERS, get(listeners))
@@ -90,7 +98,14 @@ fn router(services: Weak<HttpServices>) -> Router {
         .merge(salvage::routes())
         .merge(group_watch::http::routes())
         .merge(transaction_watch::routes())
-        .with_state(services)
+        .route_layer(nodes_only);
+    Router::new()
+        .route("/livez", get(async || "ok\n"))
+        .route("/readyz", get(ready))
+        .route("/metrics", get(broker_metrics))
+        .route("/metrics/partitions", get(partition_metrics))
+        .merge(internal)
+        .with_state(Arc::downgrade(services))
 }
 
 /// Reports ready when the broker is registered, unfenced and has applied its own registration.

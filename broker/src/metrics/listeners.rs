@@ -1,7 +1,10 @@
-//! Each listener's open connections and their limit, for metrics and for the controllers' health
+//! Each listener's open connections, their limit and its certificate, for metrics and for the controllers' health
 //! check.
 
+use std::time::UNIX_EPOCH;
+
 use kuorum_metadata::rpc::internal::ListenerReport;
+use kuorum_transport::tls::Stores;
 use parking_lot::Mutex;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -12,9 +15,10 @@ use crate::connection_limit::ConnectionLimit;
 /// The listeners that accept connections.
 #[derive(Debug, Default)]
 pub struct Listeners {
-    limits: Mutex<Vec<(&'static str, ConnectionLimit)>>,
+    limits: Mutex<Vec<(String, ConnectionLimit)>>,
+    certificates: Mutex<Vec<(String, Stores)>>,
     open_gauges: Family<[(&'static str, String); 1], Gauge>,
-    limit_gauges: Family<[(&'static str, &'static str); 2], Gauge>,
+    limit_gauges: Family<[(&'static str, String); 2], Gauge>,
 }
 
 impl Listeners {
@@ -29,14 +33,38 @@ impl Listeners {
             "How many connections a listener serves at once; further clients wait",
             self.limit_gauges.clone(),
         );
+        let expiry = Family::<[(&str, String); 1], Gauge>::default();
+        for (name, stores) in &*self.certificates.lock() {
+            if let Some(time) = stores.status().earliest_expiry {
+                let seconds = time
+                    .duration_since(UNIX_EPOCH)
+                    .unwrap_or_default()
+                    .as_secs();
+                let labels = [("listener", name.clone())];
+                expiry.get_or_create(&labels).set(seconds.cast_signed());
+            }
+        }
+        registry.register(
+            "kuorum_certificate_expiry_timestamp_seconds",
+            "When a listener's certificate, or the first of its issuers, expires",
+            expiry,
+        );
+    }
+
+    /// Sets the certificates to report, by listener name.
+    pub(crate) fn watch_certificates(&self, stores: Vec<(String, Stores)>) {
+        *self.certificates.lock() = stores;
     }
 
     /// Records that a listener has started accepting connections.
-    pub(crate) fn opened(&self, name: &'static str, limit: ConnectionLimit) {
-        self.limits.lock().push((name, limit));
+    pub(crate) fn opened(&self, name: &str, limit: ConnectionLimit) {
+        self.limits.lock().push((name.to_owned(), limit));
         self.connections(name).set(0);
         self.limit_gauges
-            .get_or_create(&[("listener", name), ("set_by", limit.set_by)])
+            .get_or_create(&[
+                ("listener", name.to_owned()),
+                ("set_by", limit.set_by.to_owned()),
+            ])
             .set(i64::try_from(limit.max).unwrap_or(i64::MAX));
     }
 
@@ -47,8 +75,8 @@ impl Listeners {
     }
 
     pub(crate) fn report(&self) -> Vec<ListenerReport> {
-        let report = |&(name, limit): &(&'static str, ConnectionLimit)| ListenerReport {
-            name: name.to_owned(),
+        let report = |(name, limit): &(String, ConnectionLimit)| ListenerReport {
+            name: name.clone(),
             connections: self.connections(name).get().try_into().unwrap_or(0),
             limit: limit.max as u64,
             advice: limit.advice.to_owned(),

@@ -7,6 +7,7 @@
 
 pub mod clients;
 pub mod listeners;
+pub mod logins;
 pub mod traffic;
 
 use std::ops::Deref;
@@ -24,6 +25,7 @@ use prometheus_client::registry::Registry;
 
 use clients::Clients;
 use listeners::Listeners;
+use logins::Logins;
 use traffic::Topics;
 
 /// Declares a struct of metrics and its `register` method. Each row has the field, its type, the
@@ -178,6 +180,8 @@ pub struct Metrics {
     pub clients: Arc<Clients>,
     /// Connections by listener, and their limits.
     pub listeners: Listeners,
+    /// Logins by listener.
+    pub logins: Logins,
     /// Client traffic by topic, served at `/metrics/partitions`.
     pub topics: Topics,
     /// Exported as a gauge, because Kafka's name has no `_total` suffix.
@@ -207,6 +211,7 @@ impl Default for Metrics {
             request_families: families,
             clients: Arc::default(),
             listeners: Listeners::default(),
+            logins: Logins::default(),
             topics: Topics::default(),
             rebalances: Counter::default(),
         }
@@ -230,6 +235,7 @@ impl Metrics {
         self.counters.register(registry);
         self.clients.register(registry);
         self.listeners.register(registry);
+        self.logins.add_to(registry);
     }
 }
 

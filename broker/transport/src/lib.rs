@@ -31,6 +31,7 @@ pub use backoff::Backoff;
 pub use clock::Clock;
 pub use connection::{CallError, Connection, Watch};
 pub use framed::{FrameError, FrameReader};
+pub use log_limiter::LogLimiter;
 pub use response::FilePart;
 pub use server::{
     ConnectionLimits, MemoryBudget, Outcome, Peer, Response, Server, ServerConfig, Service,

@@ -18,7 +18,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Allows one log line per address, reason and interval.
 #[derive(Debug)]
-pub(crate) struct LogLimiter {
+pub struct LogLimiter {
     slots: Mutex<[Slot; SLOTS]>,
 }
 
@@ -28,8 +28,14 @@ struct Slot {
     suppressed: u64,
 }
 
+impl Default for LogLimiter {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl LogLimiter {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self {
             slots: Mutex::new([Slot::default(); SLOTS]),
         }
@@ -37,7 +43,7 @@ impl LogLimiter {
 
     /// Returns `Some` if `reason` may be logged for `address` now, with the number of lines
     /// suppressed since the last one. Reasons that differ only in their digits are equal.
-    pub(crate) fn admit(&self, address: IpAddr, reason: &str, now: Instant) -> Option<u64> {
+    pub fn admit(&self, address: IpAddr, reason: &str, now: Instant) -> Option<u64> {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         let slot = &mut slots[slot_of(address, reason)];
         if slot

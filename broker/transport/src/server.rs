@@ -77,6 +77,9 @@ pub struct ServerConfig {
     pub limits: ConnectionLimits,
     /// The budget for requests (`queued.max.request.bytes`).
     pub memory: MemoryBudget,
+    /// The budget for the requests of other nodes. It is separate, because writes that wait for
+    /// replication must not keep the followers' fetches from being read.
+    pub node_memory: MemoryBudget,
     /// The budget for the requests of sessions that have not logged in.
     pub login_memory: MemoryBudget,
     /// How long the TLS handshake and the login may take together.
@@ -101,6 +104,7 @@ impl ServerConfig {
             plaintext_allowed: false,
             limits: ConnectionLimits::default(),
             memory: MemoryBudget::new(512 * 1024 * 1024),
+            node_memory: MemoryBudget::new(512 * 1024 * 1024),
             login_memory: MemoryBudget::new(64 * 1024 * 1024),
             login_timeout: Duration::from_secs(30),
             request_read_timeout: Duration::from_secs(60),
@@ -267,7 +271,12 @@ async fn serve<S: Service, L: Accepting>(
             let accepting = Box::pin(tls.accept(stream, config.plaintext_allowed, login_deadline));
             match shutdown.run_until_cancelled(accepting).await {
                 Some(Ok(Some(accepted))) => accepted,
-                Some(Err(why)) => return shared.log_closed(address, &why),
+                Some(Err(why)) => {
+                    shared
+                        .service
+                        .handshake_failed(&config.listener, address.ip(), &why);
+                    return shared.log_closed(address, &why);
+                }
                 Some(Ok(None)) | None => return,
             }
         }
@@ -353,6 +362,7 @@ async fn handle_requests<S: Service, L: Accepting>(
         );
         let memory = reserved.get_or_insert_with(|| match login_deadline {
             Some(_) => config.login_memory.reservation(),
+            None if limits.is_node => config.node_memory.reservation(),
             None => config.memory.reservation(),
         });
         let frame = tokio::select! {

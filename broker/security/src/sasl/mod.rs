@@ -94,6 +94,8 @@ pub enum AuthError {
     MechanismChanged,
     #[error("no SASL exchange is in progress; send SaslHandshake first")]
     IllegalState,
+    #[error("too many logins are in progress; try again")]
+    Overloaded,
 }
 
 impl AuthError {

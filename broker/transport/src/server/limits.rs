@@ -14,21 +14,39 @@ const BURST: Duration = Duration::from_secs(1);
 
 /// Connection limits that may span listeners. Clones share their counts.
 #[derive(Clone, Debug)]
-pub struct ConnectionLimits(Arc<Inner>);
-
-#[derive(Debug)]
-struct Inner {
-    per_ip: usize,
-    overrides: HashMap<IpAddr, usize>,
-    interval: Duration,
-    state: Mutex<State>,
+pub struct ConnectionLimits {
+    state: Arc<Mutex<State>>,
+    listener_rate: Option<Arc<Mutex<Rate>>>,
 }
 
 #[derive(Debug, Default)]
 struct State {
+    per_ip: usize,
+    overrides: HashMap<IpAddr, usize>,
     open: HashMap<IpAddr, usize>,
+    rate: Rate,
+}
+
+#[derive(Debug, Default)]
+struct Rate {
+    interval: Duration,
     /// When the connections so far would have been accepted at exactly the permitted rate.
     paid_until: Option<Instant>,
+}
+
+impl Rate {
+    fn new(per_second: u32) -> Self {
+        Self {
+            interval: Duration::from_secs(1) / per_second.max(1),
+            paid_until: None,
+        }
+    }
+
+    fn delay(&mut self, now: Instant) -> Duration {
+        let paid_until = self.paid_until.map_or(now, |at| at.max(now)) + self.interval;
+        self.paid_until = Some(paid_until);
+        paid_until.saturating_duration_since(now + BURST)
+    }
 }
 
 impl Default for ConnectionLimits {
@@ -41,20 +59,35 @@ impl ConnectionLimits {
     /// Creates limits from `max.connections.per.ip`, `max.connections.per.ip.overrides` and
     /// `max.connection.creation.rate`.
     pub fn new(per_ip: usize, overrides: HashMap<IpAddr, usize>, per_second: u32) -> Self {
+        let limits = Self {
+            state: Arc::default(),
+            listener_rate: None,
+        };
+        limits.update(per_ip, overrides, per_second);
+        limits
+    }
+
+    /// Changes the limits for new connections. Open connections stay open.
+    pub fn update(&self, per_ip: usize, overrides: HashMap<IpAddr, usize>, per_second: u32) {
         let canonical = |(ip, limit): (IpAddr, usize)| (ip.to_canonical(), limit);
-        Self(Arc::new(Inner {
-            per_ip,
-            overrides: overrides.into_iter().map(canonical).collect(),
-            interval: Duration::from_secs(1) / per_second.max(1),
-            state: Mutex::default(),
-        }))
+        let mut state = self.state();
+        state.per_ip = per_ip;
+        state.overrides = overrides.into_iter().map(canonical).collect();
+        state.rate = Rate::new(per_second);
+    }
+
+    /// Adds a creation rate for one listener, which applies in addition to the shared one.
+    #[must_use]
+    pub fn with_listener_rate(mut self, per_second: Option<u32>) -> Self {
+        self.listener_rate = per_second.map(|rate| Arc::new(Rate::new(rate).into()));
+        self
     }
 
     /// Counts a connection from `ip`, or returns the limit that it would exceed.
     pub(crate) fn admit(&self, ip: IpAddr) -> Result<AddressPermit, usize> {
         let ip = ip.to_canonical();
-        let limit = *self.0.overrides.get(&ip).unwrap_or(&self.0.per_ip);
         let mut state = self.state();
+        let limit = *state.overrides.get(&ip).unwrap_or(&state.per_ip);
         if *state.open.get(&ip).unwrap_or(&0) >= limit {
             return Err(limit);
         }
@@ -65,15 +98,20 @@ impl ConnectionLimits {
 
     /// Counts a connection against the creation rate, and returns how long to delay it.
     pub(crate) fn delay(&self, now: Instant) -> Duration {
-        let mut state = self.state();
-        let paid_until = state.paid_until.map_or(now, |at| at.max(now)) + self.0.interval;
-        state.paid_until = Some(paid_until);
-        paid_until.saturating_duration_since(now + BURST)
+        let own = self
+            .listener_rate
+            .as_ref()
+            .map(|rate| lock(rate).delay(now));
+        self.state().rate.delay(now).max(own.unwrap_or_default())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// One connection's share of its address's limit, released when dropped.
@@ -121,10 +159,20 @@ mod tests {
 
     #[test]
     fn connections_beyond_the_rate_are_delayed() {
-        let (limits, start) = (ConnectionLimits::new(1, HashMap::new(), 2), Instant::now());
-        let ms = Duration::from_millis;
-        for (at, delay) in [(0, 0), (0, 0), (0, 500), (500, 500), (9_000, 0)] {
-            assert_eq!(limits.delay(start + ms(at)), ms(delay), "{at}");
+        let (start, ms) = (Instant::now(), Duration::from_millis);
+        for (shared, own) in [(2, None), (2, Some(100)), (100, Some(2))] {
+            let limits = ConnectionLimits::new(1, HashMap::new(), shared).with_listener_rate(own);
+            for (at, delay) in [(0, 0), (0, 0), (0, 500), (500, 500), (9_000, 0)] {
+                assert_eq!(limits.delay(start + ms(at)), ms(delay), "{own:?} {at}");
+            }
         }
+    }
+
+    #[test]
+    fn an_update_counts_the_open_connections() {
+        let (limits, ip) = (ConnectionLimits::default(), IpAddr::from([10, 0, 0, 1]));
+        let _open = limits.admit(ip);
+        limits.update(1, HashMap::new(), 1);
+        assert_eq!(limits.admit(ip).err(), Some(1));
     }
 }

@@ -22,6 +22,9 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
+    /// Called when a connection to `listener` is closed because its TLS handshake failed.
+    fn handshake_failed(&self, _listener: &str, _address: IpAddr, _reason: &str) {}
+
     /// Called when a connection has been accepted and has completed its TLS handshake, if any.
     fn connected(&self, peer: &Peer) -> Self::Session;
 
@@ -61,6 +64,8 @@ pub trait Service: Send + Sync + 'static {
 pub struct SessionLimits {
     /// The server's `login_timeout` and `login_memory` apply until this is first false.
     pub awaiting_login: bool,
+    /// The server's `node_memory` applies instead of `memory`.
+    pub is_node: bool,
     /// A lower limit than the server's `max_request_bytes`.
     pub max_frame_bytes: Option<usize>,
     /// Accepts frames shorter than a request header: the tokens that follow SaslHandshake v0.
@@ -76,7 +81,7 @@ pub struct SessionLimits {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub address: SocketAddr,
-    /// The listener's name: `CLIENT` or `INTERNAL`.
+    /// The listener's name.
     pub listener: Arc<str>,
     /// The connection's sequence number on this listener. A client that reconnects gets a higher
     /// number.

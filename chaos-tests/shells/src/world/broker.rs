@@ -8,6 +8,7 @@ use kuorum_broker::api::services::BrokerServices;
 use kuorum_broker::broker::{Broker, Environment};
 use kuorum_broker::cluster::control_runtime::ControlRuntime;
 use kuorum_broker::loggers::Loggers;
+use kuorum_broker::tls::Certificates;
 use kuorum_metadata::config_def::{BrokerConfig, parse_properties};
 use kuorum_protocol::DirectoryId;
 use kuorum_storage::{AnyDir, Dir, Flusher, Flushes, LogDirs, LogDirsError};
@@ -101,6 +102,8 @@ async fn start(
         network: Arc::new(roads),
         heartbeat_runtime: ControlRuntime::current(http.clone()),
         metadata_runtime: ControlRuntime::current(http.clone()),
+        certificates: Certificates::default(),
+        broker_http: http.clone(),
         http,
         supervisor: Supervisor::new(),
         loggers: Loggers::shared(),

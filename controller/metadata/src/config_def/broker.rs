@@ -10,7 +10,7 @@ use kuorum_protocol::BrokerId;
 use super::address::{ConnectionOverrides, ListenAddress, Voter};
 use super::key::Kind::{Boolean, Choice, Double, List, ListOf, Text};
 use super::key::{INT_MAX, int, long};
-use super::listeners::{self, CLIENT, INTERNAL, ListenerConfig, Role};
+use super::listeners::{self, ListenerConfig, Role};
 use super::node::LogFormat;
 use super::security::SecurityConfig;
 use super::table::settings;
@@ -181,10 +181,6 @@ settings! {
             .and_then(|bytes| usize::try_from(bytes).ok())
             .filter(|bytes| *bytes > 0)
             .map_or(usize::MAX, |bytes| bytes.max(socket_request_max_bytes.saturating_mul(2)));
-        /// The address of the listener named CLIENT, if there is one.
-        client_listener: ListenAddress = address_of(&listeners, CLIENT);
-        /// The address of the listener named INTERNAL, if there is one.
-        internal_listener: ListenAddress = address_of(&listeners, INTERNAL);
         /// The endpoints that this broker registers.
         advertised_listeners: Vec<Listener> = listeners::advertised(values, &listeners);
         /// Whether consumers may fetch from followers.
@@ -200,11 +196,6 @@ settings! {
         /// The values set explicitly in the config file, for DescribeConfigs. Secrets are blank.
         given: BTreeMap<String, String> = values.given.clone();
     }
-}
-
-fn address_of(listeners: &[ListenerConfig], name: &str) -> ListenAddress {
-    let found = listeners.iter().find(|listener| listener.name == name);
-    found.map(|it| it.address.clone()).unwrap_or_default()
 }
 
 impl BrokerConfig {

@@ -377,6 +377,15 @@ impl MetadataImage {
         self.scram.get(user)?.get(&mechanism)
     }
 
+    /// Whether `earlier` has a SCRAM credential for a user and mechanism that this image lacks.
+    pub fn lost_scram_credential(&self, earlier: &Self) -> bool {
+        earlier.scram.diff(&self.scram).any(|change| match change {
+            DiffItem::Add(..) => false,
+            DiffItem::Remove(..) => true,
+            DiffItem::Update { old, new } => old.1.keys().any(|it| !new.1.contains_key(it)),
+        })
+    }
+
     /// All credentials of a user; none if the user is unknown.
     pub fn scram_credentials<'a>(
         &'a self,

@@ -153,8 +153,8 @@ fn a_broker_with_its_defaults() {
     assert_eq!(config.node_id, BrokerId(1));
     assert_eq!(config.voters.len(), 3);
     assert_eq!(config.voters[2].address.to_string(), "127.0.0.1:9124");
-    assert_eq!(config.client_listener.port, 9092);
-    assert_eq!(config.internal_listener.port, 9102);
+    assert_eq!(config.listeners[0].address.port, 9092);
+    assert_eq!(config.listeners[1].address.port, 9102);
     assert_eq!(config.advertised_listeners[0].port, 9092);
     assert_eq!(config.replica_lag_time_max, Duration::from_secs(30));
     assert_eq!(config.heartbeat_interval, Duration::from_millis(500));

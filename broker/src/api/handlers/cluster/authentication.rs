@@ -1,9 +1,12 @@
-//! SASL, delegation tokens and SCRAM credentials (APIs 17, 36, 38 to 41, 50 and 51), answered as by
-//! a Kafka broker whose listeners are all PLAINTEXT. Tools infer a broker's version from the APIs
-//! that it advertises, and take one without these for Kafka 0.9.
+//! SCRAM credentials (APIs 50 and 51), delegation tokens (38 to 41), which are not supported, and
+//! SASL (17 and 36) on connections that do not use it. The dispatcher handles real logins.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use kuorum_metadata::command::{Command, CommandReply, Outcome, ScramAction, ScramChange};
+use kuorum_metadata::control::security::check_supported;
+use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
@@ -16,7 +19,7 @@ use kuorum_protocol::messages::describe_delegation_token::{
     DescribeDelegationTokenRequest, DescribeDelegationTokenResponse,
 };
 use kuorum_protocol::messages::describe_user_scram_credentials::{
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+    CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult,
 };
 use kuorum_protocol::messages::expire_delegation_token::{
@@ -31,26 +34,29 @@ use kuorum_protocol::messages::sasl_authenticate::{
 use kuorum_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 
 use crate::api::context::Context;
+use crate::api::handlers::forward;
 
-/// Tokens are only for clients that have authenticated.
-const NOT_ALLOWED: ErrorCode = ErrorCode::DelegationTokenRequestNotAllowed;
+/// AlterUserScramCredentials has no timeout field.
+const ALTER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An error and its message.
-type Refusal = (ErrorCode, &'static str);
-
-const NO_CREDENTIAL: Refusal = (ErrorCode::ResourceNotFound, "the user has no credential");
-const NAMED_TWICE: Refusal = (ErrorCode::DuplicateResource, "the user is named twice");
-const NO_SCRAM: Refusal = (
-    ErrorCode::UnsupportedSaslMechanism,
-    "SCRAM is not supported: all listeners are PLAINTEXT",
-);
+/// The error for every token request. Kafka checks for a login before it checks whether tokens are
+/// enabled.
+fn token_error(cx: &Context) -> i16 {
+    match cx.principal.is_anonymous() {
+        true => ErrorCode::DelegationTokenRequestNotAllowed.code(),
+        false => ErrorCode::DelegationTokenAuthDisabled.code(),
+    }
+}
 
 /// Returns ILLEGAL_SASL_STATE and no mechanisms.
 pub async fn sasl_handshake(
-    _cx: &Context,
+    cx: &Context,
     _request: SaslHandshakeRequest,
     _version: i16,
 ) -> SaslHandshakeResponse {
+    let problem =
+        "a client tried SASL, which this connection does not use; check its security.protocol";
+    cx.authenticator.warn(&cx.listener, cx.address, problem);
     SaslHandshakeResponse {
         error_code: ErrorCode::IllegalSaslState.code(),
         mechanisms: Vec::new(),
@@ -66,13 +72,13 @@ pub async fn sasl_authenticate(
     SaslAuthenticateResponse {
         error_code: ErrorCode::IllegalSaslState.code(),
         error_message: Some(
-            "this listener does not authenticate: set security.protocol=PLAINTEXT".to_owned(),
+            "this listener does not use SASL; check the client's security.protocol".to_owned(),
         ),
         ..Default::default()
     }
 }
 
-/// Returns DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, with the owner and requester filled in.
+/// Returns an error, with the owner and requester filled in.
 pub async fn create_token(
     cx: &Context,
     request: CreateDelegationTokenRequest,
@@ -86,7 +92,7 @@ pub async fn create_token(
         _ => (kind.to_owned(), name.to_owned()),
     };
     CreateDelegationTokenResponse {
-        error_code: NOT_ALLOWED.code(),
+        error_code: token_error(cx),
         principal_type,
         principal_name,
         token_requester_principal_type: kind.to_owned(),
@@ -98,90 +104,153 @@ pub async fn create_token(
     }
 }
 
-/// Returns DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
+/// Returns an error.
 pub async fn renew_token(
-    _cx: &Context,
+    cx: &Context,
     _request: RenewDelegationTokenRequest,
     _version: i16,
 ) -> RenewDelegationTokenResponse {
     RenewDelegationTokenResponse {
-        error_code: NOT_ALLOWED.code(),
+        error_code: token_error(cx),
         expiry_timestamp_ms: -1,
         ..Default::default()
     }
 }
 
-/// Returns DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
+/// Returns an error.
 pub async fn expire_token(
-    _cx: &Context,
+    cx: &Context,
     _request: ExpireDelegationTokenRequest,
     _version: i16,
 ) -> ExpireDelegationTokenResponse {
     ExpireDelegationTokenResponse {
-        error_code: NOT_ALLOWED.code(),
+        error_code: token_error(cx),
         expiry_timestamp_ms: -1,
         ..Default::default()
     }
 }
 
-/// Returns DELEGATION_TOKEN_REQUEST_NOT_ALLOWED.
+/// Returns an error.
 pub async fn describe_tokens(
-    _cx: &Context,
+    cx: &Context,
     _request: DescribeDelegationTokenRequest,
     _version: i16,
 ) -> DescribeDelegationTokenResponse {
     DescribeDelegationTokenResponse {
-        error_code: NOT_ALLOWED.code(),
+        error_code: token_error(cx),
         ..Default::default()
     }
 }
 
-/// Lists no users, and finds none of those that are named.
+/// Lists the mechanisms and iteration counts of the named users, or of all if none is named.
 pub async fn describe_credentials(
-    _cx: &Context,
+    cx: &Context,
     request: DescribeUserScramCredentialsRequest,
     _version: i16,
 ) -> DescribeUserScramCredentialsResponse {
-    let mut users = BTreeMap::new();
-    for user in request.users.unwrap_or_default() {
-        users
-            .entry(user.name)
-            .and_modify(|refusal| *refusal = NAMED_TWICE)
-            .or_insert(NO_CREDENTIAL);
+    let image = cx.metadata.image();
+    let named = request.users.unwrap_or_default();
+    let mut mentions: BTreeMap<&str, usize> = BTreeMap::new();
+    for user in &named {
+        *mentions.entry(&user.name).or_default() += 1;
     }
-    let result = |(user, (error, message)): (String, Refusal)| DescribeUserScramCredentialsResult {
-        user,
-        error_code: error.code(),
-        error_message: Some(message.to_owned()),
-        credential_infos: Vec::new(),
+    if named.is_empty() {
+        mentions.extend(image.scram_users().map(|user| (user, 1)));
+    }
+    let describe = |(user, mentions): (&str, usize)| {
+        let credentials = image.scram_credentials(user).filter(|_| mentions == 1);
+        let infos = credentials.map(|(mechanism, credential)| CredentialInfo {
+            mechanism: mechanism.id(),
+            iterations: credential.iterations.cast_signed(),
+        });
+        let credential_infos: Vec<_> = infos.collect();
+        let (error, message) = match (mentions, credential_infos.len()) {
+            (2.., _) => (
+                ErrorCode::DuplicateResource,
+                Some("the user is named twice"),
+            ),
+            (_, 0) => (
+                ErrorCode::ResourceNotFound,
+                Some("the user has no credential"),
+            ),
+            _ => (ErrorCode::None, None),
+        };
+        DescribeUserScramCredentialsResult {
+            user: user.to_owned(),
+            error_code: error.code(),
+            error_message: message.map(str::to_owned),
+            credential_infos,
+        }
     };
     DescribeUserScramCredentialsResponse {
         error_message: Some(String::new()),
-        results: users.into_iter().map(result).collect(),
+        results: mentions.into_iter().map(describe).collect(),
         ..Default::default()
     }
 }
 
-/// Returns one error per user, since a stored credential would never be checked.
+/// Forwards the changes to the active controller, and waits until this broker would accept a login
+/// with the new credentials.
 pub async fn alter_credentials(
-    _cx: &Context,
+    cx: &Context,
     request: AlterUserScramCredentialsRequest,
     _version: i16,
 ) -> AlterUserScramCredentialsResponse {
-    let mut users = BTreeMap::new();
-    for deletion in request.deletions {
-        users.insert(deletion.name, NO_CREDENTIAL);
-    }
-    for upsertion in request.upsertions {
-        users.insert(upsertion.name, NO_SCRAM);
-    }
-    let result = |(user, (error, message)): (String, Refusal)| AlterUserScramCredentialsResult {
+    let deletions = request.deletions.iter();
+    let deletions = deletions.map(|it| ScramChange::deletion(&it.name, it.mechanism));
+    let upsertions = request.upsertions.iter().map(|it| {
+        ScramChange::upsertion(
+            &it.name,
+            it.mechanism,
+            &it.salt,
+            &it.salted_password,
+            it.iterations,
+        )
+    });
+    let changes: Vec<_> = deletions.chain(upsertions).collect();
+    let outcomes = match forward_changes(cx, &changes).await {
+        Ok(outcomes) => outcomes,
+        Err(outcome) => changes
+            .iter()
+            .map(|it| (it.user.clone(), outcome.clone()))
+            .collect(),
+    };
+    let is_applied = |image: &MetadataImage, change: &ScramChange| match &change.action {
+        _ if !outcomes.get(&change.user).is_some_and(Outcome::is_ok) => true,
+        ScramAction::Set {
+            mechanism,
+            credential,
+        } => image.scram_credential(&change.user, *mechanism) == Some(credential),
+        ScramAction::Delete { mechanism } => {
+            image.scram_credential(&change.user, *mechanism).is_none()
+        }
+        ScramAction::Invalid(_) => true,
+    };
+    forward::wait_until_shown(cx, |image| changes.iter().all(|it| is_applied(image, it))).await;
+    let result = |(user, outcome): (String, Outcome)| AlterUserScramCredentialsResult {
         user,
-        error_code: error.code(),
-        error_message: Some(message.to_owned()),
+        error_code: outcome.error,
+        error_message: outcome.message,
     };
     AlterUserScramCredentialsResponse {
-        results: users.into_iter().map(result).collect(),
+        results: outcomes.into_iter().map(result).collect(),
         ..Default::default()
+    }
+}
+
+/// Returns an outcome for each user, or one for the whole request.
+async fn forward_changes(
+    cx: &Context,
+    changes: &[ScramChange],
+) -> Result<BTreeMap<String, Outcome>, Outcome> {
+    check_supported(&cx.metadata.image())?;
+    let command = Command::AlterScramCredentials(changes.to_vec());
+    match forward::command(cx, &command, ALTER_TIMEOUT).await {
+        Ok(CommandReply::AlterScramCredentials(results)) => Ok(results
+            .into_iter()
+            .map(|it| (it.user, it.outcome))
+            .collect()),
+        Ok(_) => Err(forward::unexpected_reply()),
+        Err(error) => Err(forward::failed(&error)),
     }
 }

@@ -1,0 +1,149 @@
+//! The state that all logins at a broker share, and the recording of their results.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kuorum_metadata::config_def::ListenerConfig;
+use kuorum_metadata::image::MetadataImage;
+use kuorum_security::jwt::KeySet;
+use kuorum_security::sasl::{AuthError, Credentials, Derivation, Login, Verifier};
+use kuorum_security::{JwksSource, Principal, audit, SaslServerOptions, ScramCredential, ScramMechanism};
+use kuorum_transport::audit::AuditLog;
+use kuorum_transport::jwks::KeySets;
+use kuorum_transport::{Clock, Instant, LogLimiter};
+use tokio::sync::Semaphore;
+
+use crate::config::BrokerConfig;
+use crate::metrics::Metrics;
+
+/// One listener's settings, in the form that its connections share.
+#[derive(Debug)]
+pub(crate) struct Listener {
+    pub config: ListenerConfig,
+    pub sasl: Option<Arc<SaslServerOptions>>,
+}
+
+/// Checks passwords and tokens for every listener.
+#[derive(Debug)]
+pub struct Authenticator {
+    listeners: Vec<Arc<Listener>>,
+    pub(crate) verifier: Arc<Verifier>,
+    pub(crate) keys: KeySets,
+    derivations: Arc<Semaphore>,
+    log_limiter: LogLimiter,
+}
+
+impl Authenticator {
+    pub(crate) fn new(config: &BrokerConfig, clock: &Clock, processors: usize) -> Self {
+        let listeners = config.listeners.iter().map(|listener| {
+            Arc::new(Listener {
+                config: listener.clone(),
+                sasl: listener.security.sasl.clone().map(Arc::new),
+            })
+        });
+        let oauth = config.listeners.iter();
+        let oauth = oauth.filter_map(|it| it.security.sasl.as_ref()?.oauth.as_ref());
+        Self {
+            listeners: listeners.collect(),
+            verifier: Verifier::new(config.cluster_id.as_bytes()),
+            keys: KeySets::new(oauth, clock.clone()),
+            // A storm of logins leaves half of the processors to other requests.
+            derivations: Arc::new(Semaphore::new((processors / 2).max(1))),
+            log_limiter: LogLimiter::new(),
+        }
+    }
+
+    pub(crate) fn listener(&self, name: &str) -> Option<&Arc<Listener>> {
+        self.listeners.iter().find(|it| it.config.name == name)
+    }
+
+    pub(crate) fn credentials(&self, image: Arc<MetadataImage>) -> impl Credentials + Send + '_ {
+        let keys = &self.keys;
+        CurrentCredentials { image, keys }
+    }
+
+    /// Checks a password on a blocking thread. Returns `None` if its turn does not come in time.
+    pub(crate) async fn derive(
+        &self,
+        derivation: Derivation,
+        timeout: Duration,
+    ) -> Option<Result<Login, AuthError>> {
+        let permit = Arc::clone(&self.derivations).acquire_owned();
+        let permit = tokio::time::timeout(timeout, permit).await.ok()?;
+        let run = move || {
+            let _permit = permit;
+            derivation.run()
+        };
+        tokio::task::spawn_blocking(run).await.ok()
+    }
+
+    /// Logs a problem that does not close the connection, at a bounded rate.
+    pub(crate) fn warn(&self, listener: &str, address: IpAddr, problem: &str) {
+        if let Some(suppressed) = self.log_limiter.admit(address, problem, Instant::now()) {
+            tracing::warn!(listener, %address, suppressed, "{problem}");
+        }
+    }
+}
+
+/// One login's result, for the metrics and the audit log.
+pub(crate) struct Attempt<'a> {
+    pub listener: &'a str,
+    pub address: IpAddr,
+    pub mechanism: &'a str,
+    pub is_reauthentication: bool,
+    /// Who logged in, or why the login failed.
+    pub result: Result<&'a Principal, &'a str>,
+}
+
+impl<'a> Attempt<'a> {
+    pub(crate) fn certificate(
+        listener: &'a str,
+        address: IpAddr,
+        result: Result<&'a Principal, &'a str>,
+    ) -> Self {
+        Self {
+            listener,
+            address,
+            mechanism: "SSL",
+            is_reauthentication: false,
+            result,
+        }
+    }
+
+    pub(crate) fn record(self, metrics: &Metrics, log: &AuditLog) {
+        let logins = &metrics.logins;
+        logins.count(self.listener, self.is_reauthentication, self.result.is_ok());
+        self.audit(log);
+    }
+
+    pub(crate) fn audit(self, log: &AuditLog) {
+        let mechanism = self.mechanism.to_owned();
+        log.record(audit::Entry {
+            event: audit::Event::Login { mechanism },
+            outcome: match self.result {
+                Ok(_) => audit::Outcome::Allowed,
+                Err(_) => audit::Outcome::Denied,
+            },
+            principal: self.result.ok().cloned(),
+            address: Some(self.address),
+            listener: Some(self.listener.to_owned()),
+            reason: self.result.err().map(str::to_owned),
+        });
+    }
+}
+
+struct CurrentCredentials<'a> {
+    image: Arc<MetadataImage>,
+    keys: &'a KeySets,
+}
+
+impl Credentials for CurrentCredentials<'_> {
+    fn scram(&self, user: &str, mechanism: ScramMechanism) -> Option<ScramCredential> {
+        self.image.scram_credential(user, mechanism).cloned()
+    }
+
+    fn keys(&self, source: &JwksSource) -> Option<Arc<KeySet>> {
+        self.keys.get(source)
+    }
+}

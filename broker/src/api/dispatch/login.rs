@@ -1,0 +1,87 @@
+//! What a connection still has to prove before its requests are handled.
+
+use kuorum_security::Principal;
+use kuorum_transport::{Peer, SessionLimits};
+
+use super::sasl::SaslLogin;
+use crate::api::authenticator::Attempt;
+use crate::api::identity::Identity;
+use crate::api::services::BrokerServices;
+
+/// The login state of a connection.
+#[derive(Debug)]
+pub(super) enum Login {
+    /// Its identity is fixed.
+    Done,
+    /// It is anonymous, and each request's client id tells whether it comes from a node.
+    ByClientId,
+    /// Boxed, so that other connections do not pay for its size.
+    Sasl(Box<SaslLogin>),
+    /// Its first request closes it, for this reason.
+    Rejected(Box<str>),
+}
+
+impl Login {
+    /// Returns a new connection's principal, whether it is a node, and its login state.
+    pub(super) fn start(services: &BrokerServices, peer: &Peer) -> (Principal, bool, Self) {
+        let anonymous = |login| (Principal::anonymous(), false, login);
+        let Some(listener) = services.authenticator.listener(&peer.listener) else {
+            return anonymous(Self::Rejected("the listener is not configured".into()));
+        };
+        let security = &services.config.security;
+        let identity = Identity::of(peer, &listener.config, &security.node_principals);
+        let is_secured = listener.config.security.tls.is_some() || security.authorizer.is_some();
+        if is_secured {
+            record(services, peer, &identity);
+        }
+        let sasl = |is_node| {
+            let options = listener.sasl.as_ref()?;
+            let address = peer.address.ip().to_canonical();
+            let login = SaslLogin::new(services, listener, options, address, is_node);
+            Some(Self::Sasl(Box::new(login)))
+        };
+        match identity {
+            Identity::Node(principal) if peer.encrypted => {
+                (principal, true, sasl(true).unwrap_or(Self::Done))
+            }
+            Identity::Node(principal) => (principal, true, Self::Done),
+            Identity::Client(principal) => (principal, false, Self::Done),
+            Identity::NodeOrClient => anonymous(Self::ByClientId),
+            Identity::NeedsSasl => anonymous(
+                sasl(false).unwrap_or_else(|| Self::Rejected("SASL is not configured".into())),
+            ),
+            Identity::Rejected(reason) => anonymous(Self::Rejected(reason.into())),
+        }
+    }
+
+    pub(super) fn limits(&self) -> SessionLimits {
+        match self {
+            Self::Done | Self::ByClientId => SessionLimits::default(),
+            Self::Sasl(login) => login.limits(),
+            Self::Rejected(_) => SessionLimits {
+                awaiting_login: true,
+                ..SessionLimits::default()
+            },
+        }
+    }
+}
+
+/// Records a login by certificate. Anonymous connections go only to the audit log, which tells an
+/// operator who has yet to be given credentials.
+fn record(services: &BrokerServices, peer: &Peer, identity: &Identity) {
+    let anonymous = Principal::anonymous();
+    let result = match identity {
+        Identity::Node(principal) | Identity::Client(principal) => Ok(principal),
+        Identity::NodeOrClient => Ok(&anonymous),
+        Identity::Rejected(reason) => Err(reason.as_str()),
+        Identity::NeedsSasl => return,
+    };
+    let mut attempt = Attempt::certificate(&peer.listener, peer.address.ip().to_canonical(), result);
+    if !peer.encrypted {
+        attempt.mechanism = "PLAINTEXT";
+    }
+    match peer.subject {
+        Some(_) => attempt.record(&services.metrics, &services.audit),
+        None => attempt.audit(&services.audit),
+    }
+}

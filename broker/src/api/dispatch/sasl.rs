@@ -1,0 +1,291 @@
+//! A connection's SASL login. `kuorum_security::sasl::Session` makes the decisions; this module
+//! moves its bytes, and records the results.
+//!
+//! Invariant: until a login succeeds, only ApiVersions and the SASL requests are decoded.
+
+use std::future::pending;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kuorum_protocol::frame::RequestHeader;
+use kuorum_protocol::messages::Request;
+use kuorum_protocol::messages::sasl_authenticate::SaslAuthenticateResponse;
+use kuorum_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
+use kuorum_security::sasl::{self, Admission, RequestKind, Step};
+use kuorum_security::{Mechanism, Principal, SaslServerOptions, nonce};
+use kuorum_transport::{Instant, Outcome, Response, SessionLimits};
+use tokio::sync::watch;
+
+use crate::api::authenticator::{Attempt, Listener};
+use crate::api::reply::{IntoReply, encode};
+use crate::api::services::BrokerServices;
+
+/// What to do with a frame, decided before it is decoded.
+pub(super) enum Route {
+    /// Pass it to its API's handler.
+    Handler,
+    /// It belongs to a SASL exchange.
+    Login,
+    Close(&'static str),
+}
+
+/// The login state of a connection to a SASL listener.
+#[derive(Debug)]
+pub(super) struct SaslLogin {
+    session: sasl::Session,
+    listener: Arc<Listener>,
+    address: IpAddr,
+    /// Whether a node's certificate stands in for the login. A SaslHandshake ends that, because
+    /// tools that borrow a node's key store still log in as their own user.
+    is_node: bool,
+    has_logged_in: bool,
+    deletions: watch::Receiver<()>,
+}
+
+impl SaslLogin {
+    pub(super) fn new(
+        services: &BrokerServices,
+        listener: &Arc<Listener>,
+        options: &Arc<SaslServerOptions>,
+        address: IpAddr,
+        is_node: bool,
+    ) -> Self {
+        let verifier = Arc::clone(&services.authenticator.verifier);
+        Self {
+            session: sasl::Session::new(Arc::clone(options), verifier),
+            listener: Arc::clone(listener),
+            address,
+            is_node,
+            has_logged_in: false,
+            deletions: services.metadata.credential_deletions(),
+        }
+    }
+
+    pub(super) fn principal(&self) -> &Principal {
+        self.session.principal()
+    }
+
+    /// An expired session stays open, because Kafka's clients re-authenticate only when they have
+    /// a request to send.
+    pub(super) fn limits(&self) -> SessionLimits {
+        let awaiting_login = !self.is_node && !self.session.is_authenticated();
+        SessionLimits {
+            awaiting_login,
+            max_frame_bytes: awaiting_login.then_some(self.listener.config.login_max_frame_bytes),
+            raw_frames: self.session.expects_raw_token(),
+            ..SessionLimits::default()
+        }
+    }
+
+    pub(super) fn route(&mut self, services: &BrokerServices, frame: &[u8]) -> Route {
+        if self.session.expects_raw_token() {
+            return Route::Login;
+        }
+        let key = frame
+            .first_chunk()
+            .map_or(-1, |key| i16::from_be_bytes(*key));
+        let kind = RequestKind::from_api_key(key);
+        let is_sasl = matches!(
+            kind,
+            RequestKind::SaslHandshake | RequestKind::SaslAuthenticate
+        );
+        if self.is_node && !is_sasl {
+            return Route::Handler;
+        }
+        if self.is_revoked(services) {
+            return Route::Close("the user's credential has been deleted");
+        }
+        match self.session.admit(kind, now(services)) {
+            Admission::Allow if is_sasl => Route::Login,
+            Admission::Allow => Route::Handler,
+            Admission::Close(reason) => {
+                if self.session.is_authenticated() {
+                    services.metrics.logins.expired(&self.listener.config.name);
+                } else {
+                    self.record(services, Err(reason));
+                }
+                Route::Close(reason)
+            }
+        }
+    }
+
+    /// Completes when the user's credential has been deleted. Cancel-safe.
+    pub(super) async fn revoked(&mut self, services: &BrokerServices) {
+        while !self.is_revoked(services) {
+            // Waits on a clone, so that the deletion is still unseen when it is checked.
+            if self.deletions.clone().changed().await.is_err() {
+                return pending().await;
+            }
+        }
+    }
+
+    /// Costs one atomic load, unless a credential has been deleted since the last call.
+    fn is_revoked(&mut self, services: &BrokerServices) -> bool {
+        if !self.deletions.has_changed().unwrap_or(false) {
+            return false;
+        }
+        self.deletions.mark_unchanged();
+        let credentials = services
+            .authenticator
+            .credentials(services.metadata.image());
+        let is_revoked = self.session.is_revoked(&credentials);
+        if is_revoked {
+            self.deletions.mark_changed();
+        }
+        is_revoked
+    }
+
+    /// Handles SaslHandshake or SaslAuthenticate, which arrived at `began`.
+    pub(super) async fn request(
+        &mut self,
+        services: &BrokerServices,
+        header: &RequestHeader,
+        request: Request,
+        began: Instant,
+    ) -> Outcome {
+        self.is_node = false;
+        let (outcome, error) = match request {
+            Request::SaslHandshake(request) => {
+                let (response, error) = self.handshake(services, &request, header.api_version);
+                (respond(services, header, response), error)
+            }
+            Request::SaslAuthenticate(request) => {
+                let (response, error) = self.authenticate(services, &request.auth_bytes).await;
+                (respond(services, header, response), error)
+            }
+            other => return Outcome::Close(format!("{} is not a SASL request", other.api())),
+        };
+        match (outcome, error) {
+            (Outcome::Reply(response), Some(error)) if !self.session.is_authenticated() => {
+                self.fail(services, response, &error, began)
+            }
+            (outcome, _) => outcome,
+        }
+    }
+
+    /// Handles a token that follows SaslHandshake v0. That version has no way to send an error.
+    pub(super) async fn raw_token(
+        &mut self,
+        services: &BrokerServices,
+        token: &[u8],
+        began: Instant,
+    ) -> Outcome {
+        match self.authenticate(services, token).await {
+            (_, Some(error)) => self.fail(services, Response::default(), &error, began),
+            (response, None) => {
+                let length = (response.auth_bytes.len() as u32).to_be_bytes();
+                Outcome::Reply(vec![Bytes::copy_from_slice(&length), response.auth_bytes].into())
+            }
+        }
+    }
+
+    /// Returns the response, and the error to log if there is one.
+    fn handshake(
+        &mut self,
+        services: &BrokerServices,
+        request: &SaslHandshakeRequest,
+        version: i16,
+    ) -> (SaslHandshakeResponse, Option<String>) {
+        let result = self
+            .session
+            .handshake(&request.mechanism, version, now(services));
+        let mechanisms = self.session.enabled_mechanisms().iter();
+        let response = SaslHandshakeResponse {
+            error_code: result.as_ref().map_or_else(|error| error.code(), |()| 0),
+            mechanisms: mechanisms.map(ToString::to_string).collect(),
+        };
+        (response, result.err().map(|error| error.to_string()))
+    }
+
+    /// Returns the response, and the error to log if there is one.
+    async fn authenticate(
+        &mut self,
+        services: &BrokerServices,
+        message: &[u8],
+    ) -> (SaslAuthenticateResponse, Option<String>) {
+        let authenticator = &services.authenticator;
+        let listener = Arc::clone(&self.listener);
+        let advance = |session: &mut sasl::Session| {
+            let credentials = authenticator.credentials(services.metadata.image());
+            session.authenticate(message, &credentials, nonce, now(services))
+        };
+        let mut response = SaslAuthenticateResponse::default();
+        let mut step = advance(&mut self.session);
+        let error = loop {
+            step = match step {
+                Step::RefreshKeys => {
+                    if let Some(oauth) = listener.sasl.as_ref().and_then(|it| it.oauth.as_ref()) {
+                        authenticator.keys.refresh(&oauth.jwks).await;
+                    }
+                    advance(&mut self.session)
+                }
+                Step::Derive(derivation) => {
+                    let result = authenticator.derive(derivation, listener.config.login_timeout);
+                    let result = result.await.unwrap_or(Err(sasl::AuthError::Overloaded));
+                    self.session.resume(result, now(services))
+                }
+                Step::Challenge(challenge) => {
+                    response.auth_bytes = Bytes::copy_from_slice(challenge.expose());
+                    break None;
+                }
+                Step::Authenticated {
+                    response: bytes,
+                    lifetime_ms,
+                } => {
+                    response.auth_bytes = Bytes::copy_from_slice(bytes.expose());
+                    response.session_lifetime_ms = lifetime_ms;
+                    self.record(services, Ok(self.session.principal()));
+                    self.has_logged_in = true;
+                    // The credential may have been deleted during the exchange.
+                    self.deletions.mark_changed();
+                    break None;
+                }
+                Step::Failed(error) => {
+                    response.error_code = error.code();
+                    response.error_message = Some(error.client_message(self.session.mechanism()));
+                    break Some(error.to_string());
+                }
+            };
+        };
+        (response, error)
+    }
+
+    /// The delay counts from the request's arrival, so that it hides how long the check took.
+    fn fail(
+        &self,
+        services: &BrokerServices,
+        response: Response,
+        error: &str,
+        began: Instant,
+    ) -> Outcome {
+        self.record(services, Err(error));
+        let delay = self.listener.config.failed_login_delay;
+        Outcome::ReplyAndClose {
+            response,
+            delay: delay.saturating_sub(began.elapsed()),
+            reason: format!("authentication failed: {error}"),
+        }
+    }
+
+    fn record(&self, services: &BrokerServices, result: Result<&Principal, &str>) {
+        let attempt = Attempt {
+            listener: &self.listener.config.name,
+            address: self.address,
+            mechanism: self.session.mechanism().map_or("SASL", Mechanism::name),
+            is_reauthentication: self.has_logged_in,
+            result,
+        };
+        attempt.record(&services.metrics, &services.audit);
+    }
+}
+
+fn respond(services: &BrokerServices, header: &RequestHeader, response: impl IntoReply) -> Outcome {
+    let (api, version) = (header.api_key, header.api_version);
+    let errors = services.metrics.errors(api);
+    encode(api, version, header.correlation_id, errors, response)
+}
+
+fn now(services: &BrokerServices) -> i64 {
+    services.clock.now().wall.0
+}

@@ -1,0 +1,142 @@
+//! Decides what a new connection has proved before its first request.
+//!
+//! Invariant: on a TLS connection, only a certificate whose principal is in `node.principals`
+//! makes the peer a node, and only on a listener that nodes use.
+
+use std::collections::BTreeSet;
+
+use kuorum_metadata::config_def::ListenerConfig;
+use kuorum_security::Principal;
+use kuorum_transport::Peer;
+
+use crate::config::INTERNAL;
+
+/// Who a peer is, judging by its listener and its certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Identity {
+    /// Another node. It is anonymous on a plaintext connection.
+    Node(Principal),
+    /// A client that needs no further login.
+    Client(Principal),
+    /// A plaintext peer on a listener that nodes share with clients. See [`is_node_client_id`].
+    NodeOrClient,
+    /// A client that must log in with SASL.
+    NeedsSasl,
+    /// A certificate that no mapping rule matches.
+    Rejected(String),
+}
+
+impl Identity {
+    pub(crate) fn of(peer: &Peer, listener: &ListenerConfig, nodes: &BTreeSet<Principal>) -> Self {
+        let security = &listener.security;
+        if !peer.encrypted {
+            return match listener.inter_broker {
+                true if listener.name == INTERNAL => Self::Node(Principal::anonymous()),
+                true => Self::NodeOrClient,
+                false if security.sasl.is_some() && security.tls.is_none() => Self::NeedsSasl,
+                false => Self::Client(Principal::anonymous()),
+            };
+        }
+        let subject = peer.subject.as_deref();
+        match subject.map(|subject| security.mapping_rules.apply(subject)) {
+            Some(Ok(principal)) if listener.inter_broker && nodes.contains(&principal) => {
+                Self::Node(principal)
+            }
+            _ if security.sasl.is_some() => Self::NeedsSasl,
+            Some(Ok(principal)) => Self::Client(principal),
+            Some(Err(error)) => Self::Rejected(error.to_string()),
+            None => Self::Client(Principal::anonymous()),
+        }
+    }
+}
+
+/// Whether a client id is one that brokers and controllers use. Anyone can send such an id, so it
+/// protects nothing. It only keeps ordinary clients of an open listener subject to quotas and ACLs.
+pub(crate) fn is_node_client_id(client_id: &str) -> bool {
+    let broker = client_id.strip_prefix("broker-");
+    let broker = broker.map(|rest| rest.strip_suffix("-fetcher").unwrap_or(rest));
+    broker.is_some_and(|id| id.parse::<i32>().is_ok()) || client_id == "kuorum-salvage-replay"
+}
+
+#[cfg(test)]
+mod tests {
+    use kuorum_metadata::config_def::{BrokerConfig, RawConfig};
+
+    use super::Identity::{Client, NeedsSasl, Node, NodeOrClient};
+    use super::*;
+
+    #[test]
+    fn the_listener_and_the_certificate_decide() {
+        let (anonymous, user) = (Principal::anonymous, Principal::user);
+        let (plaintext, none) = (None, Some(None));
+        let [node, alice] = ["CN=node", "CN=alice"].map(|subject| Some(Some(subject)));
+        // The inter-broker listener, the peer's listener and its protocol, and the peer's TLS.
+        for (inter_broker, name, protocol, tls, expected) in [
+            (
+                "INTERNAL",
+                "INTERNAL",
+                "PLAINTEXT",
+                plaintext,
+                Node(anonymous()),
+            ),
+            ("INTERNAL", "INTERNAL", "SSL", plaintext, Node(anonymous())),
+            ("INTERNAL", "INTERNAL", "SSL", node, Node(user("node"))),
+            ("INTERNAL", "INTERNAL", "SSL", alice, Client(user("alice"))),
+            ("INTERNAL", "INTERNAL", "SSL", none, Client(anonymous())),
+            (
+                "INTERNAL",
+                "CLIENT",
+                "PLAINTEXT",
+                plaintext,
+                Client(anonymous()),
+            ),
+            ("INTERNAL", "CLIENT", "SSL", node, Client(user("node"))),
+            ("INTERNAL", "CLIENT", "SASL_PLAINTEXT", plaintext, NeedsSasl),
+            (
+                "INTERNAL",
+                "CLIENT",
+                "SASL_SSL",
+                plaintext,
+                Client(anonymous()),
+            ),
+            ("INTERNAL", "CLIENT", "SASL_SSL", node, NeedsSasl),
+            ("CLIENT", "CLIENT", "PLAINTEXT", plaintext, NodeOrClient),
+            ("CLIENT", "CLIENT", "SASL_SSL", node, Node(user("node"))),
+            ("CLIENT", "CLIENT", "SASL_SSL", alice, NeedsSasl),
+            ("CLIENT", "CLIENT", "SASL_SSL", none, NeedsSasl),
+            ("CLIENT", "CLIENT", "SASL_SSL", Some(Some("O=x")), NeedsSasl),
+        ] {
+            let raw = RawConfig::parse(&format!(
+                "node.id=1\ncontroller.quorum.voters=1@h:1\nhttp.listener=h:4\nlog.dirs=/a\n\
+                 listeners=CLIENT://h:2,INTERNAL://h:3\ninter.broker.listener.name={inter_broker}\n\
+                 listener.security.protocol.map={name}:{protocol}\nnode.principals=User:node\n\
+                 ssl.keystore.location=/k.pem\nssl.truststore.location=/t.pem\n\
+                 ssl.principal.mapping.rules=RULE:CN=(.*)/$1/"
+            ));
+            let config = BrokerConfig::load(&raw).unwrap();
+            let peer = Peer {
+                address: ([127, 0, 0, 1], 9).into(),
+                listener: name.into(),
+                number: 1,
+                subject: tls.flatten().map(Into::into),
+                encrypted: tls.is_some(),
+            };
+            let listener = config.listeners.iter().find(|it| it.name == name).unwrap();
+            let identity = Identity::of(&peer, listener, &config.security.node_principals);
+            assert_eq!(
+                identity, expected,
+                "{inter_broker} {name} {protocol} {tls:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_the_exact_client_ids_of_nodes_count() {
+        for id in ["broker-1", "broker-12-fetcher", "kuorum-salvage-replay"] {
+            assert!(is_node_client_id(id), "{id}");
+        }
+        for id in ["", "broker-", "broker-monitor", "broker-1-x", "kuorum"] {
+            assert!(!is_node_client_id(id), "{id}");
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Serves the listeners for Kafka's protocol, and keeps their connection limits current.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kuorum_metadata::config_def::{ConnectionOverrides, ListenerConfig};
+use kuorum_transport::{
+    Accepting, ConnectionLimits, MemoryBudget, Server, ServerConfig, Supervisor, descriptors,
+};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use crate::api::dispatch::Dispatch;
+use crate::api::services::BrokerServices;
+use crate::cluster;
+use crate::config::INTERNAL;
+use crate::connection_limit::ConnectionLimit;
+use crate::tls::Certificates;
+
+/// How long in-flight requests may take to complete after the listeners close.
+const DRAIN: Duration = Duration::from_secs(2);
+
+/// How long resolving one name in `max.connections.per.ip.overrides` may take.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Spawns the tasks that serve `sockets` until `shutdown` is cancelled. The sockets are in the
+/// order of the `listeners` setting.
+pub(crate) fn start<L: Accepting>(
+    services: &Arc<BrokerServices>,
+    sockets: Vec<L>,
+    certificates: &Certificates,
+    supervisor: &Supervisor,
+    shutdown: &CancellationToken,
+) -> Vec<JoinHandle<()>> {
+    let config = &services.config;
+    let shared = ServerConfig {
+        max_request_bytes: config.socket_request_max_bytes,
+        max_idle: config.connections_max_idle,
+        drain: DRAIN,
+        memory: MemoryBudget::new(config.queued_max_request_bytes),
+        node_memory: MemoryBudget::new(config.queued_max_request_bytes),
+        login_memory: MemoryBudget::new(config.unauthenticated_max_bytes),
+        request_read_timeout: config.request_read_timeout,
+        ..ServerConfig::new("")
+    };
+    let follow = follow_limits(
+        Arc::clone(services),
+        shared.limits.clone(),
+        shutdown.clone(),
+    );
+    let keys = services.authenticator.keys.clone();
+    let mut tasks = vec![
+        supervisor.spawn("connection limit updater", follow),
+        supervisor.spawn("token key loader", keys.run(shutdown.clone())),
+    ];
+    for (listener, socket) in config.listeners.iter().zip(sockets) {
+        let limit = ConnectionLimit::new(
+            listener.max_connections.unwrap_or(config.max_connections),
+            descriptors::for_connections() / config.listeners.len(),
+        );
+        // Clients that use up the broker's limits must not keep nodes from connecting.
+        let limits = match listener.name == INTERNAL {
+            true => ConnectionLimits::new(usize::MAX, HashMap::new(), u32::MAX),
+            false => shared.limits.clone(),
+        };
+        let server = ServerConfig {
+            listener: listener.name.as_str().into(),
+            max_connections: limit.max,
+            max_connections_advice: limit.advice,
+            tls: certificates.acceptor(&listener.name),
+            plaintext_allowed: listener.plaintext_allowed,
+            limits: limits.with_listener_rate(listener.max_connection_creation_rate),
+            login_timeout: listener.login_timeout,
+            ..shared.clone()
+        };
+        warn_if_unprotected(listener);
+        if listener.security.tls.is_some() || listener.security.sasl.is_some() {
+            services.metrics.logins.opened(&listener.name);
+        }
+        let task = serve(
+            Arc::clone(services),
+            socket,
+            server,
+            limit,
+            shutdown.clone(),
+        );
+        tasks.push(match listener.inter_broker {
+            true => supervisor.spawn("INTERNAL listener", task),
+            false => supervisor.spawn("CLIENT listener", task),
+        });
+    }
+    tasks
+}
+
+fn warn_if_unprotected(config: &ListenerConfig) {
+    let (listener, address, security) = (&config.name, &config.address, &config.security);
+    let is_encrypted = security.tls.is_some() && !config.plaintext_allowed;
+    let problem = if config.inter_broker && !is_encrypted {
+        "anyone who can reach it can act as a broker, and read and write every topic; map it to SSL in \
+         listener.security.protocol.map, without plaintext.allowed"
+    } else if config.is_open() {
+        "it accepts clients without authentication; map it to SASL_SSL in listener.security.protocol.map, or \
+         to SSL with ssl.client.auth=required, without plaintext.allowed"
+    } else if !is_encrypted {
+        "it sends records, and with PLAIN or OAUTHBEARER also credentials, unencrypted; map it to SASL_SSL in \
+         listener.security.protocol.map"
+    } else {
+        return;
+    };
+    if !address.is_loopback() {
+        tracing::warn!(listener, %address, "this listener is not protected: {problem}");
+    }
+}
+
+/// Serves a listener once the broker has joined the cluster. Before that, it would report existing
+/// topics and users as unknown. Earlier connections wait in the accept queue.
+async fn serve<L: Accepting>(
+    services: Arc<BrokerServices>,
+    socket: L,
+    config: ServerConfig,
+    limit: ConnectionLimit,
+    shutdown: CancellationToken,
+) {
+    tokio::select! {
+        () = shutdown.cancelled() => return,
+        () = cluster::joined(&services.membership, &services.metadata) => {}
+    }
+    services.metrics.listeners.opened(&config.listener, limit);
+    Server::new(socket, config, Dispatch::new(services))
+        .run(shutdown)
+        .await;
+}
+
+/// Applies the limits from the config file, and then each change made through AlterConfigs.
+async fn follow_limits(
+    services: Arc<BrokerServices>,
+    limits: ConnectionLimits,
+    shutdown: CancellationToken,
+) {
+    let mut offset = services.metadata.subscribe();
+    let mut applied = None;
+    let follow = async {
+        loop {
+            let values = limit_values(&services);
+            if applied.as_ref() != Some(&values) {
+                let (per_ip, overrides, per_second) = applied.insert(values);
+                limits.update(*per_ip, resolve(overrides).await, *per_second);
+            }
+            if offset.changed().await.is_err() {
+                return;
+            }
+        }
+    };
+    shutdown.run_until_cancelled(follow).await;
+}
+
+fn limit_values(services: &BrokerServices) -> (usize, ConnectionOverrides, u32) {
+    let (image, file) = (services.metadata.image(), &services.config);
+    let (me, overrides) = (file.node_id, file.max_connections_per_ip_overrides.clone());
+    (
+        image.live_number(me, "max.connections.per.ip", file.max_connections_per_ip),
+        image.live_number(me, "max.connections.per.ip.overrides", overrides),
+        image.live_number(
+            me,
+            "max.connection.creation.rate",
+            file.max_connection_creation_rate,
+        ),
+    )
+}
+
+async fn resolve(overrides: &ConnectionOverrides) -> HashMap<std::net::IpAddr, usize> {
+    let mut resolved = HashMap::new();
+    for (host, limit) in &overrides.0 {
+        let lookup = tokio::net::lookup_host((host.as_str(), 0));
+        match tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await {
+            Ok(Ok(addresses)) => resolved.extend(addresses.map(|it| (it.ip(), *limit))),
+            _ => tracing::warn!(
+                host,
+                "cannot resolve a host in max.connections.per.ip.overrides, so its limit does not apply"
+            ),
+        }
+    }
+    resolved
+}

@@ -1,0 +1,118 @@
+//! Restricts `/internal/v1` to the cluster's nodes.
+//!
+//! Invariant: a browser never reaches these routes, even on an open cluster.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::header::{HOST, ORIGIN};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use kuorum_metadata::config_def::BrokerConfig;
+use kuorum_transport::Peer;
+
+use crate::config;
+
+/// Middleware that responds with 403 unless the request comes from a node.
+pub(super) async fn nodes_only(
+    State(config): State<Arc<config::BrokerConfig>>,
+    Extension(peer): Extension<Peer>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match check(&config, &peer, request.headers()) {
+        Ok(()) => next.run(request).await,
+        Err(reason) => (StatusCode::FORBIDDEN, format!("{reason}\n")).into_response(),
+    }
+}
+
+fn check(config: &BrokerConfig, peer: &Peer, headers: &HeaderMap) -> Result<(), &'static str> {
+    if headers.contains_key(ORIGIN) {
+        return Err("this route is for the cluster's nodes, not for browsers");
+    }
+    let host = headers
+        .get(HOST)
+        .map(|host| Authority::try_from(host.as_bytes()));
+    if !matches!(host, Some(Ok(host)) if is_own_host(config, host.host())) {
+        return Err("the Host header is not this broker's advertised host");
+    }
+    // The server passes on plaintext only if the listener is open.
+    if !peer.encrypted {
+        return Ok(());
+    }
+    let rules = &config.http.security.mapping_rules;
+    match peer.subject.as_deref().map(|subject| rules.apply(subject)) {
+        Some(Ok(principal)) if config.security.node_principals.contains(&principal) => Ok(()),
+        _ => Err("this route requires a certificate whose principal is in node.principals"),
+    }
+}
+
+/// A web page can make its own domain resolve to this broker, and then sends no `Origin`. It cannot
+/// do that with an IP address or with one of the broker's names.
+fn is_own_host(config: &BrokerConfig, host: &str) -> bool {
+    let advertised = config
+        .advertised_listeners
+        .iter()
+        .map(|it| it.host.as_str());
+    let mut names = advertised.chain([config.http_listener.host.as_str(), "localhost"]);
+    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || names.any(|name| name.eq_ignore_ascii_case(host))
+}
+
+#[cfg(test)]
+mod tests {
+    use kuorum_metadata::config_def::RawConfig;
+
+    use super::*;
+
+    #[test]
+    fn only_nodes_pass() {
+        let raw = RawConfig::parse(
+            "node.id=1\ncontroller.quorum.voters=1@h:1\nlisteners=CLIENT://h:2,INTERNAL://b1:3\n\
+             http.listener=0.0.0.0:4\nlog.dirs=/a\nnode.principals=User:CN=node",
+        );
+        let config = BrokerConfig::load(&raw).unwrap();
+        for (tls, host, origin, expected) in [
+            (None, Some("B1:4"), None, "Ok"),
+            (None, Some("[::1]:4"), None, "Ok"),
+            (None, Some("10.0.0.1"), None, "Ok"),
+            (None, Some("b1:4"), Some("http://b1:4"), "browsers"),
+            (None, Some("b1.example.com:4"), None, "Host"),
+            (None, None, None, "Host"),
+            (Some(Some("CN=node")), Some("b1:4"), None, "Ok"),
+            (
+                Some(Some("CN=node")),
+                Some("b1:4"),
+                Some("null"),
+                "browsers",
+            ),
+            (
+                Some(Some("CN=alice")),
+                Some("b1:4"),
+                None,
+                "node.principals",
+            ),
+            (Some(None), Some("b1:4"), None, "node.principals"),
+        ] {
+            let peer = Peer {
+                address: ([127, 0, 0, 1], 9).into(),
+                listener: "HTTP".into(),
+                number: 1,
+                subject: tls.flatten().map(Into::into),
+                encrypted: tls.is_some(),
+            };
+            let mut headers = HeaderMap::new();
+            for (name, value) in [(HOST, host), (ORIGIN, origin)] {
+                if let Some(value) = value {
+                    headers.insert(name, value.parse().unwrap());
+                }
+            }
+            let result = format!("{:?}", check(&config, &peer, &headers));
+            assert!(result.contains(expected), "{tls:?} {host:?}: {result}");
+        }
+    }
+}

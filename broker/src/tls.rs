@@ -1,0 +1,84 @@
+//! The broker's certificates: an acceptor for each TLS listener, and connectors to other nodes.
+
+use std::collections::BTreeMap;
+
+use kuorum_metadata::config_def::BrokerConfig;
+use kuorum_security::TlsOptions;
+use kuorum_transport::tls::{Acceptor, Connector, Stores, TlsError};
+
+/// Everything that TLS needs. The default is plaintext everywhere.
+#[derive(Clone, Debug, Default)]
+pub struct Certificates {
+    acceptors: BTreeMap<String, Acceptor>,
+    /// For the controllers' listener.
+    pub controllers: Option<Connector>,
+    /// For other brokers' inter-broker listener.
+    pub brokers: Option<Connector>,
+    /// For other brokers' HTTP listener.
+    pub broker_http: Option<Connector>,
+}
+
+impl Certificates {
+    /// Reads the stores that `config` names. This blocks.
+    pub fn load(config: &BrokerConfig) -> Result<Self, TlsError> {
+        let mut acceptors = BTreeMap::new();
+        for listener in config.listeners.iter().chain([&config.http]) {
+            let Some(options) = &listener.security.tls else {
+                continue;
+            };
+            let acceptor = Acceptor::new(options)?;
+            acceptors.insert(listener.name.clone(), acceptor);
+        }
+        let connector = |options: &Option<TlsOptions>| -> Result<_, TlsError> {
+            let connector = options.as_ref().map(Connector::new).transpose()?;
+            if let Some(connector) = &connector {
+                connector.stores().check_node_certificate()?;
+            }
+            Ok(connector)
+        };
+        let node_tls = &config.security.node_tls;
+        let certificates = Self {
+            acceptors,
+            controllers: connector(&node_tls.controllers)?,
+            brokers: connector(&node_tls.brokers)?,
+            broker_http: connector(&node_tls.broker_http)?,
+        };
+        certificates.check_inter_broker(config)?;
+        Ok(certificates)
+    }
+
+    /// Checks that other brokers will accept this one, assuming that their settings are the same.
+    fn check_inter_broker(&self, config: &BrokerConfig) -> Result<(), TlsError> {
+        for listener in config.listeners.iter().filter(|it| it.inter_broker) {
+            let Some(acceptor) = self.acceptors.get(&listener.name) else {
+                continue;
+            };
+            acceptor.stores().check_node_certificate()?;
+            let subject = acceptor.stores().subject().unwrap_or_default();
+            let principal = listener.security.mapping_rules.apply(&subject);
+            if !principal.is_ok_and(|it| config.security.node_principals.contains(&it)) {
+                tracing::warn!(
+                    subject,
+                    "this broker's certificate does not map to a principal in node.principals, so nodes with the \
+                     same settings will reject it"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the acceptor of a listener, or `None` if it is plaintext.
+    pub(crate) fn acceptor(&self, listener: &str) -> Option<Acceptor> {
+        self.acceptors.get(listener).cloned()
+    }
+
+    /// Returns the stores by the name of the listener that they serve or connect to.
+    pub(crate) fn stores(&self) -> Vec<(String, Stores)> {
+        let acceptors = self.acceptors.iter();
+        let acceptors = acceptors.map(|(name, it)| (name.clone(), it.stores().clone()));
+        // The other connectors use the key stores of this broker's own listeners.
+        let controllers = self.controllers.iter();
+        let controllers = controllers.map(|it| ("CONTROLLER".to_owned(), it.stores().clone()));
+        acceptors.chain(controllers).collect()
+    }
+}
