@@ -108,9 +108,8 @@ impl Environment<SystemNetwork> {
         let flusher = Flusher::new(values.log_dirs.len(), FLUSH_THREADS, essential)
             .map_err(|cause| unavailable("threads to flush logs", cause.to_string()))?;
         let dedicated = |name| {
-            ControlRuntime::dedicated(name, controller_client()).map_err(|cause| {
-                unavailable("thread for controller requests", cause.to_string())
-            })
+            ControlRuntime::dedicated(name, controller_client())
+                .map_err(|cause| unavailable("thread for controller requests", cause.to_string()))
         };
         Ok(Self {
             clock,

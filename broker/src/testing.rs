@@ -122,7 +122,13 @@ impl Default for Topic<'_> {
 impl TestBroker {
     /// Creates broker 1 of a cluster of three, with these topics.
     pub(crate) async fn with(topics: &[Topic<'_>]) -> Self {
-        let broker = Self::new();
+        Self::configured("", topics).await
+    }
+
+    /// Like [`Self::with`], with more lines in the config file.
+    pub(crate) async fn configured(settings: &str, topics: &[Topic<'_>]) -> Self {
+        let dir = TempDir::new().expect("a temporary directory");
+        let broker = Self::on(Arc::new(dir), settings);
         broker
             .apply_metadata((1..=3).map(registration).collect())
             .await;
@@ -137,14 +143,10 @@ impl TestBroker {
         let dir = Arc::clone(&self.dir);
         drop(self);
         harm(&dir.path().join("data"));
-        Self::on(dir)
+        Self::on(dir, "")
     }
 
-    fn new() -> Self {
-        Self::on(Arc::new(TempDir::new().expect("a temporary directory")))
-    }
-
-    fn on(dir: Arc<TempDir>) -> Self {
+    fn on(dir: Arc<TempDir>, settings: &str) -> Self {
         let data = RealDir::new(dir.path().join("data"));
         LogDirs::format(&data, CLUSTER, ME.0, DirectoryId(Uuid::from_u128(77))).expect("formatted");
         let gone = RealDir::new(dir.path().join("gone"));
@@ -159,7 +161,7 @@ impl TestBroker {
              listeners=CLIENT://127.0.0.1:0,INTERNAL://127.0.0.1:0\n\
              advertised.listeners=CLIENT://127.0.0.1:9092,INTERNAL://127.0.0.1:9102\ngroup.initial.rebalance.delay.ms=0\n\
              group.consumer.max.size=2\nreplica.fetch.response.max.bytes=1048576\n\
-             max.incremental.fetch.session.cache.slots=10\nfetch.memory.max.bytes=1073741824\n",
+             max.incremental.fetch.session.cache.slots=10\nfetch.memory.max.bytes=1073741824\n{settings}",
             data.as_path().display(),
             // A disk that had failed before the start.
             gone.as_path().display()

@@ -8,7 +8,9 @@ use kuorum_metadata::config_def::ListenerConfig;
 use kuorum_metadata::image::MetadataImage;
 use kuorum_security::jwt::KeySet;
 use kuorum_security::sasl::{AuthError, Credentials, Derivation, Login, Verifier};
-use kuorum_security::{JwksSource, Principal, audit, SaslServerOptions, ScramCredential, ScramMechanism};
+use kuorum_security::{
+    JwksSource, Principal, SaslServerOptions, ScramCredential, ScramMechanism, Secret, audit,
+};
 use kuorum_transport::audit::AuditLog;
 use kuorum_transport::jwks::KeySets;
 use kuorum_transport::{Clock, Instant, LogLimiter};
@@ -46,6 +48,7 @@ impl Authenticator {
         let oauth = oauth.filter_map(|it| it.security.sasl.as_ref()?.oauth.as_ref());
         Self {
             listeners: listeners.collect(),
+            // The cluster id serves only until the first user exists, when there is nothing to hide.
             verifier: Verifier::new(config.cluster_id.as_bytes()),
             keys: KeySets::new(oauth, clock.clone()),
             // A storm of logins leaves half of the processors to other requests.
@@ -145,5 +148,9 @@ impl Credentials for CurrentCredentials<'_> {
 
     fn keys(&self, source: &JwksSource) -> Option<Arc<KeySet>> {
         self.keys.get(source)
+    }
+
+    fn false_salt_key(&self) -> Option<&Secret> {
+        self.image.scram_salt_key()
     }
 }

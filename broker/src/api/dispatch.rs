@@ -164,7 +164,8 @@ impl Service for Dispatch {
     type Session = Session;
 
     fn handshake_failed(&self, listener: &str, address: IpAddr, reason: &str) {
-        Attempt::certificate(listener, address.to_canonical(), Err(reason)).record(&self.services.metrics, &self.services.audit);
+        Attempt::certificate(listener, address.to_canonical(), Err(reason))
+            .record(&self.services.metrics, &self.services.audit);
     }
 
     fn connected(&self, peer: &Peer) -> Session {

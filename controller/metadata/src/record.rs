@@ -11,7 +11,7 @@ use kuorum_protocol::{
     BrokerEpoch, BrokerId, ControllerEpoch, DirectoryId, IncarnationId, LeaderEpoch, Offset,
     PartitionEpoch, PartitionIndex, ProducerEpoch, ProducerId, QuorumId, Timestamp, TopicId,
 };
-use kuorum_security::{ScramCredential, ScramMechanism};
+use kuorum_security::{ScramCredential, ScramMechanism, Secret};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 use uuid::Uuid;
@@ -174,7 +174,7 @@ pub enum MetadataRecord {
         records: u64,
         at: Timestamp,
     },
-    /// Creates an ACL. This and the next four records need `kuorum.version` 2.
+    /// Creates an ACL. This and the next five records need `kuorum.version` 2.
     Acl(AclBinding),
     /// Deletes an ACL.
     RemoveAcl(AclBinding),
@@ -184,6 +184,13 @@ pub enum MetadataRecord {
     RemoveScramCredential {
         user: String,
         mechanism: ScramMechanism,
+    },
+    /// Sets the random key from which brokers derive the salts that they show for unknown users, so
+    /// that a peer cannot tell which users exist. It is written once, after the first credential.
+    ScramSaltKey {
+        /// `kuorum dump-log` masks the field of this name.
+        #[serde(rename = "credential", with = "exposed")]
+        key: Secret,
     },
     /// Sets a quota, or with `None` removes it.
     ClientQuota {
@@ -290,6 +297,20 @@ pub struct UserCredential {
     /// `kuorum dump-log` masks the field of this name.
     #[serde(with = "kuorum_security::credential::stored")]
     pub credential: ScramCredential,
+}
+
+/// Stores a secret as its text.
+mod exposed {
+    use kuorum_security::Secret;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub fn serialize<S: Serializer>(secret: &Secret, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(secret.expose())
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Secret, D::Error> {
+        String::deserialize(from).map(Secret::new)
+    }
 }
 
 /// A consumer group began a new generation.

@@ -60,6 +60,9 @@ impl Active {
                 // No request is waiting for this decision.
                 drop(state.record(decision.records));
             }
+            if let Some(record) = control::security::missing_salt_key(&state.projected, kuorum_security::nonce) {
+                drop(state.record(vec![record]));
+            }
             state.last_scan = now.monotonic;
         });
     }

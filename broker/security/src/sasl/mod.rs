@@ -13,7 +13,9 @@ pub use password::{Derivation, PasswordCheck, Verifier};
 pub use session::{Admission, HandshakeError, RequestKind, Session, Step};
 
 use crate::jwt::{KeySet, TokenError};
-use crate::{JwksSource, Mechanism, Principal, ScramCredential, ScramMechanism, SecretBytes};
+use crate::{
+    JwksSource, Mechanism, Principal, ScramCredential, ScramMechanism, Secret, SecretBytes,
+};
 
 /// What a node currently knows of users and token issuers.
 pub trait Credentials {
@@ -21,6 +23,11 @@ pub trait Credentials {
 
     /// The last key set that was loaded from `source`.
     fn keys(&self, source: &JwksSource) -> Option<Arc<KeySet>>;
+
+    /// The cluster's key for the salts of unknown users. It replaces the [`Verifier`]'s own.
+    fn false_salt_key(&self) -> Option<&Secret> {
+        None
+    }
 }
 
 /// A successful authentication.

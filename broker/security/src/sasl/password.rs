@@ -84,8 +84,12 @@ impl Verifier {
             .into_iter()
             .find_map(|mechanism| Some((mechanism, credentials.scram(user, mechanism)?)));
         let known_user = stored.is_some().then(|| user.to_owned());
-        let (mechanism, credential) =
-            stored.unwrap_or_else(|| (strongest, self.false_credential(user, strongest)));
+        let (mechanism, credential) = stored.unwrap_or_else(|| {
+            (
+                strongest,
+                self.false_credential(user, strongest, credentials),
+            )
+        });
 
         let digest = self.digest(&password, &credential);
         let cache = self.cache();
@@ -108,15 +112,15 @@ impl Verifier {
         &self,
         user: &str,
         mechanism: ScramMechanism,
+        credentials: &dyn Credentials,
     ) -> ScramCredential {
+        let key: &SecretBytes = match credentials.false_salt_key() {
+            Some(key) => &Secret::new(key.expose().as_bytes().to_vec()),
+            None => &self.false_salt_key,
+        };
         let no_key = Secret::new(vec![0; mechanism.key_len()]);
         ScramCredential {
-            salt: salt_from(
-                mechanism
-                    .hmac(&self.false_salt_key, user.as_bytes())
-                    .expose(),
-            )
-            .into(),
+            salt: salt_from(mechanism.hmac(key, user.as_bytes()).expose()).into(),
             stored_key: no_key.clone(),
             server_key: no_key,
             iterations: DEFAULT_ITERATIONS,

@@ -54,7 +54,7 @@ impl Server {
         let user = unescape_name(user)?;
         check_authzid(authzid.as_deref(), &user)?;
 
-        let false_credential = verifier.false_credential(&user, mechanism);
+        let false_credential = verifier.false_credential(&user, mechanism, credentials);
         let (user, credential) = match credentials.scram(&user, mechanism) {
             Some(credential) => (Some(user), credential),
             None => (None, false_credential),

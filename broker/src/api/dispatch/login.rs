@@ -76,7 +76,8 @@ fn record(services: &BrokerServices, peer: &Peer, identity: &Identity) {
         Identity::Rejected(reason) => Err(reason.as_str()),
         Identity::NeedsSasl => return,
     };
-    let mut attempt = Attempt::certificate(&peer.listener, peer.address.ip().to_canonical(), result);
+    let mut attempt =
+        Attempt::certificate(&peer.listener, peer.address.ip().to_canonical(), result);
     if !peer.encrypted {
         attempt.mechanism = "PLAINTEXT";
     }

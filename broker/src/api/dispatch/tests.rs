@@ -1,5 +1,7 @@
 //! Tests over a socket: which requests get a response, and which close the connection.
 
+mod login;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -488,7 +490,7 @@ async fn records_from_files_and_from_memory_arrive_in_their_places() {
 async fn security_apis_are_answered_and_keep_the_connection_open() {
     use ErrorCode::{
         DelegationTokenRequestNotAllowed as NotAllowed, DuplicateResource, IllegalSaslState,
-        InvalidRequest, ResourceNotFound, UnsupportedSaslMechanism,
+        InvalidRequest, ResourceNotFound, UnsupportedVersion,
     };
     use kuorum_protocol::message::Message;
     use kuorum_protocol::messages::{
@@ -587,7 +589,7 @@ async fn security_apis_are_answered_and_keep_the_connection_open() {
     expect(
         stream,
         alter_users,
-        &[ResourceNotFound, UnsupportedSaslMechanism],
+        &[UnsupportedVersion, UnsupportedVersion],
     )
     .await;
 }

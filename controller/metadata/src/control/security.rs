@@ -210,6 +210,16 @@ pub fn add_initial_credentials(
     Ok(())
 }
 
+/// Returns the record that gives a cluster with users its salt key, if it has none yet. `key` must
+/// be unpredictable.
+pub fn missing_salt_key(
+    image: &MetadataImage,
+    key: impl FnOnce() -> String,
+) -> Option<MetadataRecord> {
+    let is_missing = image.scram_salt_key().is_none() && !image.scram.is_empty();
+    is_missing.then(|| MetadataRecord::ScramSaltKey { key: key().into() })
+}
+
 /// Handles AlterClientQuotas, with one result per alteration.
 pub fn alter_quotas(image: &MetadataImage, request: &AlterQuotas) -> Decision<Vec<Outcome>> {
     let mut mentions = BTreeMap::new();

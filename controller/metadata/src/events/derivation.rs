@@ -322,6 +322,7 @@ impl Derivation {
                 })
             }
             MetadataRecord::ProducerIds { .. }
+            | MetadataRecord::ScramSaltKey { .. }
             | MetadataRecord::CommandDecided { .. }
             | MetadataRecord::RequestedBy { .. } => {}
         }

@@ -241,6 +241,9 @@ impl MetadataImage {
                     .credentials_changed
                     .insert((set.user.clone(), set.mechanism));
             }
+            MetadataRecord::ScramSaltKey { key } => {
+                self.scram_salt_key = Some(Arc::new(key.clone()))
+            }
             MetadataRecord::RemoveScramCredential { user, mechanism } => {
                 let Some(credentials) = self.scram.get_mut(user).map(Arc::make_mut) else {
                     return;

@@ -19,7 +19,7 @@ use kuorum_protocol::{
     BrokerEpoch, BrokerId, ControllerEpoch, DirectoryId, IncarnationId, LeaderEpoch,
     PartitionEpoch, PartitionIndex, ProducerId, QuorumId, Timestamp, TopicId,
 };
-use kuorum_security::{ScramCredential, ScramMechanism};
+use kuorum_security::{ScramCredential, ScramMechanism, Secret};
 
 pub use acls::{Acls, Authorization, Authorizer, AuthorizerOptions};
 pub use apply::Applied;
@@ -63,6 +63,7 @@ pub struct MetadataImage {
     pub(crate) acls: Acls,
     /// By user. A user without credentials has no entry.
     pub(crate) scram: OrdMap<String, Arc<BTreeMap<ScramMechanism, ScramCredential>>>,
+    pub(crate) scram_salt_key: Option<Arc<Secret>>,
     pub(crate) quotas: Quotas,
 }
 
@@ -189,6 +190,7 @@ impl Default for MetadataImage {
             salvage_replays: OrdMap::new(),
             acls: Acls::default(),
             scram: OrdMap::new(),
+            scram_salt_key: None,
             quotas: Quotas::default(),
         }
     }
@@ -375,6 +377,11 @@ impl MetadataImage {
         mechanism: ScramMechanism,
     ) -> Option<&ScramCredential> {
         self.scram.get(user)?.get(&mechanism)
+    }
+
+    /// The key of [`crate::MetadataRecord::ScramSaltKey`].
+    pub fn scram_salt_key(&self) -> Option<&Secret> {
+        self.scram_salt_key.as_deref()
     }
 
     /// Whether `earlier` has a SCRAM credential for a user and mechanism that this image lacks.

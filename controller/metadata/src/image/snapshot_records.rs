@@ -98,6 +98,8 @@ impl MetadataImage {
                 }));
             }
         }
+        let key = self.scram_salt_key().cloned();
+        records.extend(key.map(|key| MetadataRecord::ScramSaltKey { key }));
         for (entity, values) in self.quotas.iter() {
             for (key, value) in values {
                 records.push(MetadataRecord::ClientQuota {

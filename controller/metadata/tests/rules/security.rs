@@ -233,6 +233,21 @@ fn a_delta_names_deleted_credentials() {
 }
 
 #[test]
+fn a_cluster_gets_its_salt_key_once_it_has_a_user() {
+    let missing = |image: &MetadataImage| security::missing_salt_key(image, || "random".into());
+    assert_eq!(missing(&MetadataImage::default()), None);
+    let mut image = MetadataImage::from_records(0, &[MetadataRecord::ScramCredential(alice())]);
+    let record = missing(&image).unwrap();
+    assert!(!format!("{record:?}").contains("random"));
+    image.apply_records(1, &[record]);
+    let snapshot = serde_json::to_string(&image.to_records()).unwrap();
+    let records: Vec<MetadataRecord> = serde_json::from_str(&snapshot).unwrap();
+    let restored = MetadataImage::from_records(1, &records);
+    assert_eq!(restored.scram_salt_key(), Some(&"random".into()));
+    assert_eq!(missing(&restored), None);
+}
+
+#[test]
 fn initial_credentials_are_committed_only_when_the_quorum_is_founded() {
     let (mut image, file) = (MetadataImage::default(), BTreeMap::new());
     let voter_is_down = BTreeMap::from([(2, None)]);
