@@ -44,7 +44,7 @@ impl Authenticator {
                 sasl: listener.security.sasl.clone().map(Arc::new),
             })
         });
-        let oauth = config.listeners.iter();
+        let oauth = config.listeners.iter().chain([&config.http]);
         let oauth = oauth.filter_map(|it| it.security.sasl.as_ref()?.oauth.as_ref());
         Self {
             listeners: listeners.collect(),

@@ -1,9 +1,9 @@
-//! Restricts `/internal/v1` to the cluster's nodes.
+//! Restricts `/internal/v1` to the cluster's nodes, and `/metrics` to those who may read it.
 //!
-//! Invariant: a browser never reaches these routes, even on an open cluster.
+//! Invariant: a browser never reaches `/internal/v1`, even on an open cluster.
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use axum::Extension;
 use axum::extract::{Request, State};
@@ -14,8 +14,63 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use kuorum_metadata::config_def::BrokerConfig;
 use kuorum_transport::Peer;
+use kuorum_transport::http::login::{Authenticator, LoginError, LoginOptions};
 
+use super::common::{HttpServices, shutting_down};
+use crate::api::authorizer::{Operation, Resource};
 use crate::config;
+
+pub(super) fn authenticator(services: &HttpServices) -> Arc<Authenticator> {
+    let listener = &services.config.http;
+    let options = LoginOptions {
+        security: listener.security.clone(),
+        failed_login_delay: listener.failed_login_delay,
+    };
+    let (keys, audit) = (services.authenticator.keys.clone(), services.audit.clone());
+    Arc::new(Authenticator::new(
+        options,
+        keys,
+        audit,
+        services.clock.clone(),
+    ))
+}
+
+/// Middleware that requires a login, and the permission Describe on the cluster.
+pub(super) async fn may_describe_cluster(
+    State((services, authenticator)): State<(Weak<HttpServices>, Arc<Authenticator>)>,
+    Extension(peer): Extension<Peer>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let Some(image) = services.upgrade().map(|it| it.metadata.image()) else {
+        return shutting_down();
+    };
+    let users = |user: &str, mechanism| image.scram_credential(user, mechanism).cloned();
+    let (head, body) = request.into_parts();
+    let principal = match authenticator
+        .authenticate(&peer, &head.headers, &users)
+        .await
+    {
+        // An SSL listener lets a peer without a certificate in, because probes have none.
+        Ok(identity) if identity.principal.is_anonymous() && peer.encrypted => {
+            return authenticator.reject(&LoginError::Missing);
+        }
+        Ok(identity) => identity.principal,
+        Err(error) => return authenticator.reject(&error),
+    };
+    let Some(is_allowed) = services.upgrade().map(|services| {
+        services
+            .authorizer
+            .allows(principal.as_str(), Operation::Describe, Resource::Cluster)
+    }) else {
+        return shutting_down();
+    };
+    if !is_allowed {
+        let reason = format!("{principal} lacks the permission Describe on the cluster\n");
+        return (StatusCode::FORBIDDEN, reason).into_response();
+    }
+    next.run(Request::from_parts(head, body)).await
+}
 
 /// Middleware that responds with 403 unless the request comes from a node.
 pub(super) async fn nodes_only(

@@ -99,11 +99,17 @@ fn router(services: &Arc<HttpServices>) -> Router {
         .merge(group_watch::http::routes())
         .merge(transaction_watch::routes())
         .route_layer(nodes_only);
+    let mut scrapes = Router::new()
+        .route("/metrics", get(broker_metrics))
+        .route("/metrics/partitions", get(partition_metrics));
+    if services.config.security.metrics_authentication {
+        let state = (Arc::downgrade(services), guard::authenticator(services));
+        scrapes = scrapes.route_layer(from_fn_with_state(state, guard::may_describe_cluster));
+    }
     Router::new()
         .route("/livez", get(async || "ok\n"))
         .route("/readyz", get(ready))
-        .route("/metrics", get(broker_metrics))
-        .route("/metrics/partitions", get(partition_metrics))
+        .merge(scrapes)
         .merge(internal)
         .with_state(Arc::downgrade(services))
 }
@@ -163,7 +169,7 @@ async fn listeners(State(services): WeakServices) -> Response {
 async fn audit(State(services): WeakServices) -> Response {
     match services.upgrade() {
         Some(services) => Json(services.audit.recent_refusals()).into_response(),
-        None => going_down(),
+        None => shutting_down(),
     }
 }
 
