@@ -1,7 +1,8 @@
 //! The files and directories of a database that sled does not sync.
 
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
@@ -67,7 +68,8 @@ pub(crate) fn sync(path: &Path) -> io::Result<()> {
 
 /// Creates a directory with its parents, and makes their names durable.
 pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
-    fs::create_dir_all(path)?;
+    // Sled chooses the modes of its files, so the directory keeps other users out.
+    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     // The caller may have created some of them just now, so all are synced. Those that this
     // process may not read, or that cannot be synced, are not new.
     for parent in fs::canonicalize(path)?.ancestors().skip(1) {

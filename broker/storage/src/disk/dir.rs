@@ -5,10 +5,10 @@
 //! same conformance suite.
 
 use std::fmt::Debug;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
 use std::os::fd::BorrowedFd;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -249,7 +249,14 @@ impl Dir for RealDir {
         if self.path.is_dir() {
             return Ok(false);
         }
-        fs::create_dir_all(&self.path)?;
+        // Missing parents get the usual mode, because other programs may share them.
+        if let Some(parent) = self.path.parent().filter(|parent| !parent.exists()) {
+            fs::create_dir_all(parent)?;
+        }
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.path)?;
         Ok(true)
     }
 
@@ -282,7 +289,12 @@ impl Dir for RealDir {
 
     fn create_file(&self, name: &str) -> io::Result<RealFile> {
         let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(true);
+        options
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600);
         let file = self.files.open(self.path.join(name), &options)?;
         Ok(RealFile::new(file))
     }
@@ -319,7 +331,12 @@ impl Dir for RealDir {
     fn lock(&self, name: &str) -> io::Result<Option<RealLock>> {
         let path = self.path.join(name);
         let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false);
+        options
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600);
         // Bypass the descriptor cache, because closing the file would release the lock.
         let file = self.files.retry_on_shortage(|| options.open(&path))?;
         match file.try_lock() {
