@@ -2,11 +2,12 @@
 //!
 //! Callers name a node by `host:port`, and the client decides how to reach it. Only connecting has
 //! a timeout here: callers set their own deadlines, and dropping a future or a body cancels the
-//! request.
+//! request. A TLS handshake that is cancelled this way is continued by the next request.
 
+use std::collections::HashMap;
 use std::fmt::Debug;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustix::net::sockopt;
 use serde::Serialize;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
 
 use crate::tcp::{self, TcpStream};
 use crate::tls;
@@ -110,6 +112,7 @@ impl Client {
             .build(Dialer {
                 connect_timeout,
                 tls,
+                suspended: Arc::default(),
             });
         Self::with_transport(Pool(pool))
     }
@@ -261,25 +264,89 @@ impl Connection for Box<dyn Socket> {
 }
 
 /// Opens the pool's connections.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 struct Dialer {
     connect_timeout: Duration,
     tls: Option<tls::Connector>,
+    /// At most one cancelled handshake per address. Without this, a caller whose deadline covers a
+    /// request but not a handshake, such as Raft's heartbeat on a slow link, would never connect.
+    suspended: Arc<Mutex<HashMap<String, Handshake>>>,
+}
+
+/// A TLS handshake that has begun.
+struct Handshake {
+    future: BoxFuture<'static, io::Result<Box<dyn Socket>>>,
+    deadline: Instant,
+}
+
+/// Suspends its handshake if it is dropped before that has ended.
+struct SuspendOnDrop<'a> {
+    dialer: &'a Dialer,
+    address: &'a str,
+    handshake: Option<Handshake>,
+}
+
+impl Drop for SuspendOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(handshake) = self.handshake.take() {
+            let mut suspended = self.dialer.suspended();
+            suspended
+                .entry(self.address.to_owned())
+                .or_insert(handshake);
+        }
+    }
 }
 
 impl Dialer {
     async fn dial(self, uri: Uri) -> io::Result<TokioIo<Box<dyn Socket>>> {
         let address = uri.authority().map_or("", |authority| authority.as_str());
+        let suspended = self.suspended().remove(address);
+        // If it fails, the peer may have restarted since, so a new connection is tried.
+        if let Some(handshake) = suspended
+            && let Ok(socket) = self.finish(address, handshake).await
+        {
+            return Ok(TokioIo::new(socket));
+        }
         let connect = tokio::time::timeout(self.connect_timeout, tcp::connect(address));
         let stream = connect.await??;
         if let Err(error) = detect_dead_peer(&stream) {
             tracing::warn!(address, "cannot enable TCP keepalive: {error}");
         }
-        let Some(tls) = self.tls else {
+        let Some(tls) = self.tls.clone() else {
             return Ok(TokioIo::new(Box::new(stream)));
         };
-        let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.handshake(address, stream));
-        Ok(TokioIo::new(Box::new(handshake.await??)))
+        let peer = address.to_owned();
+        let future = async move {
+            let socket: Box<dyn Socket> = Box::new(tls.handshake(&peer, stream).await?);
+            io::Result::Ok(socket)
+        };
+        let handshake = Handshake {
+            future: future.boxed(),
+            deadline: Instant::now() + HANDSHAKE_TIMEOUT,
+        };
+        self.finish(address, handshake).await.map(TokioIo::new)
+    }
+
+    async fn finish(&self, address: &str, handshake: Handshake) -> io::Result<Box<dyn Socket>> {
+        let mut guard = SuspendOnDrop {
+            dialer: self,
+            address,
+            handshake: None,
+        };
+        let handshake = guard.handshake.insert(handshake);
+        let result = tokio::time::timeout_at(handshake.deadline, &mut handshake.future).await;
+        guard.handshake = None;
+        result?
+    }
+
+    /// Returns the suspended handshakes that have not timed out.
+    fn suspended(&self) -> MutexGuard<'_, HashMap<String, Handshake>> {
+        let mut suspended = self
+            .suspended
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        suspended.retain(|_, handshake| handshake.deadline > Instant::now());
+        suspended
     }
 }
 
