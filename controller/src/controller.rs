@@ -4,25 +4,32 @@
 //! stop the quorum.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_metadata::config_def::{ControllerConfig, ListenAddress};
+use axum::Json;
+use axum::routing::get;
+use kuorum_metadata::config_def::{ControllerConfig, ListenAddress, ListenerConfig};
+use kuorum_metadata::rpc::internal::PATH_SECURITY;
 use kuorum_transport::http::client::Client;
-use kuorum_transport::{Clock, Ended, Supervisor, http, tcp};
+use kuorum_transport::tls::{Acceptor, TlsError};
+use kuorum_transport::{Clock, Dialing, Ended, Supervisor, SystemNetwork, http, tcp};
 
 use crate::active::Active;
 use crate::admin::{self, Admin};
 use crate::broker_client::BrokerClient;
 use crate::events;
 use crate::identity::{self, IdentityError, MetadataDir};
+use crate::initial_users;
 use crate::probe;
 use crate::quorum::{Quorum, QuorumConfig, Threads};
 use crate::replay::Replays;
-use crate::rpc::{self, Rpc};
+use crate::rpc::{self, NodeCheck, Rpc};
 use crate::ticker;
+use crate::tls::Certificates;
 
 /// Connection limit of the quorum listener, sized for several connections from each controller and
 /// broker.
@@ -39,6 +46,12 @@ const DRAIN: Duration = Duration::from_secs(5);
 pub enum StartError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error("the other controllers would refuse this controller's certificate: {0}")]
+    NotANode(String),
+    #[error("the users from `format --add-scram` cannot be read: {0}")]
+    InitialUsers(io::Error),
     #[error(
         "{key}={address} cannot be used: {cause}; another process may have the port, choose another one or stop it"
     )]
@@ -72,9 +85,12 @@ impl Controller {
     /// Opens the directory, binds both listeners and starts. Returns before there is a quorum.
     ///
     /// # Errors
-    /// If a directory or a port cannot be used.
+    /// If a directory, a certificate or a port cannot be used.
     pub async fn start(config: ControllerConfig, clock: Clock) -> Result<Self, StartError> {
         let directory = identity::open(&config.metadata_log_dir, config.node_id)?;
+        let initial_users = initial_users::load(&directory).map_err(StartError::InitialUsers)?;
+        let config = Arc::new(config);
+        let (certificates, node_check) = load_security(&config, &clock)?;
         let rpc_listener = listen("controller.listener", &config.controller_listener).await?;
         let admin_listener = listen("admin.listener", &config.admin_listener).await?;
         let (rpc_address, admin_address) = (
@@ -82,13 +98,14 @@ impl Controller {
             address_of(&admin_listener, &config)?,
         );
         let supervisor = Supervisor::new();
-        let client = Client::new(CONNECT_TIMEOUT, None);
+        let controller_client =
+            || Client::new(CONNECT_TIMEOUT, certificates.to_controllers.clone());
         let quorum = Quorum::open(
             directory.dir.clone(),
             directory.identity.clone(),
             quorum_config(&config),
             // Raft gets its own client, because connections run on the threads that opened them.
-            Client::new(CONNECT_TIMEOUT, None),
+            controller_client(),
             clock.clone(),
             supervisor.clone(),
             Threads::Own,
@@ -103,6 +120,7 @@ impl Controller {
             clock.clone(),
             config.timings(),
             config.recorded_values(),
+            initial_users,
         );
         let going_down = supervisor.shutdown_token();
         let rebalance = config
@@ -113,11 +131,17 @@ impl Controller {
             .iter()
             .map(|voter| (voter.id, voter.address.to_string()))
             .collect();
-        let broker_client = BrokerClient::new(client.clone(), clock.clone());
+        let broker_http = Client::new(CONNECT_TIMEOUT, certificates.to_broker_http.clone());
+        let broker_client = BrokerClient::new(broker_http, clock.clone());
+        let broker_dialer: Arc<dyn Dialing> = match certificates.to_brokers.clone() {
+            Some(connector) => Arc::new(connector),
+            None => Arc::new(SystemNetwork),
+        };
         let replays = Replays::new(
             active.clone(),
             quorum.clone(),
             broker_client.clone(),
+            broker_dialer,
             clock.clone(),
         );
         let admin = Admin {
@@ -125,9 +149,10 @@ impl Controller {
             quorum: quorum.clone(),
             replays: replays.clone(),
             broker_client: broker_client.clone(),
-            client,
+            client: controller_client(),
+            certificates: certificates.clone(),
             clock: clock.clone(),
-            config: Arc::new(config),
+            config: Arc::clone(&config),
             event_streams: events::streams(),
             going_down: going_down.clone(),
         };
@@ -138,29 +163,26 @@ impl Controller {
             going_down: going_down.clone(),
         };
         // Peers forward admin requests over the quorum listener, which only members can use.
-        let rpc_router = rpc::router(rpc, admin::relayed(admin.clone()));
-        let admin_router = admin::router(admin);
-        for (what, listener, connections, router) in [
+        let reporter = admin.clone();
+        let report = move || ready(Json(reporter.certificates.report(&reporter.config)));
+        let rpc_router =
+            rpc::router(rpc, admin::relayed(admin.clone())).route(PATH_SECURITY, get(report));
+        for (what, listener, options, router) in [
             (
                 "controller.listener",
                 rpc_listener,
-                RPC_CONNECTIONS,
-                rpc_router,
+                serve_options(&config.controller, certificates.controller, RPC_CONNECTIONS),
+                node_check.protect(rpc_router),
             ),
             (
                 "admin.listener",
                 admin_listener,
-                ADMIN_CONNECTIONS,
-                admin_router,
+                serve_options(&config.admin, certificates.admin, ADMIN_CONNECTIONS),
+                admin::router(admin),
             ),
         ] {
-            let serving = http::serve(
-                listener,
-                connections,
-                router,
-                clock.clone(),
-                going_down.clone(),
-            );
+            let serving =
+                http::serve_with(listener, options, router, clock.clone(), going_down.clone());
             supervisor.spawn(what, serving);
         }
         // This task ends when the quorum stops, which the quorum reports itself.
@@ -225,6 +247,37 @@ impl Controller {
         if tokio::time::timeout(DRAIN, drained).await.is_err() {
             tracing::warn!("some requests did not finish before shutdown");
         }
+    }
+}
+
+/// Loads the certificates, and logs the warnings that the health report also shows.
+fn load_security(
+    config: &ControllerConfig,
+    clock: &Clock,
+) -> Result<(Certificates, NodeCheck), StartError> {
+    let certificates = Certificates::load(config)?;
+    let node_check = NodeCheck::new(config);
+    let connector = certificates.to_controllers.as_ref();
+    if let Some(subject) = connector.and_then(|it| it.stores().subject()) {
+        node_check
+            .check_subject(&subject)
+            .map_err(StartError::NotANode)?;
+    }
+    for warning in certificates.report(config).warnings(clock.now().wall) {
+        tracing::warn!("{warning}");
+    }
+    Ok((certificates, node_check))
+}
+
+fn serve_options(
+    listener: &ListenerConfig,
+    tls: Option<Acceptor>,
+    max_connections: usize,
+) -> http::ServeOptions {
+    http::ServeOptions {
+        tls,
+        plaintext_allowed: listener.plaintext_allowed,
+        ..http::ServeOptions::new(&listener.name, max_connections)
     }
 }
 

@@ -4,6 +4,7 @@
 //! Each error is reported in one line that says how to fix it. SIGTERM and SIGINT trigger a
 //! graceful shutdown.
 
+use std::convert::Infallible;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -12,8 +13,10 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use clap::{Args, Parser, Subcommand};
 use kuorum_controller::controller::Controller;
-use kuorum_controller::identity;
+use kuorum_controller::{identity, initial_users};
 use kuorum_metadata::config_def::{ControllerConfig, External, LogFormat, read_properties};
+use kuorum_metadata::record::UserCredential;
+use kuorum_security::Secret;
 use kuorum_transport::{Clock, descriptors, logging};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -51,6 +54,13 @@ struct Format {
     /// Generate and print a cluster id. Use it to format the other controllers and brokers.
     #[arg(long, conflicts_with = "cluster_id")]
     generate: bool,
+    /// A user that the new cluster starts with: 'SCRAM-SHA-512=[name=NAME,password=PASSWORD]'.
+    /// Repeatable. Give every controller the same users, because any of them may found the quorum.
+    #[arg(long, short = 'S', value_name = "CREDENTIAL", value_parser = |text: &str| Ok::<_, Infallible>(Secret::<String>::from(text)))]
+    add_scram: Vec<Secret>,
+    /// A file with one --add-scram value per line, which keeps them out of the process list.
+    #[arg(long, value_name = "FILE")]
+    add_scram_file: Option<PathBuf>,
 }
 
 fn main() -> ExitCode {
@@ -82,24 +92,7 @@ fn load(path: &Path) -> Result<ControllerConfig> {
     let file = std::fs::read(path)
         .with_context(|| format!("cannot read the configuration {}", path.display()))?;
     let raw = read_properties(&file).with_context(|| path.display().to_string())?;
-    let config = ControllerConfig::load_with(&raw, &read_external)
-        .with_context(|| path.display().to_string())?;
-    refuse_unserved(&config).with_context(|| path.display().to_string())?;
-    Ok(config)
-}
-
-/// Fails if the file asks for protection that the controller does not provide.
-fn refuse_unserved(config: &ControllerConfig) -> Result<()> {
-    let listeners = [&config.controller.security, &config.admin.security];
-    if listeners
-        .iter()
-        .any(|it| it.tls.is_some() || it.sasl.is_some())
-        || config.security.node_tls != Default::default()
-        || config.security.authorizer.is_some()
-    {
-        bail!("TLS, SASL and ACLs are not supported");
-    }
-    Ok(())
+    ControllerConfig::load_with(&raw, &read_external).with_context(|| path.display().to_string())
 }
 
 /// Reads a file or an environment variable that the configuration refers to.
@@ -112,8 +105,49 @@ fn read_external(external: External<'_>) -> io::Result<Vec<u8>> {
     }
 }
 
+/// Returns the users from `--add-scram` and `--add-scram-file`.
+fn read_users(format: &Format) -> Result<Vec<UserCredential>> {
+    let file: Secret = match &format.add_scram_file {
+        Some(path) => std::fs::read_to_string(path)
+            .with_context(|| format!("cannot read {}", path.display()))?
+            .into(),
+        None => "".into(),
+    };
+    let lines = file
+        .expose()
+        .trim_start_matches('\u{feff}')
+        .lines()
+        .map(str::trim);
+    let lines: Vec<_> = lines
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .collect();
+    if let Some(path) = &format.add_scram_file
+        && lines.is_empty()
+    {
+        bail!("{} contains no user", path.display());
+    }
+    let arguments = format.add_scram.iter().map(|it| it.expose().as_str());
+    initial_users::parse(arguments.chain(lines)).map_err(anyhow::Error::msg)
+}
+
+/// Stores the initial users, and returns the line that says so.
+fn store_users(config: &ControllerConfig, users: &[UserCredential]) -> Result<String> {
+    let directory = identity::open(&config.metadata_log_dir, config.node_id)?;
+    let is_stored = initial_users::store(&directory, users).context("cannot store the users")?;
+    Ok(match is_stored {
+        true => format!(
+            "stored {} SCRAM credential(s); format every controller with the same ones",
+            users.len()
+        ),
+        false => "--add-scram has no effect, because this controller has run before; create users \
+                  in the running cluster instead (docs/security.md)"
+            .to_owned(),
+    })
+}
+
 fn format_directory(format: &Format) -> Result<()> {
     let config = load(&format.config)?;
+    let users = read_users(format)?;
     let cluster_id = match &format.cluster_id {
         Some(id) => id.clone(),
         None => identity::generate_cluster_id(),
@@ -127,6 +161,9 @@ fn format_directory(format: &Format) -> Result<()> {
             identity.controller_id,
             identity.cluster_id
         );
+        if !users.is_empty() {
+            println!("{}", store_users(&config, &users)?);
+        }
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use kuorum_protocol::record::BatchView;
 use kuorum_protocol::{BrokerId, ProducerId, Sequence, TopicId};
-use kuorum_transport::{Clock, Connection};
+use kuorum_transport::{Clock, Connection, Dialing};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -68,6 +68,8 @@ pub struct Replays {
     active: Active,
     quorum: Quorum,
     broker_client: BrokerClient,
+    /// Connects to the brokers' inter-broker listener.
+    dialer: Arc<dyn Dialing>,
     clock: Clock,
     running: Arc<Mutex<HashMap<Key, watch::Receiver<Progress>>>>,
 }
@@ -87,11 +89,18 @@ enum StepError {
 
 impl Replays {
     /// Creates an empty set of replays.
-    pub fn new(active: Active, quorum: Quorum, broker_client: BrokerClient, clock: Clock) -> Self {
+    pub fn new(
+        active: Active,
+        quorum: Quorum,
+        broker_client: BrokerClient,
+        dialer: Arc<dyn Dialing>,
+        clock: Clock,
+    ) -> Self {
         Self {
             active,
             quorum,
             broker_client,
+            dialer,
             clock,
             running: Arc::default(),
         }
@@ -405,7 +414,10 @@ impl ReplayTask {
             .map(|listener| format!("{}:{}", listener.host, listener.port))
             .ok_or_else(|| StepError::Retriable(format!("broker {leader} has no address")))?;
         let deadline = self.deadline(PRODUCE_TIMEOUT);
-        let connection = Connection::connect(&address, Some(CLIENT_ID), deadline)
+        let connection = self
+            .replays
+            .dialer
+            .dial(&address, Some(CLIENT_ID), deadline)
             .await
             .map_err(|error| StepError::Retriable(error.to_string()))?;
         Ok(LeaderConnection { connection, image })

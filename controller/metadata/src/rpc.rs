@@ -4,6 +4,7 @@
 //! is read.
 
 pub mod internal;
+pub mod security;
 
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@ use kuorum_metadata::MetadataRecord;
 use kuorum_metadata::control::features::{self, ControllerFeatures};
 use kuorum_metadata::control::{self, Command, CommandReply, Decision};
 use kuorum_metadata::image::{SalvageReplayImage, SalvageReplayedImage};
-use kuorum_metadata::record::SalvageHistory;
+use kuorum_metadata::record::{Actor, SalvageHistory};
 use kuorum_metadata::rpc::{QuorumObserver, QuorumReply, QuorumVoter, RpcError};
 use kuorum_protocol::{PartitionIndex, Timestamp, TopicId};
 use uuid::Uuid;
@@ -138,11 +138,12 @@ impl Active {
     /// # Errors
     /// NOT_CONTROLLER, busy, or no majority.
     pub async fn command(&self, command: Command) -> Result<(CommandReply, Option<i64>), RpcError> {
-        self.command_once(command, None).await
+        self.command_once(command, None, None).await
     }
 
     /// As [`Active::command`]. If a command with this `request_id` has changed something already,
-    /// here or on an earlier active controller, its reply is returned and nothing is decided.
+    /// here or on an earlier active controller, its reply is returned and nothing is decided. The
+    /// events of the change name `actor`.
     ///
     /// # Errors
     /// NOT_CONTROLLER, busy, or no majority.
@@ -150,6 +151,7 @@ impl Active {
         &self,
         command: Command,
         request_id: Option<Uuid>,
+        actor: Option<Actor>,
     ) -> Result<(CommandReply, Option<i64>), RpcError> {
         let now = self.inner.clock.now().monotonic;
         self.inner.demand.observe(&command, now);
@@ -172,7 +174,8 @@ impl Active {
                 )));
             }
             let mut decision =
-                control::decide(&state.projected, &state.heartbeats, &command, now, random);
+                control::decide(&state.projected, &state.heartbeats, &command, now, random)
+                    .by(actor);
             if let Some(request_id) = request_id.filter(|_| !decision.is_unchanged()) {
                 let reply = decision.response.clone();
                 decision

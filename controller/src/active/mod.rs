@@ -23,6 +23,7 @@ use kuorum_metadata::control::features::ControllerFeatures;
 use kuorum_metadata::control::heartbeats::Timings;
 use kuorum_metadata::control::{self, Heartbeats};
 use kuorum_metadata::image::METADATA_VERSION;
+use kuorum_metadata::record::UserCredential;
 use kuorum_metadata::rpc::RpcError;
 use kuorum_protocol::{ControllerEpoch, Monotonic, Now, QuorumId};
 use kuorum_transport::Clock;
@@ -43,6 +44,8 @@ const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Backoff after a failed activation. Without it, peers that refuse connections would cause a busy
 /// loop.
 const ACTIVATION_BACKOFF: Duration = Duration::from_millis(50);
+/// How often the founding of the quorum is retried while it waits for a voter.
+const FOUNDING_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Handle to the active controller role. Every controller has one, but only the active controller's
 /// handle accepts requests. Clones share state.
@@ -65,6 +68,8 @@ struct Inner {
     timings: Timings,
     /// The topic and cluster configs from this controller's file, recorded on activation.
     file: BTreeMap<String, String>,
+    /// Recorded if this controller founds the quorum.
+    initial_users: Vec<UserCredential>,
     state: Mutex<Option<ActiveState>>,
     /// Notified whenever a session stream ends.
     stream_ended: Notify,
@@ -83,6 +88,7 @@ impl Active {
         clock: Clock,
         timings: Timings,
         file: BTreeMap<String, String>,
+        initial_users: Vec<UserCredential>,
     ) -> Self {
         Self {
             inner: Arc::new(Inner {
@@ -90,6 +96,7 @@ impl Active {
                 clock,
                 timings,
                 file,
+                initial_users,
                 state: Mutex::new(None),
                 stream_ended: Notify::new(),
                 epoch: watch::channel(None).0,
@@ -195,13 +202,24 @@ impl Active {
                 "recording this controller's configuration on activation"
             );
         }
-        let controllers = match before.feature(METADATA_VERSION) {
-            0 => quorum.controller_features().await,
-            _ => ControllerFeatures::new(),
+        let mut batch = loop {
+            let controllers = match before.feature(METADATA_VERSION) {
+                0 => quorum.controller_features().await,
+                _ => ControllerFeatures::new(),
+            };
+            let quorum_id = QuorumId(Uuid::from_u128(self.inner.clock.random_u128()));
+            let (file, users) = (&self.inner.file, &self.inner.initial_users);
+            let mut batch =
+                control::activation::activate(&before, id, file, &controllers, quorum_id);
+            match control::security::add_initial_credentials(&before, &mut batch, users) {
+                Ok(()) => break batch,
+                Err(refusal) => tracing::warn!("cannot found the quorum yet: {}", refusal.message),
+            }
+            let backoff = self.inner.clock.sleep(FOUNDING_BACKOFF);
+            if self.while_leading(term, backoff).await.is_none() || *self.inner.retired.lock() {
+                return false;
+            }
         };
-        let quorum_id = QuorumId(Uuid::from_u128(self.inner.clock.random_u128()));
-        let file = &self.inner.file;
-        let mut batch = control::activation::activate(&before, id, file, &controllers, quorum_id);
         batch.decided_at = self.inner.clock.now().wall;
         let epoch = batch.controller_epoch;
         let proposed = self.while_leading(term, quorum.propose(batch));

@@ -6,6 +6,7 @@ use axum::response::Response;
 use kuorum_admin_api::durability;
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::config_def::Durability;
+use kuorum_metadata::rpc::security::SecurityReport;
 use kuorum_protocol::Timestamp;
 use kuorum_transport::http::ReadyQuery;
 use kuorum_transport::metrics::MetricsFormat;
@@ -137,6 +138,7 @@ pub(super) async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> R
     );
     admin.active.metrics().register(&mut registry);
     register_durability(&mut registry, &image);
+    register_security(&mut registry, &admin.certificates.report(&admin.config));
     register_process(&mut registry);
     let format = MetricsFormat::accepted(&headers);
     format.response(format.encode(&registry))
@@ -174,6 +176,38 @@ fn register_durability(registry: &mut Registry, image: &MetadataImage) {
         "Partitions, by their topic's acks.durability",
         partitions,
     );
+}
+
+fn register_security(registry: &mut Registry, report: &SecurityReport) {
+    let expiry = Family::<[(&'static str, String); 1], Gauge>::default();
+    let failed = Family::<[(&'static str, String); 1], Gauge>::default();
+    for certificate in &report.certificates {
+        let label = [("listener", certificate.name.clone())];
+        if let Some(at) = certificate.expires_at {
+            expiry.get_or_create(&label).set(at.0 / 1000);
+        }
+        failed
+            .get_or_create(&label)
+            .set(certificate.reload_error.is_some().into());
+    }
+    if !report.certificates.is_empty() {
+        registry.register(
+            "kuorum_certificate_expiry_timestamp_seconds",
+            "When the certificate or one of its issuers expires, in epoch seconds",
+            expiry,
+        );
+        registry.register(
+            "kuorum_certificate_reload_failed",
+            "1 if a changed key store or trust store is invalid, so that the previous one is in use",
+            failed,
+        );
+    }
+    gauges! { *registry;
+        "kuorum_open_listeners" = report.open_listeners.len() as i64,
+            "Listeners that other machines can use without authenticating";
+        "kuorum_authorizer_audit_mode" = i64::from(report.audit_mode),
+            "1 if requests that the ACLs deny are recorded but allowed";
+    }
 }
 
 fn register_process(registry: &mut Registry) {

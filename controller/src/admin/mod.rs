@@ -51,6 +51,7 @@ use crate::active::Active;
 use crate::broker_client::BrokerClient;
 use crate::quorum::Quorum;
 use crate::replay::Replays;
+use crate::tls::Certificates;
 
 use problem::{ApiError, ProblemCode};
 
@@ -67,6 +68,7 @@ pub struct Admin {
     pub broker_client: BrokerClient,
     pub replays: Replays,
     pub client: Client,
+    pub certificates: Certificates,
     pub clock: Clock,
     pub config: Arc<ControllerConfig>,
     /// A permit for each stream of events that may be open.

@@ -8,6 +8,7 @@ mod groups;
 mod hanging;
 mod listeners;
 mod salvage;
+mod security;
 mod strays;
 mod transactions;
 

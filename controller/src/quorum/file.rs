@@ -45,6 +45,12 @@ pub(crate) const DAMAGE: Kind = Kind {
     magic: "KUORUM-DAMAGE",
     version: 1,
 };
+/// The users that `format --add-scram` has stored.
+pub(crate) const INITIAL_USERS: Kind = Kind {
+    name: "initial-users",
+    magic: "KUORUM-INITIAL-USERS",
+    version: 1,
+};
 /// The last snapshot.
 pub(crate) const SNAPSHOT: Kind = Kind {
     name: "snapshot",

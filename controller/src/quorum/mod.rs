@@ -5,7 +5,7 @@
 //! enough, so writes wait for their entry and responses require recent contact with a majority.
 
 mod campaign;
-mod file;
+pub(crate) mod file;
 mod log_store;
 mod network;
 mod pre_vote;

@@ -4,6 +4,7 @@
 //! Handlers only delegate.
 
 mod headers;
+mod nodes;
 mod raft;
 mod session;
 
@@ -20,17 +21,19 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use kuorum_metadata::control::Command;
 use kuorum_metadata::rpc::{
-    AllocateProducerIdsRequest, AlterPartitionRequest, AssignDirectoriesRequest, HeartbeatRequest,
-    PATH_ALTER_PARTITION, PATH_ASSIGN_DIRECTORIES, PATH_COMMAND, PATH_FEED, PATH_GOODBYE,
-    PATH_HEARTBEAT, PATH_PRODUCER_IDS, PATH_QUORUM, PATH_REGISTER, PATH_REPORT_EVENTS,
-    PATH_SESSION, RegisterRequest, Reply, ReportEventsRequest, RpcError, SessionRequest,
+    AllocateProducerIdsRequest, AlterPartitionRequest, AssignDirectoriesRequest, CommandQuery,
+    HeartbeatRequest, PATH_ALTER_PARTITION, PATH_ASSIGN_DIRECTORIES, PATH_COMMAND, PATH_FEED,
+    PATH_GOODBYE, PATH_HEARTBEAT, PATH_PRODUCER_IDS, PATH_QUORUM, PATH_REGISTER,
+    PATH_REPORT_EVENTS, PATH_SESSION, RegisterRequest, Reply, ReportEventsRequest, RpcError,
+    SessionRequest,
 };
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_transport::Clock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
-use uuid::Uuid;
+
+pub use self::nodes::NodeCheck;
 
 use crate::active::Active;
 use crate::feed;
@@ -182,18 +185,15 @@ async fn allocate_producer_ids(
     reply(rpc.active.allocate_producer_ids(request).await)
 }
 
-#[derive(Debug, Deserialize)]
-struct CommandQuery {
-    /// Older brokers send none.
-    request_id: Option<Uuid>,
-}
-
 async fn command(
     State(rpc): State<Rpc>,
     Query(query): Query<CommandQuery>,
     Payload(request): Payload<Command>,
 ) -> Response {
-    let decided = rpc.active.command_once(request, query.request_id).await;
+    let decided = rpc
+        .active
+        .command_once(request, query.request_id, query.actor())
+        .await;
     reply(decided.map(|(answer, _)| answer))
 }
 

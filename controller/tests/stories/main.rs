@@ -11,5 +11,6 @@ mod quorum;
 mod reassignments;
 mod rpc;
 mod salvage;
+mod security;
 mod support;
 mod transactions;

@@ -41,6 +41,15 @@ impl Cluster {
     }
 
     pub async fn start_with(size: u64, extra: &[(&str, &str)]) -> Self {
+        let mut cluster = Self::format(size, extra);
+        for id in 1..=size {
+            cluster.start_one(id).await;
+        }
+        cluster
+    }
+
+    /// Formats `size` controllers without starting them.
+    pub fn format(size: u64, extra: &[(&str, &str)]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         // Held until all are chosen, so that they differ.
         let held: Vec<TcpListener> = (0..size * 2)
@@ -85,16 +94,12 @@ impl Cluster {
         )]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = reqwest::Client::builder().no_proxy().build().unwrap();
-        let mut cluster = Self {
+        Self {
             configs,
             running: BTreeMap::new(),
             client,
             _directory: directory,
-        };
-        for id in 1..=size {
-            cluster.start_one(id).await;
         }
-        cluster
     }
 
     pub async fn start_one(&mut self, id: u64) {

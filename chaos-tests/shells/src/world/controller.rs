@@ -81,7 +81,13 @@ async fn start(
         },
     )
     .await?;
-    let active = Active::new(quorum.clone(), clock.clone(), TIMINGS, BTreeMap::new());
+    let active = Active::new(
+        quorum.clone(),
+        clock.clone(),
+        TIMINGS,
+        BTreeMap::new(),
+        Vec::new(),
+    );
     let going_down = CancellationToken::new();
     let rpc = Rpc {
         active: active.clone(),

@@ -18,7 +18,7 @@ pub const CLIENT: &str = "CLIENT";
 /// The name under which every broker registers its inter-broker listener.
 pub const INTERNAL: &str = "INTERNAL";
 pub(super) const ADMIN: &str = "ADMIN";
-pub(super) const HTTP: &str = "HTTP";
+pub(crate) const HTTP: &str = "HTTP";
 const CONTROLLER: &str = "CONTROLLER";
 const PLAINTEXT: &str = "PLAINTEXT";
 

@@ -14,6 +14,8 @@ pub const PATH_PARTITIONS: &str = "/internal/v1/partitions";
 pub const PATH_EPOCHS: &str = "/internal/v1/epochs";
 /// GET → an array of [`ListenerReport`].
 pub const PATH_LISTENERS: &str = "/internal/v1/listeners";
+/// GET → a [`super::security::SecurityReport`]. Controllers serve it too, on `controller.listener`.
+pub const PATH_SECURITY: &str = "/internal/v1/security";
 /// GET → an array of [`StrayLog`].
 pub const PATH_STRAYS: &str = "/internal/v1/strays";
 /// `GET`: the recent failed logins and denied requests, as a list of audit records.

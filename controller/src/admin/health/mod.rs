@@ -10,6 +10,7 @@ mod orphans;
 mod quorum;
 mod reason;
 mod runtime;
+mod security;
 #[cfg(test)]
 mod tests;
 pub(super) mod voters;
@@ -35,12 +36,13 @@ use super::extract::{NoParameters, Query};
 pub(super) async fn get(State(admin): State<Admin>, _: Query<NoParameters>) -> Json<Health> {
     let mut reasons = Vec::new();
     let image = admin.quorum.image();
-    let (voters, (orphaned, unidentified), stuck, hanging, full_listeners) = tokio::join!(
+    let (voters, (orphaned, unidentified), stuck, hanging, full_listeners, security) = tokio::join!(
         voters::check(&admin),
         orphans::check(&admin, &image),
         stuck_groups(&admin, &image),
         hanging(&admin, &image),
-        admin.broker_client.full_listeners(&image, SAMPLE)
+        admin.broker_client.full_listeners(&image, SAMPLE),
+        security::check(&admin, &image)
     );
     let silent = voters.iter().filter(|voter| !voter.responds());
     reasons.extend(quorum_reasons(
@@ -63,6 +65,7 @@ pub(super) async fn get(State(admin): State<Admin>, _: Query<NoParameters>) -> J
         &image,
         admin.broker_client.wrong_unit_timestamps(&image),
     ));
+    notes.extend(security);
     notes.extend(unidentified);
     notes.extend(stuck_groups_note(stuck));
     Json(Health {

@@ -180,7 +180,7 @@ impl Members {
                 session_timeout: None,
                 disconnect_grace: Duration::from_millis(250),
             };
-            let active = Active::new(quorum, clock, timings, BTreeMap::new());
+            let active = Active::new(quorum, clock, timings, BTreeMap::new(), Vec::new());
             tokio::spawn(active.clone().run());
             controllers.insert(id, active);
         }

@@ -1,0 +1,157 @@
+//! What a node reports about its own security, and the warnings that follow from it.
+
+use std::fmt;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use kuorum_protocol::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::config_def::{AuthorizerMode, HTTP, ListenerConfig, SecurityConfig};
+
+const DAY_MS: i64 = 24 * 60 * 60 * 1000;
+/// How long before a certificate expires the warning begins.
+const EXPIRY_WARNING_MS: i64 = 30 * DAY_MS;
+
+/// The response to [`super::internal::PATH_SECURITY`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SecurityReport {
+    /// The listeners that other machines can use without authenticating, as `NAME at host:port`.
+    pub open_listeners: Vec<String>,
+    pub certificates: Vec<CertificateReport>,
+    /// Whether `authorizer.mode` is `audit`.
+    pub audit_mode: bool,
+}
+
+/// The state of one key store and its trust store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateReport {
+    /// The listener that serves the certificate, or the connections that present it.
+    pub name: String,
+    /// When the certificate or one of its issuers expires.
+    pub expires_at: Option<Timestamp>,
+    /// Why the files on disk are not the ones in use.
+    pub reload_error: Option<String>,
+}
+
+impl CertificateReport {
+    pub fn new(name: &str, expiry: Option<SystemTime>, reload_error: Option<String>) -> Self {
+        let since_epoch = expiry.map(|time| time.duration_since(UNIX_EPOCH).unwrap_or_default());
+        Self {
+            name: name.to_owned(),
+            expires_at: since_epoch
+                .map(|time| Timestamp(i64::try_from(time.as_millis()).unwrap_or(i64::MAX))),
+            reload_error,
+        }
+    }
+}
+
+/// What a [`Warning`] is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WarningKind {
+    OpenListener,
+    CertificateExpiring,
+    CertificateNotReloaded,
+    AuditMode,
+}
+
+impl WarningKind {
+    /// The code in the health report.
+    pub fn code(self) -> &'static str {
+        match self {
+            Self::OpenListener => "OPEN_LISTENERS",
+            Self::CertificateExpiring => "CERTIFICATES_EXPIRING",
+            Self::CertificateNotReloaded => "CERTIFICATES_NOT_RELOADED",
+            Self::AuditMode => "AUTHORIZER_IN_AUDIT_MODE",
+        }
+    }
+
+    /// The consequence and the remedy.
+    pub fn meaning(self) -> &'static str {
+        match self {
+            Self::OpenListener => {
+                "whoever reaches an open listener can use it without authenticating. \
+                 docs/security.md shows how to secure a running cluster"
+            }
+            Self::CertificateExpiring => {
+                "new connections fail once a certificate or its issuer has expired. Replace the \
+                 key store file; it is reloaded without a restart"
+            }
+            Self::CertificateNotReloaded => {
+                "a changed key store or trust store is invalid, so the previous one stays in use, \
+                 and the node would not start again. Repair the file before any restart"
+            }
+            Self::AuditMode => {
+                "requests that the ACLs deny are recorded but allowed. Set \
+                 authorizer.mode=enforce when the audit log shows no more of them"
+            }
+        }
+    }
+}
+
+/// Something about a node's security that its operator should know.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Warning {
+    pub kind: WarningKind,
+    pub detail: String,
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.detail, self.kind.meaning())
+    }
+}
+
+impl SecurityReport {
+    pub fn new<'a>(
+        listeners: impl IntoIterator<Item = &'a ListenerConfig>,
+        security: &SecurityConfig,
+        certificates: Vec<CertificateReport>,
+    ) -> Self {
+        let open = listeners.into_iter().filter(|it| is_exposed(it));
+        Self {
+            open_listeners: open
+                .map(|it| format!("{} at {}", it.name, it.address))
+                .collect(),
+            certificates,
+            audit_mode: security.authorizer == Some(AuthorizerMode::Audit),
+        }
+    }
+
+    pub fn warnings(&self, now: Timestamp) -> Vec<Warning> {
+        let mut warnings = Vec::new();
+        let mut warn = |kind, detail| warnings.push(Warning { kind, detail });
+        for listener in &self.open_listeners {
+            warn(WarningKind::OpenListener, format!("{listener} is open"));
+        }
+        for certificate in &self.certificates {
+            let name = &certificate.name;
+            let left = certificate.expires_at.map(|at| at.0.saturating_sub(now.0));
+            if let Some(left) = left.filter(|left| *left <= EXPIRY_WARNING_MS) {
+                let when = match left {
+                    ..=0 => "has expired".to_owned(),
+                    1..DAY_MS => "expires within a day".to_owned(),
+                    _ => format!("expires in {} day(s)", left / DAY_MS),
+                };
+                let detail = format!("the certificate for {name} {when}");
+                warn(WarningKind::CertificateExpiring, detail);
+            }
+            if let Some(error) = &certificate.reload_error {
+                let detail = format!("{name}: {error}");
+                warn(WarningKind::CertificateNotReloaded, detail);
+            }
+        }
+        if self.audit_mode {
+            warn(WarningKind::AuditMode, "authorizer.mode=audit".to_owned());
+        }
+        warnings
+    }
+}
+
+fn is_exposed(listener: &ListenerConfig) -> bool {
+    // With TLS, the routes that brokers serve to other nodes always need a node certificate.
+    let is_closed_http = listener.name == HTTP
+        && listener.security.protocol.uses_tls()
+        && !listener.plaintext_allowed;
+    listener.is_open() && !is_closed_http && !listener.address.is_loopback()
+}

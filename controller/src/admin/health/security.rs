@@ -1,0 +1,102 @@
+//! Health notes about open listeners, certificates and the authorizer. They are notes, because the
+//! cluster serves its clients as configured.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kuorum_admin_api::HealthNote;
+use kuorum_metadata::MetadataImage;
+use kuorum_metadata::rpc::internal::PATH_SECURITY;
+use kuorum_metadata::rpc::security::{SecurityReport, WarningKind};
+use kuorum_protocol::Timestamp;
+use kuorum_transport::http::client::read_body;
+
+use super::reason::SAMPLE;
+use crate::admin::Admin;
+use crate::quorum::controller_name;
+
+/// Timeout for another controller's report.
+const TIMEOUT: Duration = Duration::from_millis(500);
+const MAX_REPORT_BYTES: usize = 1024 * 1024;
+
+/// Asks every node for its report. Nodes that are down or run an older release report nothing.
+pub(super) async fn check(admin: &Admin, image: &MetadataImage) -> Vec<HealthNote> {
+    let controllers = admin.config.voters.iter().map(|voter| async move {
+        let report = match voter.id == admin.config.node_id {
+            true => admin.certificates.report(&admin.config),
+            false => fetch(admin, &voter.address.to_string()).await?,
+        };
+        Some((controller_name(voter.id), report))
+    });
+    let (controllers, brokers) = tokio::join!(
+        join_all(controllers),
+        admin.broker_client.security_reports(image)
+    );
+    let reports = controllers.into_iter().flatten().chain(brokers);
+    notes(reports, admin.clock.now().wall)
+}
+
+async fn fetch(admin: &Admin, address: &str) -> Option<SecurityReport> {
+    let exchange = async {
+        let response = admin.client.get(address, PATH_SECURITY).send().await.ok();
+        let response = response.filter(|it| it.status().is_success())?;
+        let body = read_body(response.into_body(), MAX_REPORT_BYTES).await;
+        serde_json::from_slice(&body.ok()?).ok()
+    };
+    tokio::time::timeout(TIMEOUT, exchange).await.ok()?
+}
+
+fn notes(
+    reports: impl Iterator<Item = (String, SecurityReport)>,
+    now: Timestamp,
+) -> Vec<HealthNote> {
+    let mut found: BTreeMap<WarningKind, Vec<String>> = BTreeMap::new();
+    for (node, report) in reports {
+        for warning in report.warnings(now) {
+            let entry = format!("{node}: {}", warning.detail);
+            found.entry(warning.kind).or_default().push(entry);
+        }
+    }
+    let notes = found.into_iter().map(|(kind, entries)| HealthNote {
+        code: kind.code().to_owned(),
+        count: entries.len(),
+        sample: entries.into_iter().take(SAMPLE).collect(),
+        meaning: kind.meaning().to_owned(),
+    });
+    notes.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use kuorum_metadata::rpc::security::CertificateReport;
+
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_reported_from_thirty_days_before_it_expires() {
+        const DAY: i64 = 86_400_000;
+        let rows = [
+            (30 * DAY + 1, None),
+            (30 * DAY, Some("expires in 30 day(s)")),
+            (DAY - 1, Some("expires within a day")),
+            (0, Some("has expired")),
+            (-DAY, Some("has expired")),
+        ];
+        for (left, expected) in rows {
+            let report = SecurityReport {
+                certificates: vec![CertificateReport {
+                    name: "CLIENT".to_owned(),
+                    expires_at: Some(Timestamp(100 * DAY + left)),
+                    reload_error: None,
+                }],
+                ..SecurityReport::default()
+            };
+            let reports = [("broker-1".to_owned(), report)];
+            let mut notes = notes(reports.into_iter(), Timestamp(100 * DAY));
+            let expected =
+                expected.map(|when| vec![format!("broker-1: the certificate for CLIENT {when}")]);
+            assert_eq!(notes.pop().map(|note| note.sample), expected);
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! The SCRAM users from `format --add-scram`, which are committed when the quorum is founded.
+//!
+//! Invariant: the file holds only derived keys, from which nobody can log in.
+
+use std::io;
+
+use kuorum_metadata::record::UserCredential;
+use kuorum_security::settings::parse_add_scram;
+
+use crate::identity::MetadataDir;
+use crate::quorum::{self, file::INITIAL_USERS};
+
+/// Parses the arguments of `--add-scram`.
+///
+/// # Errors
+/// Returns what is wrong, without any password.
+pub fn parse<'a>(
+    arguments: impl IntoIterator<Item = &'a str>,
+) -> Result<Vec<UserCredential>, String> {
+    let mut users: Vec<UserCredential> = Vec::new();
+    for argument in arguments {
+        let (user, mechanism, credential) =
+            parse_add_scram(argument).map_err(|error| error.to_string())?;
+        if users
+            .iter()
+            .any(|it| it.user == user && it.mechanism == mechanism)
+        {
+            let mechanism = mechanism.name();
+            return Err(format!(
+                "--add-scram: {user} is given twice for {mechanism}"
+            ));
+        }
+        users.push(UserCredential {
+            user,
+            mechanism,
+            credential,
+        });
+    }
+    Ok(users)
+}
+
+/// Replaces the stored users. Returns `false`, and stores nothing, if the controller has run before.
+///
+/// # Errors
+/// If the directory cannot be written.
+pub fn store(directory: &MetadataDir, users: &[UserCredential]) -> io::Result<bool> {
+    if quorum::has_state(&directory.dir)? {
+        return Ok(false);
+    }
+    INITIAL_USERS.write_json(&directory.dir, &users)?;
+    Ok(true)
+}
+
+/// Returns the stored users.
+pub(crate) fn load(directory: &MetadataDir) -> io::Result<Vec<UserCredential>> {
+    Ok(INITIAL_USERS.read_json(&directory.dir)?.unwrap_or_default())
+}

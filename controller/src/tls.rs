@@ -1,0 +1,73 @@
+//! The controller's certificates: acceptors for its listeners, and connectors to other nodes.
+
+use kuorum_metadata::config_def::{ControllerConfig, ListenerConfig};
+use kuorum_metadata::rpc::security::{CertificateReport, SecurityReport};
+use kuorum_security::TlsOptions;
+use kuorum_transport::tls::{Acceptor, Connector, Stores, TlsError};
+
+/// Everything that TLS needs. `None` means plaintext.
+#[derive(Clone, Debug)]
+pub struct Certificates {
+    /// For `controller.listener`.
+    pub controller: Option<Acceptor>,
+    /// For `admin.listener`.
+    pub admin: Option<Acceptor>,
+    /// For connections to other controllers.
+    pub to_controllers: Option<Connector>,
+    /// For connections to the brokers' inter-broker listener.
+    pub to_brokers: Option<Connector>,
+    /// For connections to the brokers' `http.listener`.
+    pub to_broker_http: Option<Connector>,
+}
+
+impl Certificates {
+    /// Reads the stores that `config` names. This blocks.
+    ///
+    /// # Errors
+    /// If a store is invalid, or other nodes could not accept this node's certificate.
+    pub fn load(config: &ControllerConfig) -> Result<Self, TlsError> {
+        let acceptor = |listener: &ListenerConfig| {
+            let options = listener.security.tls.as_ref();
+            options.map(Acceptor::new).transpose()
+        };
+        let connector =
+            |options: &Option<TlsOptions>| options.as_ref().map(Connector::new).transpose();
+        let node_tls = &config.security.node_tls;
+        let certificates = Self {
+            controller: acceptor(&config.controller)?,
+            admin: acceptor(&config.admin)?,
+            to_controllers: connector(&node_tls.controllers)?,
+            to_brokers: connector(&node_tls.brokers)?,
+            to_broker_http: connector(&node_tls.broker_http)?,
+        };
+        for (_, stores) in certificates.node_stores() {
+            stores.check_node_certificate()?;
+        }
+        Ok(certificates)
+    }
+
+    /// The stores whose certificates other nodes see.
+    fn node_stores(&self) -> impl Iterator<Item = (&'static str, &Stores)> {
+        let connectors = [
+            ("to-controllers", &self.to_controllers),
+            ("to-brokers", &self.to_brokers),
+            ("to-broker-http", &self.to_broker_http),
+        ];
+        let connectors = connectors
+            .into_iter()
+            .filter_map(|(name, connector)| Some((name, connector.as_ref()?.stores())));
+        let listener = self.controller.iter().map(|it| ("CONTROLLER", it.stores()));
+        listener.chain(connectors)
+    }
+
+    /// Returns the current state of this controller's listeners and certificates.
+    pub fn report(&self, config: &ControllerConfig) -> SecurityReport {
+        let admin = self.admin.iter().map(|it| ("ADMIN", it.stores()));
+        let certificates = self.node_stores().chain(admin).map(|(name, stores)| {
+            let status = stores.status();
+            CertificateReport::new(name, status.earliest_expiry, status.reload_error)
+        });
+        let listeners = [&config.controller, &config.admin];
+        SecurityReport::new(listeners, &config.security, certificates.collect())
+    }
+}
