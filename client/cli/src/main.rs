@@ -24,6 +24,7 @@ mod produce;
 mod profiles;
 mod reassignments;
 mod salvage;
+mod security;
 mod status;
 mod time;
 mod topics;
@@ -152,6 +153,9 @@ enum Command {
     /// Measure throughput, latency and failover, of Kuorum or Apache Kafka
     #[command(subcommand)]
     Bench(bench::Bench),
+    /// Create the certificates, settings and first user of a secured cluster
+    #[command(subcommand)]
+    Security(security::Security),
     /// List the clusters in the profile file
     ///
     /// The file is KUORUM_PROFILE_FILE, or kuorum/profiles.toml in XDG_CONFIG_HOME or ~/.config.
@@ -250,7 +254,7 @@ async fn run(cli: Cli) -> Result<(), Failure> {
     // A mistake in the profiles must not stop commands that need no cluster.
     if !matches!(
         cli.command,
-        Command::DumpLog(_) | Command::Profiles | Command::Completion(_)
+        Command::DumpLog(_) | Command::Security(_) | Command::Profiles | Command::Completion(_)
     ) {
         global.target = Target::find(global.profile.as_deref())?;
     }
@@ -271,6 +275,7 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         Command::DumpLog(command) => command.run(&global),
         Command::Doctor(command) => Box::pin(command.run(&global)).await,
         Command::Bench(command) => Box::pin(command.run(&global)).await,
+        Command::Security(command) => command.run(global.output),
         Command::Profiles => profiles::list(&global),
         Command::Completion(command) => command.run(),
     }

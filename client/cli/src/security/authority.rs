@@ -1,0 +1,184 @@
+//! The certificate authority of `kuorum security init`, and the certificates that it issues.
+
+use std::fmt::Write;
+use std::net::IpAddr;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose,
+};
+
+use crate::failure::Failure;
+
+/// The common name of every node. Because all share it, a new node needs no change to the others'
+/// `node.principals`.
+pub(super) const NODE_NAME: &str = "kuorum-node";
+const AUTHORITY_DAYS: u16 = 20 * 365;
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// Begins the first line of a key store, from which a renewal takes the host names.
+const HOSTS_COMMENT: &str = "# Hosts:";
+
+/// A machine that gets a certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Node {
+    /// The name of its directory.
+    pub(super) name: String,
+    /// The names and addresses that it has besides `name`.
+    hosts: Vec<String>,
+}
+
+impl Node {
+    /// Parses `HOST` or `NAME=HOST+HOST`.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let (name, hosts) = match text.split_once('=') {
+            Some((name, hosts)) => (name, hosts.split('+').map(host).collect()),
+            None => (text, Ok(Vec::new())),
+        };
+        Ok(Self {
+            name: host(name)?,
+            hosts: hosts?,
+        })
+    }
+
+    /// Takes the hosts from an earlier key store, unless some were given.
+    pub(super) fn or_hosts_of(mut self, key_store: &str) -> Self {
+        let mut lines = key_store.lines();
+        if self.hosts.is_empty()
+            && let Some(hosts) = lines.find_map(|line| line.strip_prefix(HOSTS_COMMENT))
+        {
+            self.hosts = hosts.split_whitespace().map(str::to_owned).collect();
+        }
+        self
+    }
+}
+
+fn host(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    if let Ok(address) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
+        return match address.is_unspecified() {
+            true => Err(format!(
+                "nobody connects to {address}; give the advertised address"
+            )),
+            false => Ok(address.to_string()),
+        };
+    }
+    let name = text.strip_suffix('.').unwrap_or(text);
+    let is_label = |label: &str| {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+        (1..=63).contains(&label.len()) && label.bytes().all(is_allowed)
+    };
+    let ends_in_number = name
+        .rsplit('.')
+        .next()
+        .is_some_and(|last| last.parse::<u64>().is_ok());
+    match name.len() <= 253 && name.split('.').all(is_label) && !ends_in_number {
+        true => Ok(name.to_ascii_lowercase()),
+        false => Err(format!(
+            "`{text}` is not a host name or an IP address; give it without a scheme or a port"
+        )),
+    }
+}
+
+pub(super) struct Authority {
+    /// Its certificate.
+    pub(super) pem: String,
+    issuer: Issuer<'static, KeyPair>,
+}
+
+impl Authority {
+    pub(super) fn generate() -> Result<Self, Failure> {
+        let key = KeyPair::generate().map_err(failed)?;
+        let params = authority_params(&key);
+        Ok(Self {
+            pem: params.self_signed(&key).map_err(failed)?.pem(),
+            issuer: Issuer::new(params, key),
+        })
+    }
+
+    /// Returns `None` unless [`Self::generate`] made this certificate for this key.
+    pub(super) fn open(pem: String, key: &str) -> Option<Self> {
+        let key = KeyPair::from_pem(key).ok()?;
+        let lines = pem.lines().map(str::trim);
+        let body: String = lines
+            .skip(1)
+            .take_while(|line| !line.starts_with('-'))
+            .collect();
+        let der = BASE64_STANDARD.decode(body).ok()?;
+        let contains = |part: &[u8]| der.windows(part.len()).any(|window| window == part);
+        let is_pair = contains(key.public_key_raw()) && contains(authority_name(&key).as_bytes());
+        is_pair.then(|| Self {
+            pem,
+            issuer: Issuer::new(authority_params(&key), key),
+        })
+    }
+
+    pub(super) fn key_pem(&self) -> String {
+        self.issuer.key().serialize_pem()
+    }
+
+    /// Returns a key store with a new key and its certificate, which is also valid for loopback.
+    pub(super) fn issue(&self, node: &Node, days: u16) -> Result<String, Failure> {
+        let mut hosts = node.hosts.clone();
+        hosts.extend([node.name.as_str(), "localhost", "127.0.0.1", "::1"].map(str::to_owned));
+        hosts.sort();
+        hosts.dedup();
+        let comment = format!("{HOSTS_COMMENT} {}", hosts.join(" "));
+        let mut params = params(NODE_NAME, days);
+        params.subject_alt_names = CertificateParams::new(hosts)
+            .map_err(failed)?
+            .subject_alt_names;
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![
+            ExtendedKeyUsagePurpose::ServerAuth,
+            ExtendedKeyUsagePurpose::ClientAuth,
+        ];
+        params.use_authority_key_identifier_extension = true;
+        let key = KeyPair::generate().map_err(failed)?;
+        let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
+        Ok(format!(
+            "{comment}\n{}{}",
+            key.serialize_pem(),
+            certificate.pem()
+        ))
+    }
+}
+
+/// The name derives from the key, so that two authorities can share a trust store, and so that a
+/// later run needs only the key to sign in this name.
+fn authority_name(key: &KeyPair) -> String {
+    let mut name = "Kuorum authority ".to_owned();
+    for byte in key.public_key_raw().iter().rev().take(4) {
+        // Writing to a string cannot fail.
+        let _ = write!(name, "{byte:02x}");
+    }
+    name
+}
+
+fn authority_params(key: &KeyPair) -> CertificateParams {
+    let mut params = params(&authority_name(key), AUTHORITY_DAYS);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params
+}
+
+fn params(common_name: &str, days: u16) -> CertificateParams {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
+    let now = rcgen::date_time_ymd(1970, 1, 1) + since_epoch.unwrap_or_default();
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    params
+        .distinguished_name
+        .push(DnType::CommonName, common_name);
+    // A machine whose clock is behind must accept the certificate too.
+    params.not_before = now - DAY;
+    params.not_after = now + DAY * u32::from(days);
+    params
+}
+
+fn failed(error: impl std::fmt::Display) -> Failure {
+    Failure::usage(format!("cannot create a certificate: {error}"))
+}
