@@ -3,6 +3,7 @@
 CLUSTER_DIR ?= .cluster
 PORT_BASE ?= 9092
 SET ?=
+SECURE ?=
 SEEDS ?= 200
 SEED ?=
 SECONDS ?= 60
@@ -14,14 +15,14 @@ BIN_DIR ?= $(TARGET_DIR)/$(if $(filter chaos-build,$(PROGRAMS)),chaos,release)
 
 # `SET=` on the command line, with nothing in it, takes stored settings away.
 SET_CLEARED := $(if $(SET),,$(findstring command line,$(origin SET)))
-export CLUSTER_DIR PORT_BASE SET SET_CLEARED BIN_DIR
+export CLUSTER_DIR PORT_BASE SET SET_CLEARED SECURE BIN_DIR
 
 CLUSTER := deploy/cluster.sh
 
 .PHONY: help
 help: ## this list
 	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/; s/\$$\$$/$$/' | expand -t 24
-	@echo 'The local cluster takes CLUSTER_DIR=.cluster PORT_BASE=9092 SET="key=value …"'
+	@echo 'The local cluster takes CLUSTER_DIR=.cluster PORT_BASE=9092 SET="key=value …", and SECURE=1 for TLS, passwords and ACLs'
 
 # --- the local cluster: CLUSTER_DIR=.cluster PORT_BASE=9092 SET="key=value …" -------------------------------------------
 

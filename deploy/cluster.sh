@@ -3,6 +3,7 @@
 # Called by the Makefile, which documents the commands. Law: a process is ended by its pid file and by nothing else.
 # HOSTS="ip=namespace ip=namespace ip=namespace" makes each node a host of its own, in a network namespace that is there already.
 # SINGLE_NODE=1 makes a new cluster of one node; SET must then lower the replication factors.
+# SECURE=1 makes a new cluster with TLS, passwords and ACLs on every port. It needs curl.
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
@@ -21,6 +22,10 @@ HOSTS=${HOSTS:-}
 host() { local entry=($HOSTS); entry=${entry[$1 - 1]:-127.0.0.1}; echo "${entry%%=*}"; }
 # What a node's programs are started by: nothing, or the entry into its namespace.
 enter() { local entry=($HOSTS); [ -z "$HOSTS" ] || echo "ip netns exec ${entry[$1 - 1]#*=}"; }
+
+# Written by `kuorum security init`. A cluster that was made secure stays so.
+security=$CLUSTER_DIR/security
+is_secure() { [ -f "$CLUSTER_DIR/secure" ]; }
 
 die() { printf '%s\n' "$*" >&2; exit 1; }
 # How to call make so that it means this cluster and these programs: what is not as usual must be said each time.
@@ -42,7 +47,7 @@ members() { local n; for n in "${NODES[@]}"; do echo "controller $n"; done; for 
 set_hint() { [ ! -s "$CLUSTER_DIR/set" ] || echo " (settings come from SET=\"$(cat "$CLUSTER_DIR/set")\": 'make up$vars SET=' takes them away, another SET replaces them)"; }
 
 bootstrap() { local n out=; for n in "${NODES[@]}"; do out+=",$(host "$n"):$(client_port "$n")"; done; echo "${out:1}"; }
-admins() { local n out=; for n in "${NODES[@]}"; do out+=",http://$(host "$n"):$(admin_port "$n")"; done; echo "${out:1}"; }
+admins() { local n out= scheme=http; ! is_secure || scheme=https; for n in "${NODES[@]}"; do out+=",$scheme://$(host "$n"):$(admin_port "$n")"; done; echo "${out:1}"; }
 voters() { local n out=; for n in "${NODES[@]}"; do out+=",$n@$(host "$n"):$(quorum_port "$n")"; done; echo "${out:1}"; }
 
 # The pid of a running process of ours, or nothing. A number that now belongs to another program does not count.
@@ -93,11 +98,27 @@ listens() { (exec 3<>"/dev/tcp/$1/$2") 2>/dev/null; } # host port
 
 http_get() { # host port path
     local status
+    if is_secure; then
+        # The password goes through a pipe, so that it is not in the process list.
+        sed -n 's/^sasl.password=\(.*\)/user = "admin:\1"/p' "$security/admin.librdkafka.properties" |
+            curl -q --silent --include --max-time 5 --noproxy '*' --config - --cacert "$security/ca.pem" "https://$1:$2$3"
+        return
+    fi
     exec 3<>"/dev/tcp/$1/$2" 2>/dev/null || return 1
     printf 'GET %s HTTP/1.0\r\nHost: %s:%s\r\nConnection: close\r\n\r\n' "$3" "$1" "$2" >&3
     timeout 3 cat <&3 || { exec 3>&-; return 1; }
     exec 3>&-
 }
+
+# The first call also creates the authority and the administrator.
+issue_certificate() { # id
+    [ ! -f "$security/nodes/node-$1/node.pem" ] || return 0
+    [ -x "$BIN_DIR/kuorum" ] || die "there is no $BIN_DIR/kuorum: run 'make build' once"
+    "$BIN_DIR/kuorum" security init --dir "$security" --nodes "node-$1=$(host "$1")" >/dev/null
+}
+
+# A log names users and topics, so only its owner may read a new one.
+create_log() { (umask 077; : >>"$1/log"); } # directory
 
 render() { # role id [file]
     local role=$1 n=$2 dir file key
@@ -108,6 +129,10 @@ render() { # role id [file]
         -e "s|@HTTP_PORT@|$(http_port "$n")|g" -e "s|@QUORUM_PORT@|$(quorum_port "$n")|g" \
         -e "s|@ADMIN_PORT@|$(admin_port "$n")|g" -e "s|@VOTERS@|$(voters)|g" \
         "$here/config/$role.properties" >"$file.tmp"
+    if is_secure; then
+        issue_certificate "$n"
+        cat "$security/nodes/node-$n/security.properties" >>"$file.tmp"
+    fi
     if [ -s "$CLUSTER_DIR/set" ]; then
         local word
         for word in $(cat "$CLUSTER_DIR/set"); do
@@ -121,10 +146,12 @@ render() { # role id [file]
 }
 
 format() { # role id
-    local dir said; dir=$(home "$1" "$2")
+    local dir said users=(); dir=$(home "$1" "$2")
+    [ "$1" != controller ] || ! is_secure || users=(--add-scram-file "$security/admin.scram")
     [ -x "$BIN_DIR/kuorum-$1" ] || die "there is no $BIN_DIR/kuorum-$1: run 'make build' once"
-    said=$("$BIN_DIR/kuorum-$1" format --config "$dir/$1.properties" "--cluster-id=$(cat "$CLUSTER_DIR/cluster_id")" 2>&1) ||
+    said=$("$BIN_DIR/kuorum-$1" format --config "$dir/$1.properties" "--cluster-id=$(cat "$CLUSTER_DIR/cluster_id")" "${users[@]}" 2>&1) ||
         die "could not format $1 $2: $said$(set_hint)"
+    create_log "$dir"
     printf '%s %s\n' "$(date -u +%FT%T.%6NZ)" "$said" >>"$dir/log"
 }
 
@@ -157,6 +184,7 @@ start_one() { # role id
     ! paused "$role" "$n" || die "$role $n runs and is paused: 'make resume-$role ID=$n$vars' lets it go on"
     running "$role" "$n" >/dev/null && { echo "$role $n already runs (pid $(cat "$dir/pid"))"; return 0; }
     [ -x "$BIN_DIR/kuorum-$role" ] || die "there is no $BIN_DIR/kuorum-$role: run 'make up' once, it builds"
+    create_log "$dir"
     logged[$role$n]=$(stat -c %s "$dir/log" 2>/dev/null || echo 0)
     (
         # What this script or its caller has open is not the program's: a lock of theirs would be held until the cluster goes down.
@@ -189,7 +217,8 @@ forget() {
         kill -KILL "$pid" 2>/dev/null || true
         await_exit $r "$n" 10 || die "$r $n is still there 10 s after SIGKILL"
     done; done
-    rm -rf "$CLUSTER_DIR"/{broker,controller}-[1-9] "$CLUSTER_DIR"/{port_base,single_node,hosts,cluster_id,set}
+    ! is_secure || rm -rf "$security"
+    rm -rf "$CLUSTER_DIR"/{broker,controller}-[1-9] "$CLUSTER_DIR"/{port_base,single_node,secure,hosts,cluster_id,set}
     rmdir "$CLUSTER_DIR" 2>/dev/null || true
 }
 
@@ -300,13 +329,18 @@ tell_what_runs() {
 
 up() {
     local n role fresh='' started='' asleep
+    [[ "${SECURE:-}" =~ ^[01]?$ ]] || die "SECURE=$SECURE is neither 1 nor 0"
+    if [ "${SECURE:-}" = 1 ] || is_secure; then command -v curl >/dev/null || die "a secure local cluster needs curl: install it"; fi
     mkdir -p "$CLUSTER_DIR"
     exec 9<"$CLUSTER_DIR"
     flock -n 9 || die "another 'make up' is at work in $CLUSTER_DIR"
     if [ -f "$CLUSTER_DIR/cluster_id" ]; then
         [ "$asked_port_base" = 9092 ] || [ "$asked_port_base" = "$PORT_BASE" ] ||
             die "the cluster in $CLUSTER_DIR was made with PORT_BASE=$PORT_BASE and keeps it: choose another CLUSTER_DIR, or delete this one and all its data with 'make clean$vars'"
+        [ -z "${SECURE:-}" ] || [ "$SECURE" = "$(is_secure && echo 1 || echo 0)" ] ||
+            die "the cluster in $CLUSTER_DIR was made $(is_secure && echo with || echo without) SECURE=1 and stays so: choose another CLUSTER_DIR, or delete this one and all its data with 'make clean$vars'"
     else
+        [ "${SECURE:-}" != 1 ] || touch "$CLUSTER_DIR/secure"
         [ -n "$(ls -d "$CLUSTER_DIR"/*-[1-9] 2>/dev/null)" ] || fresh=yes
         echo "$PORT_BASE" >"$CLUSTER_DIR/port_base"
         [ ${#NODES[@]} != 1 ] || touch "$CLUSTER_DIR/single_node"
@@ -347,12 +381,17 @@ up() {
     # What `kuorum` takes for granted is the usual ports.
     local where=''
     [ "$PORT_BASE" = 9092 ] || where="  export KUORUM_BOOTSTRAP=$(bootstrap) KUORUM_ADMIN=$(admins)"$'\n'
+    local login=''
+    if is_secure; then
+        where="  export \$(make -s env$vars)"$'\n'
+        login=$'\n'"  Log in with:    $security/admin.properties (kuorum, Java) or admin.librdkafka.properties"
+    fi
     local first="  $BIN_DIR/kuorum topics create payments --partitions 3"
     [ -n "$fresh" ] || first="  $BIN_DIR/kuorum topics list"
     cat <<TXT
 
   Kafka clients:  $(bootstrap)
-  Admin API:      $(admins)
+  Admin API:      $(admins)$login
 
 Try next:
 $where$first
@@ -387,6 +426,7 @@ status() {
         if running controller "$n" >/dev/null && health=$(http_get "$(host "$n")" "$(admin_port "$n")" /api/v1/cluster/health 2>/dev/null | tr -d '\r' | sed '1,/^$/d') && [ -n "$health" ]; then
             if [ -x "$BIN_DIR/kuorum" ]; then
                 # Code 4 says that the cluster is not healthy; so do its words.
+                ! is_secure || export KUORUM_COMMAND_CONFIG=$security/admin.properties
                 "$BIN_DIR/kuorum" --admin "$(admins)" --timeout 10 status || true
             else
                 # A reason a line, as it comes.
@@ -431,7 +471,8 @@ case $command in
            forget; rm -rf "$CLUSTER_DIR"; [ -z "${said:-}" ] || echo "$said" ;;
     status) status ;;
     logs) logs ;;
-    env) printf 'KUORUM_BOOTSTRAP=%s\nKUORUM_ADMIN=%s\n' "$(bootstrap)" "$(admins)" ;;
+    env) printf 'KUORUM_BOOTSTRAP=%s\nKUORUM_ADMIN=%s\n' "$(bootstrap)" "$(admins)"
+         ! is_secure || printf 'KUORUM_COMMAND_CONFIG=%s\n' "$security/admin.properties" ;;
     variables) printf '%s\n' "$vars" ;;
     # shellcheck disable=SC2086 # pairs of words
     kill) if [ "$what" = node ]; then victims=$(named node "$id"); kill_all $victims; else kill_all "${@:2}"; fi; echo "$what $id was killed" ;;
